@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_is_found_by_its_name() {
+    fn code_names_round_trip() {
         for code in Code::ALL {
             assert_eq!(Code::from_name(code.name()), Some(code));
         }

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_everything_else_precisely() {
+    fn rejects_invalid_names_with_specific_errors() {
         assert_eq!("".parse::<Name>(), Err(NameError::Empty));
         assert_eq!("x".repeat(64).parse::<Name>(), Err(NameError::TooLong(64)));
         assert_eq!("../etc".parse::<Name>(), Err(NameError::BadCharacter('/')));

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn three_times_are_again_and_again_until_it_stays_away() {
+    fn three_occurrences_count_as_recurring_until_a_quiet_period() {
         let mut crash = Recurrence::default();
         for second in [100, 101, 160] {
             crash.begin(at(second));
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_tried_ever_more_seldom_still_recurs_and_rare_accidents_do_not() {
+    fn retries_with_backoff_count_as_recurring_but_rare_failures_do_not() {
         let (mut backoff, mut accident) = (Recurrence::default(), Recurrence::default());
         [0, 15, 45, 105, 225, 465, 765, 1_065].map(at).into_iter().for_each(|now| backoff.begin(now));
         assert!(backoff.is_on(at(1_065 + 299)) && backoff.count() == 8);

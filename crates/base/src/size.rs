@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_what_people_write() {
+    fn parses_common_size_formats() {
         assert_eq!("256MiB".parse(), Ok(ByteSize::mib(256)));
         assert_eq!("2g".parse(), Ok(ByteSize::gib(2)));
         assert_eq!(" 1 T ".parse(), Ok(ByteSize::gib(1024)));
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_the_rest() {
+    fn rejects_invalid_sizes() {
         assert_eq!("-5".parse::<ByteSize>(), Err(ByteSizeError::NotANumber("-5".into())));
         assert_eq!("5MB".parse::<ByteSize>(), Err(ByteSizeError::UnknownUnit("MB".into())));
         assert_eq!("99999999999T".parse::<ByteSize>(), Err(ByteSizeError::TooLarge("99999999999T".into())));

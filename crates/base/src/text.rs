@@ -73,14 +73,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_is_said_once_and_of_many_the_first_are_named() {
+    fn names_are_grouped_by_reason_and_long_lists_are_truncated() {
         let reasons = by_reason([("a", "full"), ("b", "off"), ("c", "full"), ("d", "full")]);
         let said = reasons.iter().map(|(who, reason)| format!("{}: {reason}", listed(who, 2)));
         assert_eq!(said.collect::<Vec<_>>(), ["a, c and 1 more: full", "b: off"]);
     }
 
     #[test]
-    fn bytes_survive_their_texts_and_nothing_else_reads() {
+    fn hex_and_base64_round_trip_and_reject_invalid_input() {
         let bytes: Vec<u8> = (0..=255).collect();
         assert_eq!(from_hex(&to_hex(&bytes)), Some(bytes.clone()));
         assert_eq!(from_base64(&to_base64(&bytes)), Some(bytes));

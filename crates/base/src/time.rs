@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_written_as_people_read_it() {
+    fn wall_time_is_formatted_as_rfc_3339() {
         assert_eq!(WallTime(1_795_296_892_345).to_string(), "2026-11-21T21:34:52Z");
         assert_eq!(WallTime(0).to_string(), "1970-01-01T00:00:00Z");
         assert_eq!(WallTime(u64::MAX).to_string(), "18446744073709551615 ms after 1970");

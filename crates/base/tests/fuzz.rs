@@ -20,7 +20,7 @@ fn read<T: FromStr<Err: Display> + Display + PartialEq + std::fmt::Debug>(text: 
 }
 
 #[test]
-fn names_and_identities_are_written_as_they_are_read() {
+fn names_and_uids_round_trip() {
     acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "text", |bytes| {
         let text = String::from_utf8_lossy(bytes);
         if let Some(name) = read::<Name>(&text) {
@@ -32,7 +32,7 @@ fn names_and_identities_are_written_as_they_are_read() {
 }
 
 #[test]
-fn sizes_are_read_exactly_or_not_at_all() {
+fn parsed_sizes_round_trip_exactly() {
     acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "text", |bytes| {
         let text = String::from_utf8_lossy(bytes);
         if let Ok(size) = text.parse::<ByteSize>() {

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_called_as_people_call_them() {
+    fn short_field_names_map_to_object_paths() {
         assert_eq!(
             read(Kind::System, "state=running,failed node!=n2 memory>=1GiB web-*"),
             "status.state Eq running|failed; spec.node Ne n2; spec.memory_bytes Ge 1073741824; name Eq web-*"
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_said_with_what_is() {
+    fn invalid_conditions_are_rejected_with_the_valid_choices() {
         let refused = |kind, text| conditions(kind, text).expect_err(text).message;
         let said = refused(Kind::Network, "adress=10.0.0.1/24");
         assert!(said.starts_with("a network has no \"adress\"; it has name, address"), "{said}");

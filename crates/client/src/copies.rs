@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_has_the_disks_of_the_snapshot_and_claims_nothing_of_its_origin() {
+    fn a_copy_uses_the_snapshot_disks_and_drops_addresses_and_forwards() {
         let spec = json!({
             "node": "n1", "cpus": 2, "memory_bytes": 1 << 30, "autostart": true,
             "disks": {

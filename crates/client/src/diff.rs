@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_field_that_differs_is_named_once() {
+    fn diff_lists_each_changed_field_once() {
         let old = json!({"cpus": 1, "disks": [{"size": 1, "pool": "a"}], "nics": [], "gone": true, "null": null});
         let new = json!({"cpus": 2, "disks": [{"size": 2, "pool": "a"}], "nics": [{"n": 1}], "fresh": {"x": 1}});
         let seen: Vec<_> = diff(&old, &new).into_iter().map(|one| (one.path, one.old, one.new)).collect();

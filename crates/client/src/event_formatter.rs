@@ -367,7 +367,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_are_read_at_a_glance() {
+    fn field_changes_are_formatted_compactly() {
         let before = json!({"memory_bytes": 268_435_456, "cpus": 1, "autostart": true, "disks": []});
         let mut after = before.clone();
         merge(&mut after, &json!({"memory_bytes": 536_870_912, "autostart": null, "floating": true}));
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_is_read_with_its_evidence() {
+    fn a_verdict_is_formatted_with_its_evidence() {
         let told = |omitted| verdict_in_words("n2", NodeStanding::Down, "no session for 2 s", omitted);
         assert_eq!(told(0), "node n2 is down: no session for 2 s");
         assert_eq!(told(1), "node n2 is down, after 1 unreported change: no session for 2 s");
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_stays_on_its_line_and_short() {
+    fn values_are_truncated_to_one_line() {
         assert_eq!(value_in_words("x", &json!("a\nb\u{1b}c")), "a b c");
         assert_eq!(value_in_words("x", &json!("é".repeat(60))), format!("{}…", "é".repeat(48)));
         assert_eq!(value_in_words("size_bytes", &json!("x")), "x");

@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_is_an_index_or_a_cursor() {
+    fn start_position_parses_as_index_or_cursor() {
         assert_eq!(start("17").request(true), ReadLogRequest { from: 17, cursor: None, follow: true });
         let cursor = Some("1-000000aa:4".to_owned());
         assert_eq!(start("1-000000aa:4").request(false), ReadLogRequest { from: 0, cursor, follow: false });
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_never_left_out_unsaid() {
+    fn missing_log_entries_are_reported_as_errors() {
         let mut reader = Reader::new(start("2"));
         assert!(reader.take(reply(9..=9)).expect_err("trimmed").message.contains("begin with entry 9"));
         assert_eq!(indexes(reader.take(reply(2..=3))), [2, 3]);
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_an_unknown_kind_is_passed_on_as_such() {
+    fn an_entry_of_unknown_kind_is_passed_through() {
         let mut strange = reply(1..=1);
         strange.entries[0].entry = json!({"index": 1, "unreadable": "a kind of tomorrow"});
         let mut reader = Reader::new(start("1"));

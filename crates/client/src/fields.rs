@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_stay_where_they_lie() {
+    fn selected_fields_keep_their_json_paths() {
         let object = json!({
             "name": "web", "version": 7, "spec": {"cpus": 2, "memory_bytes": 1024, "nics": {"a": {"network": "lan", "slot": 1}, "b": {"network": "dmz"}}},
             "status": null,

@@ -219,7 +219,7 @@ fn leaving(failure: Failure, advice: &str, plan: &ImportPlan, volumes: &[Name]) 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn only_addresses_for_guests_are_reserved() {
+    fn only_guest_addresses_are_reserved() {
         let all = ["10.0.0.17", "10.0.0.1", "10.0.0.0", "10.0.0.255", "10.0.1.17", "x"];
         assert_eq!(
             all.map(|address| super::is_for_guests(address, "10.0.0.1/24")),

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn who_follows_a_job_ends_as_it_does() {
+    fn job_state_maps_to_the_result_of_following_it() {
         assert!(outcome(job(JobState::Succeeded, None)).is_ok());
         let lacking = JobError { code: "ResourceExhausted".into(), message: "no memory".into() };
         let failure = outcome(job(JobState::Failed, Some(lacking))).expect_err("failed");

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_several_nodes_say_is_not_mixed() {
+    fn reports_from_different_nodes_are_not_mixed() {
         let said = |node: &str, facet, age_ms| Slot {
             reporter: format!("storage@{node}"),
             ..slot(facet, age_ms, json!({ "node": node }))
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_has_taken_its_last_snapshot_when_any_node_has() {
+    fn last_snapshot_time_of_a_schedule_is_the_latest_of_all_nodes() {
         let said = |age_ms, taken: Value| slot(Facet::Status, age_ms, json!({ "taken_ms": taken, "reason": "" }));
         let object = Object {
             kind: Kind::Schedule,
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_that_nobody_reports_has_no_age() {
+    fn an_object_without_reports_has_no_status_or_age() {
         let object = Object {
             kind: Kind::System,
             name: "s".into(),

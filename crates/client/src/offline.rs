@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn each_system_gets_the_remedy_that_works_for_it() {
+    fn remedy_depends_on_whether_the_system_is_floating() {
         let remedies = |systems: &[Object]| remedies(systems, &[]).join("; ");
         assert_eq!(remedies(&[]), "it has no systems");
         let both = remedies(&[system("web", true), system("db", false), system("mail", false)]);

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn each_trouble_is_named_and_a_good_way_has_none() {
+    fn each_path_problem_is_described_and_a_healthy_path_has_none() {
         assert_eq!(path_problem(&peer(), Some(1_428)), None);
         let abroad = |via: Option<&str>, silent_for_ms| DomainPeer {
             route: DatagramRoute::Relay,

@@ -210,14 +210,14 @@ mod tests {
     }
 
     #[test]
-    fn what_several_nodes_say_is_said_once() {
+    fn nodes_with_the_same_reason_are_grouped() {
         let say = |node, reason: &str| PendingNode { node: name(node), reason: reason.to_owned(), is_away: false };
         let all = [say("n1", "no /srv"), say("n2", "full"), say("n3", "no /srv")];
         assert_eq!(in_words(&all), "n1, n3: no /srv; n2: full");
     }
 
     #[test]
-    fn every_node_that_is_there_has_to_be_done() {
+    fn settling_waits_for_every_online_node() {
         let nodes = BTreeMap::from([(name("n1"), true), (name("n2"), true), (name("n3"), false)]);
         let mut object = Object {
             kind: Kind::Network,

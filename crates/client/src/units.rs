@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digits_that_are_known_become_names_wherever_they_stand() {
+    fn known_uids_in_text_are_replaced_with_names() {
         let digits = |last: char| format!("{}{last}", "0".repeat(31));
         let names = BTreeMap::from([(digits('7'), "web".to_owned())]);
         let text = format!("qemu@{} ended; see vmm@{}, a@b and qemu@{}ä", digits('7'), digits('8'), "0".repeat(31));

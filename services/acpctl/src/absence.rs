@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn sockets_without_anybody_behind_them_are_told_from_a_daemon() {
+    async fn stale_sockets_are_distinguished_from_a_running_daemon() {
         let directory = tempfile::tempdir().expect("a directory");
         assert!(!has_only_stale_sockets(directory.path()).await, "nothing is known of an empty one");
         drop(UnixListener::bind(directory.path().join("hub.sock")).expect("bound"));

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_past_has_no_states() {
+    fn historical_lists_have_no_status_columns() {
         let headings = |kind| of_past(kind).iter().map(|column| column.0).collect::<Vec<_>>();
         let of_network = ["NAME", "UPLINK", "VLAN", "VNI", "ADDRESS", "DHCP", "NAT", "NODES", "TAGS", "VERSION", "ID"];
         assert_eq!(headings(Kind::Network), of_network);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn every_table_begins_with_the_name_and_can_show_how_old_it_is() {
+    fn every_table_starts_with_the_name_and_has_an_age_column() {
         for kind in Kind::ALL.iter().copied() {
             assert_eq!(of(kind)[0].1, "/name", "{kind}");
             assert!(of(kind).iter().any(|column| column.2 == Style::Age), "{kind}");

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_yes_is_yes() {
+    fn only_y_or_yes_confirms() {
         let answer = |text: &str| {
             let mut asked = Vec::new();
             let result = ask("delete it", "Go on? [y/N]", is_yes, &mut text.as_bytes(), &mut asked);
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_agreed_to_as_it_is_written() {
+    fn confirmation_by_name_requires_an_exact_match() {
         let answer = |text: &str| ask("end it", "Name:", |typed| typed == "lab", &mut text.as_bytes(), &mut Vec::new());
         assert_eq!(answer("lab\n"), Ok(()));
         for no in ["y\n", "Lab\n", "\n", ""] {

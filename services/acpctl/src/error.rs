@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_is_one_sentence_or_one_object() {
+    fn error_is_formatted_as_one_sentence_or_one_json_object() {
         let failure = Failure::not_found("there is no system \"x\"");
         assert_eq!(sentence(&failure), "error: there is no system \"x\"");
         let expected = json!({"code": "NotFound", "message": "there is no system \"x\"", "responsible": "caller", "changed": "none",
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_asked_for_in_any_spelling() {
+    fn json_output_flag_is_detected_in_every_form() {
         let asks = |line: &str| wants_json(line.split(' ').map(OsString::from));
         assert!(asks("acpctl -o json sytem"));
         assert!(asks("acpctl --output=json sytem"));

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_private_and_is_replaced_only_if_that_was_meant() {
+    fn file_is_private_and_overwritten_only_on_request() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("lab.backup");
         fs::write(temporary_path(&path), "half").expect("written");

@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_people_write_them() {
+    fn server_addresses_are_parsed_with_default_ports() {
         let address = |url| Server::new(url, None).map(|server| server.address).unwrap_or_default();
         assert_eq!(["n1", "https://n1:9943/systems", "n1:9943/"].map(address), ["n1:9943"; 3]);
         assert_eq!(["[fd00::1]", "https://[fd00::1]:9943"].map(address), ["[fd00::1]:9943"; 2]);

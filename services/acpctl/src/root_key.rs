@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_could_have_put_there_is_refused_and_kept() {
+    fn insecure_or_malformed_key_file_is_rejected_and_left_unchanged() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("root.key");
         let key = format!("acpk.{}\n", "0".repeat(64));

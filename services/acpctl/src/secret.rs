@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_recognized_and_never_repeated() {
+    fn token_is_validated_and_not_echoed_in_errors() {
         assert_eq!(checked("acpt.0aF.77"), Ok("acpt.0aF.77".to_owned()));
         for bad in ["", "acpt", "acpt..", "acpt.00", "acpt.00.", "acpk.00.00", "acpt.00.zz", "acpt.0.1.2"] {
             let failure = checked(bad).expect_err(bad);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_edit_end_and_leave() {
+    fn secret_input_handles_backspace_enter_and_ctrl_c() {
         assert_eq!(typed(b"acx\x7fpt\rnever".as_slice()), Ok("acpt".to_owned()));
         assert_eq!(typed(b"\x08a".as_slice()), Ok("a".to_owned()));
         assert_eq!(typed(b"acpt\x03\r".as_slice()).expect_err("left").code, Code::Cancelled);

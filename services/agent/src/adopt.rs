@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_higher_epoch_is_newer_then_the_higher_revision_and_two_of_one_number_have_no_order() {
+    fn directories_are_ordered_by_epoch_then_revision_unless_epochs_conflict() {
         let (a, b) = ("1-aa", "10-bb");
         for (one, other, order) in [
             ((a, 5), (a, 4), Some(Ordering::Greater)),

@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_becomes_an_invited_user_by_choosing_an_address() {
+    fn unverified_email_does_not_match_an_invited_user() {
         let proves = |all| has_login(&Claims { subject: "7".into(), groups: None, all }, "anna@example.org");
         assert!(proves(json!({"email": "Anna@example.org", "email_verified": true})));
         assert!(proves(json!({"preferred_username": "anna@example.org"})));

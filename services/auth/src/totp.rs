@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_examples_of_the_rfc_are_valid_for_three_steps() {
+    fn rfc_test_vectors_are_valid_for_three_time_steps() {
         let step = |code, now_s: u64| step_of(b"12345678901234567890", code, now_s * 1_000);
         assert_eq!(step("081804", 1_111_111_109), Some(37_037_036));
         assert_eq!([0, 59, 89, 90].map(|now_s| step("287082", now_s)), [Some(1), Some(1), Some(1), None]);

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn restic_is_excluded_as_by_restic_and_acp_only_from_two_prunes() {
+    fn restic_locks_follow_restic_rules_and_acp_locks_allow_use_during_a_prune() {
         let restic = |exclusive| Content { hostname: "n1".to_owned(), ..lock(exclusive) };
         let prevents = |lock: Content, age| (lock.prevents(Purpose::Use, age), lock.prevents(Purpose::Prune, age));
         assert_eq!(prevents(restic(false), STALE), (false, true));

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_can_be_read() {
+    fn snapshot_metadata_round_trips() {
         let state = BackedUpState {
             cluster: Uid::from_u128(1),
             system: Uid::from_u128(2),
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_of_others_are_ignored() {
+    fn snapshots_not_created_by_acp_are_ignored() {
         assert_eq!(read(&SnapshotFile::default()), None);
     }
 }

@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn it_shares_the_network_of_its_monitor_and_nothing_of_the_host() {
+    fn container_shares_its_monitors_network_and_mounts_no_host_paths() {
         let config = described(json!({}));
         let mounts = config["mounts"].as_array().expect("mounts");
         assert!(mounts.iter().all(|mount| mount["type"] != "cgroup"), "{mounts:?}");

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_is_left_behind_is_taken_off_the_process_table() {
+    fn orphaned_processes_are_reaped() {
         set_child_subreaper(Some(getpid())).expect("everybody may");
         reap();
         let sh = |text: &str| {

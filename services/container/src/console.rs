@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_that_nobody_empties_ends_at_its_limit_and_goes_on_once_it_is_empty() {
+    fn console_log_stops_at_its_limit_and_resumes_after_truncation() {
         let log = File::from(memfd_create("log", MemfdFlags::CLOEXEC).expect("a file in memory"));
         fcntl_setfl(&log, OFlags::APPEND).expect("it is appended to");
         let console = Console { log_bytes_max: 8, ..Console::new(log.try_clone().expect("one more")) };

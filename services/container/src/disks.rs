@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_disk_takes_over_what_it_covers_and_keeps_it() {
+    fn new_disk_is_populated_once_from_its_mount_point() {
         children::reap();
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name).to_string_lossy().into_owned();
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_volumes_of_an_image_keep_their_files_also_when_a_disk_replaces_them() {
+    fn image_volumes_keep_their_files_when_a_disk_replaces_them() {
         children::reap();
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name).to_string_lossy().into_owned();

@@ -350,7 +350,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_that_has_done_its_work_is_left_alone_unless_it_is_to_run_always() {
+    fn restart_policy_decides_whether_an_exited_program_restarts() {
         let cases =
             [(Restart::Failure, [true, false]), (Restart::Always, [true, true]), (Restart::Never, [false, false])];
         for (restart, expected) in cases {
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn its_run_state_is_said_as_qemu_would() {
+    fn run_state_is_reported_in_qemu_format() {
         let machine = Machine::default();
         assert_eq!(machine.status(), json!({ "status": "prelaunch", "running": false, "healthy": false }));
         machine.cont();

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_is_set_up_as_far_as_it_is_known() {
+    fn link_is_configured_with_the_available_settings() {
         let bare = Link { name: "eth0".to_owned(), ..Link::default() };
         assert_eq!(commands(&bare), "link set eth0 up\n");
         let full = Link { address: Some("10.0.0.5/24".to_owned()), gateway: Some("10.0.0.1".to_owned()), ..bare };

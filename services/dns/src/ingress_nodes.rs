@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_where_all_of_its_paths_are() {
+    fn host_resolves_to_the_nodes_that_serve_all_of_its_paths() {
         let on = |paths: &[&[&str]]| {
             let names = |nodes: &&[&str]| nodes.iter().map(|node| node.parse().expect("a name")).collect();
             let mut found = with_all(&paths.iter().map(names).collect::<Vec<_>>());

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_zone_tells_its_own_names_and_ways_in_with_its_name_server() {
+    fn public_zone_contains_its_records_ingress_hosts_and_name_server() {
         let name = |text: &str| text.parse::<Name>().expect("a name");
         let members = [(name("n1"), [192, 0, 2, 1].into()), (name("n2"), [192, 0, 2, 2].into())];
         let host = |text: &str| text.parse::<HostName>().expect("a host name");

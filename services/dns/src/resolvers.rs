@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_is_on_a_wire_of_the_site_is_no_guest() {
+    fn guest_resolver_excludes_networks_with_an_uplink_or_trunk() {
         let network = |uid, spec| {
             let spec = serde_json::from_value(spec).expect("a spec");
             DeclaredObject {

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_asked_who_asks_here() {
+    fn upstream_servers_exclude_the_own_resolver_and_the_local_stub() {
         let text =
             "# comment\nsearch lan\nnameserver 127.0.0.99\nnameserver\t127.0.0.1\nnameserver fe80::1%eth0 # router\n";
         assert_eq!(named(text), ["127.0.0.1", "fe80::1%eth0"]);

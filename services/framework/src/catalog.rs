@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_units_are_read_and_written() {
+    fn unit_names_round_trip() {
         for text in ["network", "vmm@0123abcd", "storage-worker@fast.1"] {
             assert_eq!(text.parse::<UnitName>().expect(text).to_string(), text);
         }
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shipped_templates_have_an_order() {
+    fn shipped_templates_have_a_start_order() {
         let catalog = catalog("").expect("they are good");
         let boot: BTreeSet<&str> = catalog.boot().map(|(name, _)| name).collect();
         assert_eq!(boot, DAEMONS.iter().map(|daemon| daemon.noun).collect());
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_stops_in_an_order_that_hurts_nobody() {
+    fn units_stop_before_their_dependencies() {
         let catalog = catalog("").expect("they are good");
         let pairs = [
             ("hypervisor", "qemu"),
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn any_configuration_is_taken_or_refused_by_name() {
+    fn fuzzed_config_is_accepted_or_rejected_with_the_key_name() {
         acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "config", |bytes| {
             let Ok(config) = toml::from_str::<Config>(&String::from_utf8_lossy(bytes)) else { return };
             if let Err(reason) = config.check() {

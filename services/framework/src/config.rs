@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shipped_is_the_default() {
+    fn shipped_config_matches_the_defaults() {
         let shipped = Config::shipped().expect("it is well-formed");
         assert_eq!(Config { template: BTreeMap::new(), ..shipped }, Config::default());
         assert_eq!(Config::default().check(), Ok(()));

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_measured_as_far_as_its_files_allow() {
+    fn host_stats_are_read_from_the_available_files() {
         let root = tempfile::tempdir().expect("a directory");
         let root = root.path();
         let version = env!("CARGO_PKG_VERSION");

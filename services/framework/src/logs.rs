@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_lines_reach_back_into_older_files() {
+    fn tail_includes_lines_from_rotated_files() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("unit.log");
         let (lines, mut reader) = LogReader::open(&path, 10).expect("an absent log is empty");
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_unit_puts_in_place_of_its_log_is_not_read() {
+    fn symlinks_and_hard_links_in_place_of_a_log_are_not_read() {
         let directory = tempfile::tempdir().expect("a directory");
         let at = |name: &str| directory.path().join(name);
         add(&at("secret"), "of others\n");
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn following_goes_on_in_the_next_file() {
+    fn log_follow_continues_after_rotation() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("unit.log");
         add(&path, "a\n");

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_come_back_and_damaged_ones_are_left_out() {
+    fn records_are_reloaded_and_damaged_ones_are_skipped() {
         let state = tempfile::tempdir().expect("a directory");
         let records = Records::open(state.path()).expect("made");
         let record = UnitRecord {
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_system_keeps_its_number_and_the_longest_unused_loses_it() {
+    fn user_numbers_are_stable_and_the_least_recently_used_is_evicted() {
         let state = tempfile::tempdir().expect("a directory");
         let mut users = SystemUsers::open(state.path()).expect("empty");
         for number in 0..SYSTEMS_MAX {

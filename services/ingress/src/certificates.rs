@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_named_two_weeks_before_it_ends() {
+    fn certificate_expiry_is_reported_two_weeks_ahead() {
         let said =
             "Subject:CN = a.example.org\nStart date:Dec  1 00:00:00 2026 GMT\nExpire date:Jan  5 00:00:00 2027 GMT\n";
         let at = |text: &str| judge(said, text.parse().expect("a time"));

@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_serves_systems_wherever_they_are() {
+    fn requests_are_proxied_to_systems_on_any_node() {
         let objects = [
             system("web", "n1", "10.77.0.2"),
             system("api", "n2", "10.78.0.3"),
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_another_system_has_by_now_is_noticed() {
+    fn upstream_address_reassigned_to_another_system_is_detected() {
         let shop = |system: &str| (Kind::Ingress, "shop", json!({"host": "shop.example.org", "systems": [system]}));
         let (before, peers) = ways_on("n1", &[system("web", "n1", "10.77.0.2"), shop("web")], &[]);
         let text = configuration(&before, &peers, site()).expect("it is open");

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_keeps_its_certificate_and_takes_nothing_else_for_one() {
+    fn node_certificate_is_reused_and_invalid_certificates_are_rejected() {
         let directory = tempfile::tempdir().expect("a directory");
         let made = certificate(directory.path()).expect("it is made");
         assert!(is_certificate(&made), "{made}");

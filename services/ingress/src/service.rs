@@ -430,7 +430,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_that_is_refused_closes_its_own_ingress_alone() {
+    fn rejected_certificate_disables_only_its_own_ingress() {
         let way = |uid, tls: &str| {
             let spec = json!({"host": "a.example.org", "systems": ["web"], "tls": tls});
             let own = vec![("web".parse().expect("a name"), [10, 77, 0, 2].into())];

@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_taken_a_beginning_is_noted_also_after_the_end() {
+    fn delivery_of_an_alarm_start_is_recorded_after_the_alarm_ends() {
         let alarm = alarm(&json!({ "ended_ms": 2 }));
         let event = |count, is_over| (name("a-1"), count, is_over);
         assert!(is_open(&event(2, true), true, &alarm), "the end is to be told");
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn what_still_stands_after_a_mute_is_told_once_more() {
+    fn active_alarm_is_notified_once_more_after_its_mute_expires() {
         let (alarm, wall) = (alarm(&json!({ "notified": ["mail"] })), WallTime(100_000));
         let mute = |until_ms| MuteSpec { filter: None, until_ms: Some(until_ms), note: String::new() };
         let mut tries = BTreeMap::new();
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn who_had_not_taken_it_is_tried_by_the_next_monitor_and_who_leaves_it_out_has_not_taken_it() {
+    fn new_monitor_retries_only_matching_receivers_that_were_not_notified() {
         let only = |text: &str| Receiver { only: serde_json::from_value(text.into()).ok(), alive: None };
         let receivers = [("chat", only("severity=error")), ("later", only("severity=warning")), ("mail", only(""))];
         let alarm = alarm(&json!({ "notified": ["mail"] }));

@@ -376,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_monitor_of_another_domain_lives_by_its_states() {
+    fn liveness_of_a_monitor_in_another_domain_is_based_on_its_status() {
         let slot = |node: &str, facet: &str, age_ms: u64| json!({"reporter": format!("monitor@{node}"), "facet": facet, "incarnation": 1, "sequence": 1, "age_ms": age_ms, "data": {}});
         let near = [slot("n1", "status", 4_000), slot("n1", "stats", 1_000)];
         let dead = [slot("n2", "status", 9_000), slot("n2", "stats", 9_000)];

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_kept_and_counters_become_rates() {
+    fn gauges_are_kept_and_counters_become_rates() {
         let (mut counters, second) = (Counters::default(), Duration::from_secs);
         let links =
             |bytes: u64| json!({"links": [{"link": "a", "rx_bytes": bytes, "tx_bytes": 0}, {"rx_bytes": bytes}]});
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_is_a_gap_and_no_peak() {
+    fn migration_causes_a_gap_instead_of_a_spike() {
         let (mut counters, second) = (Counters::default(), Duration::from_secs);
         let on = |node: &str, bytes: u64| {
             object(Kind::System, &[(&format!("network@{node}"), 0, json!({"links": [{"rx_bytes": bytes}]}))])
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_is_another_one_on_each_node_and_what_is_old_is_a_gap() {
+    fn pools_are_sampled_per_node_and_stale_stats_are_skipped() {
         let free = |bytes: u64| json!({"free_bytes": bytes});
         let pool = object(
             Kind::Pool,

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_listens_to_others_is_found_in_the_kernels_table() {
+    fn non_loopback_listening_ports_are_parsed_from_the_socket_table() {
         let table = "  sl  local_address rem_address   st tx_queue rx_queue\n   \
                      0: 00000000:0016 00000000:0000 0A 00000000:00000000\n   \
                      1: 0100007F:0019 00000000:0000 0A 00000000:00000000\n   \

@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tunnel_leads_to_each_node_that_has_said_its_key() {
+    fn tunnel_config_lists_each_peer_with_its_key() {
         let key = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
         assert!(is_key(key) && !is_key("AAAA\nEndpoint = 1.2.3.4:5") && !is_key(""));
         let node = Uid::from_u128(0x0192_3456_789a_7bcd_8ef0_1234_5678_9abc);

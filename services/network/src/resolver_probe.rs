@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_missed_answer_changes_nothing_and_several_do() {
+    fn resolver_is_down_only_after_several_missed_probes() {
         let mut heard = ProbeHistory::default();
         let mut after = |answers: &[bool]| {
             answers.iter().for_each(|answers| heard.note(*answers));

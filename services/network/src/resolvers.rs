@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_servers_that_guests_can_reach() {
+    fn only_name_servers_reachable_by_guests_are_used() {
         let text = "# comment\nsearch lan\nnameserver 127.0.0.53\nnameserver\t9.9.9.9\nnameserver fe80::1\nnameserver 1.1.1.1\n";
         assert_eq!(reachable(text), [Ipv4Addr::new(9, 9, 9, 9), Ipv4Addr::new(1, 1, 1, 1)]);
         assert_eq!(reachable(&"nameserver 10.0.0.1\n".repeat(9)).len(), NAME_SERVERS_MAX);
@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_stub_stand_those_that_it_asks() {
+    fn stub_resolver_is_replaced_by_its_upstream_servers() {
         let directory = tempfile::tempdir().expect("a directory");
         let (stub, real) = (directory.path().join("stub"), directory.path().join("real"));
         let servers = || first_reachable(&[&stub, &real]);

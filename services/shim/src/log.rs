@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_set_aside_at_line_ends_and_the_oldest_goes() {
+    fn log_rotates_at_line_ends_and_deletes_the_oldest_file() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("unit.log");
         let mut log = Log::new(&path, 20, 2);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_goes_on_where_it_ended() {
+    fn reopened_log_is_appended_to() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("unit.log");
         Log::new(&path, 1000, 1).write(b"one\n");
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_written_is_told_later() {
+    fn dropped_bytes_are_reported_on_the_next_write() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("later").join("unit.log");
         let mut log = Log::new(&path, 1000, 1);

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_are_told_apart_and_nonsense_is_refused() {
+    fn modes_are_parsed_and_invalid_arguments_are_rejected() {
         assert_eq!(parse("run network"), Ok(Mode::Run));
         assert_eq!(parse("map 7 1000"), Ok(Mode::Map { pid: 7, first: 1000 }));
         let program = || vec!["/bin/x".into(), "--log".into(), "y".into()];

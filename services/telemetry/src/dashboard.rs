@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_was_silent_for_longest_makes_room_and_nobody_who_speaks() {
+    fn longest_silent_source_is_evicted_and_active_sources_are_kept() {
         let begin = Instant::now();
         let source = |name: &str, second, is_missed| {
             let r#type = "m".parse().expect("a name");

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_sequence_and_time_of_a_source_is_the_same_message() {
+    fn duplicates_are_detected_by_source_sequence_and_time() {
         let mut seen = Deduplicator::default();
         let message = |source: &str, sequence, time| {
             let r#type = "m".parse().expect("a name");

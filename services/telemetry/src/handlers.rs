@@ -246,7 +246,7 @@ mod tests {
     use crate::refusal::{REJECTED, WAIT};
 
     #[tokio::test(start_paused = true)]
-    async fn a_chat_that_takes_one_short_message_at_a_time_gets_them_all() {
+    async fn rate_limited_receiver_that_rejects_batches_gets_every_message() {
         static CALLS: AtomicUsize = AtomicUsize::new(0);
         static TAKEN: AtomicUsize = AtomicUsize::new(0);
         fn answer(messages: &[Message]) -> Result<(), Failure> {
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_speaks_for_itself_and_what_it_names_after_itself() {
+    fn key_can_send_only_from_its_own_source_and_sub_sources() {
         let key = Sender::Own("miner".to_owned());
         assert_eq!(admitted(&key, "", json!({})), Ok("miner".to_owned()));
         assert_eq!(admitted(&key, "miner/7", json!({})), Ok("miner/7".to_owned()));

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_several_services_measure_is_one_message() {
+    fn stats_from_several_services_are_merged_into_one_message() {
         let slot = |reporter: &str, facet, data| {
             let reporter = reporter.to_owned();
             Slot { reporter, facet, incarnation: 1, sequence: 1, age_ms: 0, data }

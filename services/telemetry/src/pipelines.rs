@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_type_is_known_by_the_pipelines_that_have_it() {
+    fn message_type_is_accepted_only_if_a_pipeline_takes_it() {
         let (uid, name) = (Uid::from_u128(2), "p".parse().expect("a name"));
         let spec = serde_json::from_value(json!({"inputs": ["b"]})).expect("a spec");
         let known: PipelineMap = Arc::new(BTreeMap::from([(uid, Arc::new(Pipeline { uid, name, version: 1, spec }))]));

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_as_many_sources_as_are_remembered_the_last_word_is() {
+    fn last_message_is_kept_for_a_bounded_number_of_sources() {
         let message = |source: usize, body: &str| {
             let r#type = "m".parse().expect("a name");
             Message { r#type, source: source.to_string(), sequence: None, time: None, body: body.into() }

@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_is_read_as_a_shell_says_it() {
+    fn exec_result_uses_shell_exit_status_conventions() {
         let read = |status: Value| ExecResult::read(&status);
         let ended = read(json!({ "exited": true, "exitcode": 3, "out-data": "aGkK", "err-truncated": true }));
         assert_eq!(ended, ExecResult { status: 3, output: b"hi\n".to_vec(), errors: Vec::new(), is_cut: true });
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_others_left_unread_is_skipped() {
+    async fn stale_guest_agent_responses_are_skipped() {
         let folder = tempfile::tempdir().expect("a folder");
         let socket = folder.path().join("agent.sock");
         let listener = UnixListener::bind(&socket).expect("bound");

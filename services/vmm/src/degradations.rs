@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_that_recovers_does_not_silence_the_other() {
+    fn clearing_one_degradation_keeps_the_other() {
         let health = Health::default();
         let degradations = Degradations::new(health.clone());
         degradations.set(Part::ConsoleLog, Some("no log".into()));

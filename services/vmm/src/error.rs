@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_answer_leaves_open_what_happened() {
+    fn lost_response_has_an_unknown_outcome() {
         let lost = to_failure(&ExecuteError::Closed { command: "cont".into() });
         assert_eq!((lost.code, lost.changed), (Code::Unavailable, Change::Unknown));
         assert!(!lost.message.contains("cont"), "nobody knows the names of QEMU's commands: {lost}");

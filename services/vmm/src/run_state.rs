@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_run_state_of_qemu_has_a_meaning() {
+    fn every_qemu_run_state_maps_to_a_machine_state() {
         let meaning =
             |running: bool, status: &str| RunState::read(&json!({"running": running, "status": status})).state;
         for status in ["prelaunch", "preconfig", "inmigrate"] {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_that_begins_anew_three_times_within_a_minute_gets_nowhere() {
+    fn three_guest_restarts_within_a_minute_are_a_boot_loop() {
         let (begun, mut restarts) = (Instant::now(), Restarts::default());
         let mut reset = |at_ms: u64| {
             let now = begun + Duration::from_millis(at_ms);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn events_say_who_shut_down_and_what_went_wrong() {
+    fn qmp_events_are_parsed_with_shutdown_cause_and_errors() {
         let read = |name: &str, data: Value| Notice::read(&Event { name: name.into(), data });
         let powered_off = json!({"guest": true, "reason": "guest-shutdown"});
         assert_eq!(read("SHUTDOWN", powered_off), Notice::Shutdown { guest: true, reset: false, problem: None });

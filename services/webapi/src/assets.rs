@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_files_and_files_of_before_are_told_apart() {
+    fn pages_and_assets_have_their_own_headers_and_old_assets_are_not_found() {
         let assets = Assets::embedded().expect("it is there");
         let header = |path: &str, name: HeaderName| {
             let response = assets.answer(path);

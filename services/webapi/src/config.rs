@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_has_its_key() {
+    fn certificate_requires_a_key() {
         assert_eq!(Config::default().check(), Ok(()));
         let lonely = Config { certificate: Some("web.pem".into()), ..Config::default() };
         assert!(lonely.check().is_err());

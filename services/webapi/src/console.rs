@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_console_has_an_address() {
+    fn console_url_is_parsed() {
         let of = |uri: &'static str| of(&Uri::from_static(uri)).map(|(name, is_screen)| (name.to_string(), is_screen));
         assert_eq!(of("/v1/systems/web/console"), Some(("web".into(), false)));
         assert_eq!(of("/v1/systems/web/console?screen=true"), Some(("web".into(), true)));

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_whole_however_their_bytes_come() {
+    fn events_are_parsed_regardless_of_chunk_boundaries() {
         let text = ": here\n\nevent: put\nid: 7\ndata: {\"a\":1}\n\nevent: synced\ndata: {}\n\n";
         let put = || Event { name: "put".into(), cursor: Some("7".into()), data: "{\"a\":1}".into() };
         let synced = || Event { name: "synced".into(), cursor: None, data: "{}".into() };

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_other_sites_are_told_apart() {
+    fn cross_origin_requests_are_detected() {
         let of = |pairs: &[(HeaderName, &str)]| {
             let pairs = pairs.iter().map(|(name, value)| (name.clone(), HeaderValue::from_str(value).expect("text")));
             is_own_page(&pairs.collect())

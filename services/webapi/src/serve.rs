@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_reads_nothing_is_given_up() {
+    async fn connections_have_a_send_timeout() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
         let _silent = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("it listens");
         let stream = with_send_timeout(listener.accept().await.expect("connected").0);

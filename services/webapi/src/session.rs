@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_signs_in_once_and_a_session_ends_when_it_is_ended() {
+    fn link_is_single_use_and_an_ended_session_is_invalid() {
         let sessions = Sessions::default();
         let link = sessions.link("acpk.1".into()).expect("made");
         assert!(sessions.key(&link, None).is_none(), "a link is no session");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn who_signs_out_has_left_what_the_same_browser_has_begun_before() {
+    fn sign_out_ends_earlier_sessions_of_the_same_browser() {
         let sessions = Sessions::default();
         let begin = |page| sessions.begin(Key::new("a"), page).expect("begun");
         let [first, second, other] = [Some("1"), Some("1"), Some("2")].map(begin);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_waits_for_the_end_of_a_session_hears_of_it() {
+    async fn waiters_are_notified_when_a_session_ends_or_expires() {
         let sessions = Sessions::default();
         let [left, forgotten] = ["a", "b"].map(|key| sessions.begin(Key::new(key), None).expect("begun"));
         let begun = tokio::time::Instant::now();
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_ends_soonest_gives_way() {
+    fn secret_that_expires_first_is_evicted() {
         let mut held = SecretTable::default();
         let first = held.keep(Key::new("a"), None, Duration::from_secs(10), 2).expect("kept");
         let second = held.keep(Key::new("b"), None, Duration::from_secs(5), 2).expect("kept");

@@ -398,7 +398,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_joined_to_frames_that_a_slow_line_passes_in_time() {
+    fn events_are_batched_into_frames_of_bounded_size() {
         let event = |bytes: usize| format!("\"{}\"", "x".repeat(bytes));
         let frames =
             batch_events(&[event(9), event(TOLD_BYTES_MAX - 40), event(TOLD_BYTES_MAX * 2), event(1), event(2)]);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_answer_comes_in_pieces_and_a_short_one_whole() {
+    async fn long_response_is_chunked_and_short_response_is_sent_whole() {
         let parts = || axum::http::Response::new(()).into_parts().0;
         let (tell, mut told) = mpsc::channel(OUTGOING_MAX);
         let long = json!({ "text": "x".repeat(TOLD_BYTES_MAX * 2) }).to_string();

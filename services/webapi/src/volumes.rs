@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_has_an_address() {
+    fn volume_url_is_parsed() {
         let of = |path: &str| VolumeAddress::of(&format!("/v1/nodes/{path}"));
         let place = of("n1/volumes/default/data/file").expect("a place").expect("names");
         assert_eq!([place.node, place.pool, place.volume].map(|name| name.to_string()), ["n1", "default", "data"]);

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_told_by_what_they_do_to_whom() {
+    fn membership_commands_are_formatted_with_action_and_target() {
         let uid = Uid::from_u128(7);
         let n4 = json!({"name": "n4", "address": "10.0.0.4:9932"});
         for (command, expected) in [

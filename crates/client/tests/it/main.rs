@@ -137,7 +137,7 @@ fn add_hypervisor(nodes: &mut Nodes, node: &'static str) -> Arc<AtomicU32> {
 }
 
 #[tokio::test]
-async fn one_node_that_is_away_does_not_keep_the_others_from_answering() {
+async fn an_unreachable_node_does_not_block_replies_from_others() {
     let mut nodes = Nodes::start();
     add_cluster(&mut nodes, "n1");
     add_cluster(&mut nodes, "n2");
@@ -154,7 +154,7 @@ async fn one_node_that_is_away_does_not_keep_the_others_from_answering() {
 }
 
 #[tokio::test]
-async fn a_job_on_another_node_is_followed_across_what_is_lost() {
+async fn following_a_remote_job_survives_lost_connections() {
     let mut nodes = Nodes::start();
     let watched = add_hypervisor(&mut nodes, "n2");
     let acp = connection(&nodes).on(Some(&name("n2")));
@@ -169,7 +169,7 @@ async fn a_job_on_another_node_is_followed_across_what_is_lost() {
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_after_its_cursor() {
+async fn a_watch_resumes_from_its_cursor() {
     let mut nodes = Nodes::start();
     add_cluster(&mut nodes, "n2");
     let acp = connection(&nodes).on(Some(&name("n2")));
@@ -188,7 +188,7 @@ async fn a_watch_goes_on_after_its_cursor() {
 }
 
 #[tokio::test]
-async fn a_key_file_counts_on_every_node() {
+async fn a_key_file_is_validated_and_also_used_for_the_local_node() {
     let mut nodes = Nodes::start();
     add_cluster(&mut nodes, "n1");
     let path = nodes.run("n1").join("ci.key");
@@ -209,7 +209,7 @@ async fn a_key_file_counts_on_every_node() {
 }
 
 #[tokio::test]
-async fn what_is_direct_is_known() {
+async fn only_connections_to_the_local_node_are_direct() {
     let nodes = Nodes::start();
     let acp = connection(&nodes);
     let is_direct =
@@ -218,7 +218,7 @@ async fn what_is_direct_is_known() {
 }
 
 #[tokio::test]
-async fn a_node_without_daemons_is_said_at_once() {
+async fn a_missing_daemon_socket_fails_immediately() {
     let folder = tempfile::tempdir().expect("a folder");
     let options = Options { run_dir: folder.path().to_owned(), ..Options::default() };
     let acp = Connection::new(options).expect("no key file, no failure");
@@ -229,7 +229,7 @@ async fn a_node_without_daemons_is_said_at_once() {
 }
 
 #[tokio::test]
-async fn a_system_is_asked_for_where_it_is_at_home() {
+async fn system_requests_are_routed_to_the_node_of_the_system() {
     let mut nodes = Nodes::start();
     add_cluster(&mut nodes, "n1");
     add_cluster(&mut nodes, "n2");

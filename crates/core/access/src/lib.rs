@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn each_revocation_reaches_the_sessions_and_keys_that_it_should() {
+    fn each_revocation_denies_the_expected_sessions_and_keys() {
         use Denial::{Deleted, Disabled, NoGrant, Offline, SessionEnded, Unconfirmed};
         type Case = (fn(&mut Users, &mut DecisionTime), Option<Denial>, Option<Denial>);
         let grid: [Case; 10] = [
@@ -218,7 +218,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_key_is_limited_by_its_owner_and_a_grant_takes_nothing_away(
+        fn key_scope_is_capped_by_its_owner_and_grants_never_reduce_scope(
             held in prop::collection::vec(permission(), 0..4), more in permission(), wanted in scope(),
         ) {
             let (before, after) = (users(held.clone()), users([held, vec![more]].concat()));

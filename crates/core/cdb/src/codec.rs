@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_of_a_newer_version_is_named() {
+    fn decoding_an_unknown_entry_kind_reports_its_name() {
         let newer = json!({"index": 7, "action": {"type": "teleport", "to": 2}, "more": 1});
         let bytes = rmp_serde::to_vec_named(&newer).expect("plain");
         assert_eq!(decode(&bytes, 7), Err(Stall::UnknownKind { index: 7, kind: "teleport".into() }));

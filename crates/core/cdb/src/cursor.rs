@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn survives_its_text_and_nothing_else_reads() {
+    fn cursor_round_trips_and_rejects_invalid_text() {
         let epoch = EpochId { number: 3, id: Uid::from_u128(7) };
         let cursor = Cursor { epoch, index: 12, boot: Uid::from_u128(9), number: 44 };
         assert_eq!(cursor.to_string().parse(), Ok(cursor));

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_depends_on_everything_before_it() {
+    fn chained_hash_depends_on_all_previous_entries() {
         let ab = Hash::ZERO.link(b"a").link(b"b");
         assert_ne!(ab, Hash::ZERO.link(b"b").link(b"a"));
         assert_eq!(ab, Hash::ZERO.link(b"a").link(b"b"));

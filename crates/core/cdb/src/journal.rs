@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_is_said() {
+    fn reading_from_an_evicted_position_returns_none() {
         let mut journal = Journal::with_capacity(3);
         assert!(journal.reaches(0) && !journal.reaches(1));
         for uid in 1..=5 {

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_survives_its_text() {
+    fn values_round_trip_through_json_text() {
         for value in [json!({"b": [1, -2.5, null], "a": {"c": "\u{7}\"ä"}}), json!({}), json!(null), json!(u64::MAX)] {
             let text = Json::new(&value);
             assert_eq!(text.to_value(), value);

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn allocation_is_deterministic_and_goes_on_to_the_next_free() {
+    fn allocation_is_deterministic_and_skips_used_addresses() {
         let (cluster, system) = (Uid::from_u128(1), Uid::from_u128(2));
         let first = allocate(cluster, system, 0, |_| true).expect("free");
         assert_eq!(allocate(cluster, system, 0, |_| true), Some(first));

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_keys_survive_beside_what_was_understood() {
+    fn unknown_keys_are_preserved_next_to_known_ones() {
         let asked = json!({"known": 1, "newer": {"x": 1}, "list": [{"mac": "AA", "newer": 2}], "absent": null});
         let understood = json!({"known": 1, "list": [{"mac": "aa"}], "filled": true});
         assert_eq!(
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_left_out_since_does_not_come_back() {
+    fn removed_known_keys_are_not_restored() {
         let before = json!({"list": [{"mac": "aa", "address": "10.0.0.2"}], "nodes": ["n1"]});
         let after = json!({"list": [{"mac": "aa"}]});
         let mut value =

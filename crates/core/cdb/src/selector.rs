@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_star_stands_for_any_characters() {
+    fn wildcard_matches_any_characters() {
         for wanted in ["web-1", "web-*", "*-1", "w*b*1", "*", "**", "web-1*"] {
             assert!(is_like("web-1", wanted), "{wanted}");
         }
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_paths_that_lead_nowhere() {
+    fn rejects_invalid_selectors() {
         for bad in ["", "spec", "spec.", "spec..a", "name.x", "stats", "slots"] {
             assert!(Selector::new(bad, Comparison::Equal, vec![String::new()]).is_err(), "{bad}");
         }

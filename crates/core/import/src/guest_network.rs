@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_goes_to_the_right_card_or_to_none() {
+    fn interface_names_are_assigned_only_when_unambiguous() {
         let file = |text| [("/etc/network/interfaces", text)];
         assert_eq!(assigned(&file("auto ens19"), 2), "1 ens19");
         assert_eq!(assigned(&file("auto eth1"), 3), "1 eth1");

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_pauses_and_kills_at_its_instants() {
+    fn pauses_and_kills_at_the_deadlines() {
         let mut timer = DeadMan::default();
         assert_eq!(
             (timer.due(at(1 << 40)), timer.next_deadline(at(0))),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn an_extension_before_the_kill_lets_it_run_and_none_after_it() {
+    fn an_extension_takes_effect_only_before_the_kill() {
         let mut timer = DeadMan::resumed(deadlines(1, 0));
         assert_eq!(timer.due(at(4_000)), DeadManAction::Pause);
         timer.extend(deadlines(1, 3_800)).expect("the same term");

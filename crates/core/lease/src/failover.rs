@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_there_has_time_and_one_that_is_away_has_none() {
+    fn online_nodes_get_a_grace_period_and_offline_nodes_do_not() {
         let mut failover = Failover::default();
         assert_eq!(failover.due(at(1_000), &[idle(1, false)]), []);
         assert_eq!(failover.due(at(1_009), &[idle(1, false)]), []);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_node_can_have_is_tried_again_after_a_pause() {
+    fn a_failed_placement_is_retried_after_a_delay() {
         let mut failover = Failover::default();
         assert_eq!(failover.due(at(1_000), &[idle(1, true)]), [idle(1, true)]);
         assert!(failover.failed(Uid::from_u128(9), at(1_000)));
@@ -139,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_has_just_started_moves_nothing() {
+    fn no_failover_happens_shortly_after_boot() {
         let mut failover = Failover::default();
         assert_eq!(failover.due(at(119), &[idle(1, true)]), []);
         assert_eq!(failover.due(at(120), &[idle(1, true)]), [idle(1, true)]);
     }
 
     #[test]
-    fn a_node_that_did_not_run_a_system_is_known_for_a_while_and_one_that_was_away_is_not_blamed() {
+    fn start_failures_are_remembered_temporarily_and_only_for_online_nodes() {
         let mut failover = Failover::default();
         failover.moved(idle(1, true), at(1_000));
         failover.moved(idle(2, false), at(1_000));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_system_that_no_node_can_run_stays_after_three_moves() {
+    fn failover_is_limited_to_three_moves_in_ten_minutes() {
         let mut failover = Failover::default();
         for minute in 10..13 {
             assert_eq!(failover.due(at(minute * 60), &[idle(1, true)]), [idle(1, true)]);

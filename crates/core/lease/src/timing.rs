@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_numbers_of_the_design() {
+    fn default_timing_matches_the_design() {
         let timing = Timing::of_ttl(Duration::from_secs(6)).expect("within the bounds");
         assert_eq!(timing, Timing::DEFAULT);
         assert_eq!(timing.renewal(), Duration::from_secs(1));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_without_room_between_its_numbers_is_refused() {
+    fn a_reply_without_safety_margins_is_rejected() {
         assert_eq!(Timing::of_reply(&reply(6_000, 3_000, 4_500)), Ok(Timing::DEFAULT));
         assert!(Timing::of_reply(&reply(6_000, 1_000, 2_000)).is_ok(), "an earlier end is safe");
         for (pause, kill) in [(3_001, 4_500), (3_000, 4_501), (3_000, 3_000), (2_500, 2_000)] {

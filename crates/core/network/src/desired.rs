@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn one_interface_alone_has_the_default_route() {
+    fn only_one_interface_has_the_default_route() {
         let networks = ["a", "b", "c"].map(|name| network(u128::from(name.as_bytes()[0]), name, "10.77.0.1/24", true));
         let nics = [("c", "52:54:00:00:00:01", "10.77.0.10"), ("a", "52:54:00:00:00:02", "10.77.0.11")];
         let mut systems = [system(7, &nics)];
@@ -450,14 +450,14 @@ mod tests {
     }
 
     #[test]
-    fn a_spec_that_cannot_be_built_is_rejected_and_still_named() {
+    fn an_invalid_spec_is_rejected_but_keeps_its_bridge_name() {
         let desired = DesiredState::from_specs(&[], &[network(1, "lan", "10.77.0.0/24", true)], &[]);
         assert!(desired.networks.is_empty() && desired.names_bridge(&bridge_link(Uid::from_u128(1))));
         assert!(desired.rejected[0].reason.contains("the address of the subnet itself"), "{:?}", desired.rejected);
     }
 
     #[test]
-    fn a_firewall_knows_its_guests_and_whom_it_cannot_protect() {
+    fn a_firewall_lists_its_guests_and_interfaces_without_an_address() {
         let firewall = FirewallInput {
             uid: Uid::from_u128(3),
             name: name("web"),

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_with_ipv6_tells_its_router_and_gives_addresses() {
+    fn an_ipv6_network_advertises_its_router_and_assigns_addresses() {
         let network = DesiredNetwork { address6: Prefix::of_bridge6("fd00:77::1/64").ok(), ..network(true) };
         let arguments = arguments(&network, "/run/hosts", &way_out(), &Resolver::Absent);
         for wanted in ["--dhcp-range=fd00:77::,static,64,1h", "--ra-param=acpb0000000001,mtu:1400,600,1800"] {
@@ -245,13 +245,13 @@ mod tests {
     }
 
     #[test]
-    fn guests_without_a_name_server_soon_ask_again() {
+    fn leases_are_short_without_a_name_server() {
         let arguments = arguments(&network(true), "/run/hosts", &UplinkOptions::default(), &Resolver::Absent);
         assert!(arguments.contains(&"--dhcp-range=10.77.0.0,static,255.255.255.0,2m".to_owned()), "{arguments:?}");
     }
 
     #[test]
-    fn without_nat_there_is_no_way_out_to_announce() {
+    fn no_router_or_name_server_is_announced_without_nat() {
         let arguments = arguments(&network(false), "/run/hosts", &way_out(), &Resolver::Absent);
         assert!(arguments.contains(&"--dhcp-option=option:router".to_owned()), "{arguments:?}");
         assert!(arguments.contains(&"--dhcp-option=option:dns-server".to_owned()), "{arguments:?}");
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resolver_at_the_bridge_is_told_alone_with_its_domain() {
+    fn a_bridge_resolver_is_announced_as_the_only_name_server_with_its_domain() {
         let told = |nat, resolver| arguments(&network(nat), "/run/hosts", &way_out(), &resolver);
         let has = |arguments: &[String], wanted: &str| arguments.iter().any(|argument| argument == wanted);
         for nat in [true, false] {
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn dnsmasq_is_told_only_when_something_ends() {
+    fn only_removed_or_changed_hosts_require_replacing_dnsmasq() {
         let none = BTreeMap::new();
         let added = host_changes(&[host(2, "a"), host(3, "b")], &none);
         assert_eq!((added.write.len(), added.remove.len(), added.needs_replacement), (2, 0, false));

@@ -92,7 +92,7 @@ mod tests {
     const UID: Uid = Uid::from_u128(0x0192_3456_789a_7bcd_8ef0_1234_5678_9abc);
 
     #[test]
-    fn names_fit_and_are_fixed() {
+    fn link_names_are_stable_and_fit_the_length_limit() {
         assert_eq!(bridge_link(UID), "acpb3456789abc");
         assert_eq!(tap_link(UID, 0).as_deref(), Some("acpt3456789abc0"));
         assert_eq!(tap_link(UID, 15).as_deref(), Some("acpt3456789abcf"));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alias_reads_back() {
+    fn an_alias_round_trips() {
         let alias = Alias(UID).to_string();
         assert_eq!(alias, "acp:01923456-789a-7bcd-8ef0-123456789abc");
         assert_eq!(Alias::parse(&alias), Some(Alias(UID)));

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn each_location_names_its_server() {
+    fn host_and_ports_are_derived_from_each_location() {
         for (location, host, ports) in [
             ("nfs:[fd00::5]:/backup", "fd00::5", &NFS_PORTS[..]),
             ("sftp:u@nas:23/srv", "nas", &[23]),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_public_object_store_stays_open() {
+    fn only_a_public_object_store_is_not_blocked() {
         let (public, private) = (IpAddr::from([198, 51, 100, 1]), IpAddr::from([10, 0, 0, 1]));
         let closed = |location| [public, private].map(|address| server(location).is_closed_at(address));
         assert_eq!(closed("s3:https://store/bucket"), [false, true]);

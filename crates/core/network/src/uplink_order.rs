@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn one_begins_when_those_before_it_are_done() {
+    fn a_node_begins_after_all_preceding_nodes_are_done() {
         let [n2, away] = [name("n2"), name("n0")];
         let before = |observed| peer("n1", observed, UplinkState::Attached);
         let silent = Peer { name: away, is_there: false, status: None };
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_goes_on_after_one_had_to_go_back() {
+    fn no_node_continues_after_a_rollback() {
         let back = peer("n1", 7, UplinkState::RolledBack);
         assert_eq!(turn(&name("n2"), 7, std::slice::from_ref(&back)), UplinkDecision::Leave(name("n1")));
         assert_eq!(

@@ -57,7 +57,7 @@ fn with(system: System, change: impl FnOnce(&mut SystemSpec)) -> System {
 }
 
 #[test]
-fn many_at_once_spread_by_what_nodes_have() {
+fn systems_are_spread_in_proportion_to_node_capacity() {
     let mut view = view(&[("n1", 64), ("n2", 64), ("n3", 32)]);
     for number in 0..50 {
         let new = system(&format!("web-{number}"), "n1", 1);
@@ -70,7 +70,7 @@ fn many_at_once_spread_by_what_nodes_have() {
 }
 
 #[test]
-fn each_node_says_why_it_cannot() {
+fn each_rejected_node_has_a_reason() {
     let mut view =
         view(&[("away", 64), ("bare", 64), ("broken", 64), ("drained", 64), ("full", 4), ("new", 64), ("parked", 64)]);
     view.node_mut(&name("away")).expect("it is there").standing = NodeStanding::Down;
@@ -106,7 +106,7 @@ fn each_node_says_why_it_cannot() {
 }
 
 #[test]
-fn a_full_pool_is_in_the_way_of_new_disks_alone() {
+fn a_full_pool_blocks_only_new_disks() {
     let mut view = view(&[("n1", 8), ("n2", 8)]);
     let full = ["n1", "n2"].map(|node| (name(node), "it is full".to_owned())).into();
     view.set_thing(Kind::Pool, name("nas"), Prerequisite { full, ..Prerequisite::default() });
@@ -130,7 +130,7 @@ fn a_full_pool_is_in_the_way_of_new_disks_alone() {
 }
 
 #[test]
-fn a_node_whose_qemu_does_not_know_the_machine_is_none() {
+fn a_node_whose_qemu_lacks_the_machine_type_is_rejected() {
     let machine = |name: &str| name.parse().expect("a machine");
     let mut view = view(&[("new", 8), ("old", 64)]);
     for (node, newest) in [("new", "pc-q35-10.0"), ("old", "pc-q35-7.2")] {
@@ -168,7 +168,7 @@ fn the_cpu_model_suits_every_possible_node_and_excludes_older_ones() {
 }
 
 #[test]
-fn a_node_without_kvm_is_the_last_resort_of_machines() {
+fn a_node_without_kvm_is_the_last_choice_for_virtual_machines() {
     let mut view = view(&[("n1", 8), ("n2", 64)]);
     view.node_mut(&name("n2")).and_then(|node| node.host.as_mut()).expect("it is known").accelerator = Accelerator::Tcg;
     let best_for = |gib| best(&rank(&view, &system("web", "n1", gib))).expect("there is room").0.clone();
@@ -178,7 +178,7 @@ fn a_node_without_kvm_is_the_last_resort_of_machines() {
 }
 
 #[test]
-fn those_that_are_to_be_apart_are_together_only_when_nodes_run_out() {
+fn anti_affinity_is_violated_only_when_nodes_run_out() {
     let mut view = view(&[("n1", 64), ("n2", 16)]);
     let shop = |number: u32| {
         with(system(&format!("shop-{number}"), "n1", 1), |spec| spec.placement.anti_affinity = Some(name("shop")))
@@ -193,7 +193,7 @@ fn those_that_are_to_be_apart_are_together_only_when_nodes_run_out() {
 }
 
 #[test]
-fn what_is_off_takes_no_room_and_counts_all_the_same() {
+fn a_stopped_system_uses_no_memory_but_affects_ranking() {
     let mut view = view(&[("n1", 4), ("n2", 4)]);
     view.put(System { is_on: false, ..system("off", "n1", 3) });
     assert_eq!(rank(&view, &system("web", "n1", 3)).iter().filter(|(_node, share)| share.is_ok()).count(), 2);
@@ -201,7 +201,7 @@ fn what_is_off_takes_no_room_and_counts_all_the_same() {
 }
 
 #[test]
-fn nobody_can_have_a_system_whose_disks_are_on_a_node_that_is_off() {
+fn a_system_with_local_disks_on_an_offline_node_cannot_be_placed() {
     let mut view = view(&[("n1", 4), ("n2", 4)]);
     view.put(system("web", "n1", 1));
     view.node_mut(&name("n1")).expect("it is there").standing = NodeStanding::Down;
@@ -212,7 +212,7 @@ fn nobody_can_have_a_system_whose_disks_are_on_a_node_that_is_off() {
 }
 
 #[test]
-fn a_system_is_not_in_its_own_way() {
+fn a_system_does_not_count_against_its_own_placement() {
     let mut view = view(&[("n1", 4)]);
     view.put(system("web", "n1", 3));
     assert!(best(&rank(&view, &system("web", "n1", 3))).is_some());
@@ -221,7 +221,7 @@ fn a_system_is_not_in_its_own_way() {
 }
 
 #[test]
-fn what_would_be_is_said_of_every_system() {
+fn what_if_reports_the_outcome_for_every_system() {
     let mut view = view(&[("n1", 8), ("n2", 8), ("n3", 2)]);
     view.put(with(system("db", "n1", 6), |spec| spec.floating = true));
     view.put(with(system("web", "n1", 1), |spec| spec.floating = true));
@@ -241,7 +241,7 @@ fn what_would_be_is_said_of_every_system() {
 }
 
 #[test]
-fn what_leaves_no_node_is_not_said_to_leave_one_that_is_drained() {
+fn what_if_drain_reports_systems_that_cannot_move() {
     let mut view = view(&[("n1", 8), ("n2", 8)]);
     let others = || acp_wire_model::system::DiskSpec { pool: Some(name("fast")), ..Default::default() };
     view.put(with(system("db", "n1", 1), |spec| drop(spec.disks.0.insert(name("data"), others()))));
@@ -253,7 +253,7 @@ fn what_leaves_no_node_is_not_said_to_leave_one_that_is_drained() {
 }
 
 #[test]
-fn nothing_floats_without_a_majority_of_the_control_plane() {
+fn no_failover_is_predicted_without_control_plane_quorum() {
     let mut view = view(&[("n1", 8), ("n2", 8), ("n3", 8)]);
     view.put(with(system("db", "n1", 1), |spec| spec.floating = true));
     view.put(with(system("web", "n2", 1), |spec| spec.floating = true));
@@ -275,7 +275,7 @@ fn nothing_floats_without_a_majority_of_the_control_plane() {
 }
 
 #[test]
-fn what_would_keep_a_system_from_several_nodes_is_said_once() {
+fn identical_rejection_reasons_are_grouped() {
     let view = view(&[("n1", 2), ("n2", 2), ("n3", 4)]);
     let made = what_if(&view, &"create 1 x 64GiB".parse().expect("it reads")).expect("it is thought up");
     let reason = &made[0].unmovable[0].reason;
@@ -283,7 +283,7 @@ fn what_would_keep_a_system_from_several_nodes_is_said_once() {
 }
 
 #[test]
-fn what_is_asked_in_other_words_is_told_which_there_are() {
+fn an_invalid_scenario_is_rejected_with_the_valid_forms() {
     for words in
         ["", "lose", "lose n1 n2", "create 0 x 4GiB", "create 10 4GiB", "create 99999 x 4GiB", "create 2 x much"]
     {

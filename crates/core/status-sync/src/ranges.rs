@@ -164,7 +164,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ranges_are_the_set_that_they_stand_for(steps in prop::collection::vec((any::<bool>(), 1_u64..60, 0_u64..9), 1..60)) {
+        fn ranges_behave_like_a_set(steps in prop::collection::vec((any::<bool>(), 1_u64..60, 0_u64..9), 1..60)) {
             let (mut ranges, mut set) = (Ranges::default(), BTreeSet::new());
             for (puts, first, more) in steps {
                 let range = Range(first, first + more);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn more_ranges_than_there_may_be_are_refused_and_change_nothing() {
+    fn exceeding_the_range_limit_fails_without_changes() {
         let mut ranges = Ranges::default();
         for number in 0..RANGES_MAX as u64 {
             assert!(ranges.insert(Range(10 * number + 5, 10 * number + 7)));

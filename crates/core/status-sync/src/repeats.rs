@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn many_who_ask_get_one_answer() {
+    fn duplicate_nacks_get_one_retransmission() {
         let (mut repeats, now) = (Repeats::default(), BootInstant::from_millis(1));
         for _ in 0..50 {
             repeats.ask(now, Recipient::Group, NODE, [Range(3, 4), Range(7, 7)].into_iter());
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_answer_is_paced() {
+    fn a_long_retransmission_is_paced() {
         let (mut repeats, mut now) = (Repeats::default(), BootInstant::from_millis(1));
         repeats.ask(now, Recipient::Node(NODE), NODE, [Range(1, 4_000)].into_iter());
         let (mut next, mut wakes) = (1, 0);

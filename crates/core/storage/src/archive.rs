@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_told_from_other_archives() {
+    fn image_archives_are_distinguished_from_other_archives() {
         let found = |members: &[(&str, usize)]| Archive::recognise(&archive(members));
         assert_eq!(found(&[("oci-layout", 31)]), Some(Archive::Oci));
         assert_eq!(found(&[("./", 0), ("./index.json", 700), ("./oci-layout", 31)]), Some(Archive::Oci));
@@ -94,7 +94,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_bytes_are_decided(mut bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..2048)) {
+        fn arbitrary_bytes_never_panic(mut bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..2048)) {
             Archive::recognise(&bytes);
             if bytes.len() >= BLOCK_BYTES {
                 bytes[MAGIC].copy_from_slice(b"ustar");

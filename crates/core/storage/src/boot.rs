@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn uefi_is_for_disks_that_nothing_else_can_start() {
+    fn uefi_is_chosen_only_for_disks_that_bios_cannot_boot() {
         assert_eq!(firmware(&disk(false, true)), Firmware::Uefi);
         assert_eq!(firmware(&disk(true, true)), Firmware::Bios, "most images start either way");
         assert_eq!(firmware(&disk(false, false)), Firmware::Bios);

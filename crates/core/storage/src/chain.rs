@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_goes_from_the_top_down() {
+    fn a_chain_is_ordered_from_top_to_bottom() {
         let files = inventory(&[("a", Some("b")), ("b", Some("c")), ("c", None)]);
         let names: Vec<_> = files.chain(&volume("a")).expect("a chain").0.into_iter().map(|layer| layer.0).collect();
         assert_eq!(names, [volume("a"), volume("b"), volume("c")]);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_below_others_is_neither_written_nor_removed() {
+    fn a_backing_file_cannot_be_written_or_removed() {
         let files = inventory(&[("a", Some("c")), ("b", Some("c")), ("c", None)]);
         let error = ChainError::HasClones { place: volume("c"), above: vec![volume("a"), volume("b")] };
         assert_eq!(files.check_write(&volume("c")), Err(error.clone()));
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_chains_are_refused_with_the_broken_link() {
+    fn a_broken_chain_is_rejected_with_the_broken_link() {
         let mut files = inventory(&[("a", Some("b")), ("b", Some("gone")), ("x", Some("y")), ("y", Some("x"))]);
         let missing = ChainError::BackingMissing { above: volume("b"), below: volume("gone") };
         assert_eq!(files.chain(&volume("a")), Err(missing));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn no_image_is_removed_while_a_disk_cannot_be_read_that_may_stand_on_it() {
+    fn an_image_cannot_be_removed_while_an_unreadable_disk_may_depend_on_it() {
         let mut files = inventory(&[("a", None)]);
         let (image, unread) = (PoolFile::Image(acp_base::Uid::from_u128(1)), volume("a"));
         files.insert(image.clone(), facts(None));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_has_a_last_layer() {
+    fn chain_length_is_limited() {
         let names: Vec<String> = (0..=CHAIN_LAYERS_MAX).map(|index| format!("v{index}")).collect();
         let mut files = Inventory::new();
         for (index, name) in names.iter().enumerate() {
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_leaves_room_for_others_and_counts_no_bases() {
+    fn a_schedule_leaves_spare_layers_and_does_not_count_bases() {
         assert_eq!([13, 14, 15].map(|files| has_room(files, 0, 2)), [true, false, false]);
         assert_eq!([13, 14, 15].map(|files| has_room(files, 2, 2)), [true, true, true]);
         assert_eq!([(15, 0), (16, 0), (16, 3)].map(|(files, bases)| has_room(files, bases, 0)), [true, false, false]);
@@ -307,7 +307,7 @@ mod tests {
     proptest::proptest! {
         /// For any graph of references, every chain ends, has a bounded length, and contains each file once.
         #[test]
-        fn every_chain_ends(links in proptest::collection::vec(proptest::option::of(0_usize..24), 24)) {
+        fn every_chain_is_finite_and_has_no_duplicates(links in proptest::collection::vec(proptest::option::of(0_usize..24), 24)) {
             let names: Vec<String> = (0..links.len()).map(|index| format!("v{index}")).collect();
             let mut files = Inventory::new();
             for (name, link) in names.iter().zip(&links) {

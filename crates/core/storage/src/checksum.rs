@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checksums_are_taken_as_they_stand_beside_images() {
+    fn parses_common_checksum_formats() {
         for (algorithm, name) in [(Algorithm::Sha256, "sha256"), (Algorithm::Sha512, "SHA512")] {
             let digits = "aB".repeat(algorithm.digits() / 2);
             let expected = Checksum { algorithm, digits: digits.to_ascii_lowercase() };
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn rejects_invalid_checksums() {
         let digits = "a".repeat(64);
         for text in [
             "",

@@ -93,7 +93,7 @@ mod tests {
     use crate::PoolFile;
 
     #[test]
-    fn two_chains_differ_above_the_first_file_that_both_have() {
+    fn chains_split_above_their_first_common_file() {
         let chain = |names: &[&str]| {
             let place = |name: &&str| (PoolFile::of_volume(name).expect("a name"), DiskFormat::Qcow2);
             Chain(names.iter().map(place).collect())
@@ -108,7 +108,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_part_is_lost_and_zeros_are_zeros(parts in proptest::collection::vec((0..90_000_u64, 1..90_000_u64, any::<bool>()), 0..40)) {
+        fn merging_extents_loses_no_data_and_marks_only_zeros_as_zero(parts in proptest::collection::vec((0..90_000_u64, 1..90_000_u64, any::<bool>()), 0..40)) {
             let (mut extents, mut end, mut pushed) = (Extents::with_max(5), 0, Vec::new());
             for (gap, bytes, is_zero) in parts {
                 let part = Extent { offset: end + gap, bytes, is_zero };

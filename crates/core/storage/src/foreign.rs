@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_signature_is_found_and_named() {
+    fn every_foreign_signature_is_recognized() {
         for known in &FOREIGN {
             let mut head = vec![0; known.offset];
             head.extend_from_slice(known.magic);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_and_texts_are_told_from_disks() {
+    fn html_and_text_are_distinguished_from_disks() {
         assert_eq!(recognise(b"\n <!DOCTYPE HTML><p>404").map(|found| found.0), Some("an HTML page"));
         assert_eq!(recognise("Grüße\n".as_bytes()).map(|found| found.0), Some("a text"));
         assert_eq!(recognise(&[0; 512]), None);

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_merges_the_lowest_two_of_which_one_is_nobodys_and_never_its_top() {
+    fn live_merge_picks_the_lowest_pair_with_an_unused_layer_and_never_the_top() {
         let names = ["web", "web@00000004", "web@00000003", "web@00000002", "web@00000001"];
         let mut files = Inventory::new();
         for (at, name) in names.iter().enumerate() {

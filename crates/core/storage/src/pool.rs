@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_have_one_plain_form() {
+    fn paths_must_be_absolute_and_normalized() {
         assert_eq!(check_path("/srv/pool"), Ok(()));
         assert_eq!(check_path("/"), Err(PathError::Root));
         for relative in ["srv", "", "./x"] {
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_pool_is_full_until_its_reserve_is_free_again() {
+    fn a_pool_stays_full_until_its_reserve_is_free_again() {
         assert_eq!(
             [(100, 0), (100, 99), (0, 0), (3, 2)].map(|(whole, free)| used_percent(whole, free)),
             [100, 1, 0, 34]
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn only_silence_replaces_a_worker() {
+    fn only_an_unresponsive_worker_is_replaced() {
         assert_eq!(judge(None), Verdict::Ready);
         for code in acp_base::Code::ALL {
             let silent = matches!(code.name(), "DeadlineExceeded" | "Unavailable" | "Cancelled");

@@ -166,7 +166,7 @@ mod tests {
     const UID: Uid = Uid::from_u128(0x0192_0000_0000_7000_8000_0000_0000_0001);
 
     #[test]
-    fn names_and_places_are_one_to_one() {
+    fn pool_file_names_round_trip() {
         let volume = PoolFile::Volume("a.raw".parse().expect("a name"));
         let layer = PoolFile::Layer("a.raw".parse().expect("a name"), LayerId(0x1f3a));
         assert_eq!(layer.file_name(DiskFormat::Qcow2), "a.raw@00001f3a.qcow2");
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_else_is_a_place() {
+    fn names_outside_the_pool_layout_are_rejected() {
         let outside = [
             "/etc/passwd",
             "../../etc/passwd.raw",
@@ -210,14 +210,14 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_is_never_guessed() {
+    fn a_backing_format_that_contradicts_the_file_name_is_rejected() {
         let error = PoolFile::of_backing("../volumes/a.raw", Some("qcow2"));
         assert_eq!(error, Err(PoolFileError::Format { said: "qcow2".into(), named: "raw" }));
     }
 
     proptest::proptest! {
         #[test]
-        fn any_text_is_refused_or_stays_in_the_pool(text in "(\\.\\./)?(images|volumes)?/?[a-zA-Z0-9./@-]{0,40}(\\.raw|\\.qcow2)?") {
+        fn arbitrary_backing_names_cannot_escape_the_pool(text in "(\\.\\./)?(images|volumes)?/?[a-zA-Z0-9./@-]{0,40}(\\.raw|\\.qcow2)?") {
             if let Ok((place, format)) = PoolFile::of_backing(&text, None) {
                 proptest::prop_assert_eq!(place.backing_name(format), text);
                 proptest::prop_assert!(!place.file_name(format).contains('/'));

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_signature_is_found_where_it_belongs_and_nowhere_else() {
+    fn every_signature_is_recognized_only_at_its_offset() {
         for known in &SIGNATURES {
             let mut head = vec![0; known.offset + known.magic.len()];
             head[known.offset..].copy_from_slice(known.magic);

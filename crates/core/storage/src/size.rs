@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bounds_are_where_they_are_said_to_be() {
+    fn size_limits_are_exact() {
         assert_eq!(check_size(ByteSize(0)), Err(SizeError::TooSmall));
         assert_eq!(check_size(ByteSize(511)), Err(SizeError::TooSmall));
         assert_eq!(check_size(ByteSize(512)), Ok(()));
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_grows_or_stays() {
+    fn a_disk_cannot_shrink() {
         let (small, large) = (ByteSize::mib(1), ByteSize::mib(2));
         assert_eq!(check_expansion(small, large), Ok(()));
         assert_eq!(check_expansion(small, small), Ok(()));

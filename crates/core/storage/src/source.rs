@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_are_shown_nowhere() {
+    fn credentials_are_redacted_in_display_and_debug() {
         let source = Source::parse("https://me:p%40ss@host:8443/a/b.qcow2?token=secret#x").expect("a URL");
         assert_eq!(source.to_string(), "https://host:8443/a/b.qcow2");
         assert_eq!(format!("{source:?}"), "Source(https://host:8443/a/b.qcow2)");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_others_beside_it() {
+    fn sibling_urls_replace_the_file_name() {
         let source = Source::parse("https://me:x@host/a/b-*.iso?c#d").expect("a URL");
         assert_eq!(source.file(), "b-*.iso");
         assert_eq!(source.beside("b-1.iso").expect("a URL").secret(), "https://me:x@host/a/b-1.iso");
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_or_a_name_needs_tls() {
+    fn a_password_or_a_non_loopback_registry_requires_verified_tls() {
         let open = RegistrySpec { host: String::new(), user: None, password: None, insecure: false, ca: None };
         let private = RegistrySpec { password: Some("hush".to_owned().into()), ..open.clone() };
         let insecure = RegistrySpec { insecure: true, ..private.clone() };
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn images_in_registries_are_named_as_people_are_used_to() {
+    fn registry_references_follow_docker_conventions() {
         for (name, full, host, port) in [
             ("nginx", "docker.io/library/nginx", "docker.io", 443),
             ("nginx:1.27", "docker.io/library/nginx:1.27", "docker.io", 443),
@@ -294,13 +294,13 @@ mod tests {
     }
 
     #[test]
-    fn a_url_cannot_leave_its_line() {
+    fn urls_are_escaped_in_the_curl_config() {
         let source = Source::parse("http://h/\"\\x").expect("a URL");
         assert_eq!(source.to_curl_config(), "url = \"http://h/\\\"\\\\x\"\n");
     }
 
     #[test]
-    fn servers_are_found_and_redirects_keep_credentials_to_themselves() {
+    fn host_and_port_are_parsed_and_redirects_do_not_leak_credentials() {
         for (url, host, port) in [
             ("http://h", "h", 80),
             ("HTTPS://me:x@h:/x", "h", 443),
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn this_node_is_not_outside() {
+    fn local_addresses_are_not_external() {
         let own = ["10.0.0.5".parse().expect("an address"), "fd00::5".parse().expect("an address")];
         let check = |address: &str| is_outside(address.parse().expect(address), &own);
         for inside in [

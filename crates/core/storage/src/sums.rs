@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_found_in_every_kind_of_list() {
+    fn a_checksum_is_found_in_every_list_format() {
         let (a, b) = ("a".repeat(64), "b".repeat(64));
         let gnu = format!("{a}  disk.qcow2\n{b} *disk.qcow2.zsync\n");
         let bsd = format!("-----BEGIN PGP SIGNED MESSAGE-----\n# disk.qcow2: 5 bytes\nSHA256 (disk.qcow2) = {a}\n");
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn a_star_stands_for_a_version() {
+    fn a_wildcard_matches_the_version() {
         let line = |digit: &str, name: &str| format!("{}  {name}\n", digit.repeat(64));
         let list = [
             line("a", "debian-13.1.0-amd64-netinst.iso"),

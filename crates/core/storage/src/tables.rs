@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_newer_above_is_held_in_vain() {
+    fn only_clusters_overwritten_in_upper_layers_are_covered() {
         let table = |entries: &[u64]| -> Vec<u8> { entries.iter().flat_map(|entry| entry.to_be_bytes()).collect() };
         let cluster = 0x1_0000;
         let layer = table(&[
@@ -102,7 +102,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_bytes_are_decided(
+        fn arbitrary_bytes_never_panic(
             head in proptest::collection::vec(proptest::num::u8::ANY, 0..256),
             layer in proptest::collection::vec(proptest::num::u8::ANY, 0..256),
         ) {

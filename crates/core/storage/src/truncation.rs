@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_says_how_long_it_is_has_to_be_whole() {
+    fn a_disk_shorter_than_its_declared_size_is_rejected() {
         let mib = 1_u32 << 20;
         let signature: (usize, &[u8]) = (510, &[0x55, 0xaa]);
         let partition =
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_is_taken_and_a_table_for_large_sectors_is_not() {
+    fn disks_without_a_declared_size_pass_and_4k_sector_gpt_is_rejected() {
         assert_eq!(check_extent(&disk(&[(510, &[0x55, 0xaa]), (446, b"Non-system disk")]), ByteSize(512)), Ok(()));
         assert_eq!(check_extent(&disk(&[(4096, b"EFI PART")]), ByteSize::mib(9)), Err(InspectError::Sectors));
         assert_eq!(check_extent(&[], ByteSize(0)), Ok(()));
@@ -115,7 +115,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_disk_is_decided(mut bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..2048)) {
+        fn arbitrary_disks_never_panic(mut bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..2048)) {
             let _any = check_extent(&bytes, ByteSize(1));
             for (at, magic) in [(1080, &[0x53, 0xef][..]), (0, b"XFSB"), (1024, &[0xe2, 0xe1, 0xf5, 0xe0])] {
                 if let Some(place) = bytes.get_mut(at..at + magic.len()) {

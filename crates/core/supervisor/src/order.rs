@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_comes_after_what_it_requires() {
+    fn a_unit_starts_after_its_dependencies() {
         let units = graph(&[
             ("cluster", &[]),
             ("hypervisor", &["storage", "network"]),

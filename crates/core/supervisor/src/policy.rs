@@ -122,14 +122,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_longest() {
+    fn backoff_doubles_up_to_the_maximum() {
         let pauses: Vec<u128> = (0..9).map(|failures| pause(failures).as_millis()).collect();
         assert_eq!(pauses, [100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000]);
         assert_eq!(pause(u32::MAX), PAUSE_MAX);
     }
 
     #[test]
-    fn exit_codes_mean_what_the_contract_says() {
+    fn exit_codes_map_to_the_documented_verdicts() {
         let status =
             |status| judge(&UnitExit { status: Some(status), signal: None, out_of_memory: false, lost: false });
         assert_eq!(

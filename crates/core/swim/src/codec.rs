@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_back_as_they_were() {
+    fn headers_round_trip() {
         let node = identity(9);
         for message in [
             Message::Ping(1),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn members_come_back_and_nothing_else_is_one() {
+    fn members_round_trip_and_invalid_encodings_are_rejected() {
         for state in [State::Alive, State::Suspect, State::Down] {
             let member = Member::new(identity(4), 9, state);
             let mut bytes = Vec::new();
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspect_is_told_once() {
+    fn a_suspicion_is_appended_only_once() {
         let suspect = Member::new(identity(2), 4, State::Suspect);
         let mut bytes = Vec::new();
         let header = Header { src: identity(1), src_incarnation: 0, dst: identity(2), message: Message::Ping(1) };
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn encoding_fails_when_the_buffer_is_too_small() {
         let mut small = [0; MEMBER_BYTES - 1];
         assert_eq!(Codec.encode_member(&Member::alive(identity(1)), &mut small[..]), Err(CodecError::Full));
         let header = Header { src: identity(1), src_incarnation: 0, dst: identity(2), message: Message::Gossip };

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_standstill_counts_by_its_length() {
+    fn a_stall_raises_the_score_according_to_its_duration() {
         for (millis, score) in [(150, 1), (400, 2), (2_000, 6), (60_000, SCORE_MAX)] {
             let mut health = Health::default();
             health.record_stall(Duration::from_millis(millis));
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_raises_and_hearing_lowers() {
+    fn silent_periods_raise_the_score_and_responses_lower_it() {
         let mut health = Health::default();
         (0..20).for_each(|_| health.period(false, 2));
         assert_eq!(health.score(), SCORE_MAX);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_other_may_be_dead() {
+    fn silence_of_the_only_peer_does_not_raise_the_score() {
         let mut health = Health::default();
         (0..20).for_each(|_| health.period(false, 1));
         assert_eq!(health.score(), 0);

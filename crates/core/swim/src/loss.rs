@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_follow_the_loss_both_ways() {
+    fn copy_count_rises_and_falls_with_packet_loss() {
         let mut loss = Loss::of_ring();
         for (percent, copies) in [(0, 1), (1, 1), (10, 2), (30, 3), (14, 3), (5, 2), (0, 1)] {
             settle(&mut loss, percent, 5);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn between_rise_and_fall_nothing_swings() {
+    fn copy_count_does_not_oscillate_between_thresholds() {
         let mut loss = Loss::of_ring();
         settle(&mut loss, 30, 5);
         let mut changes = 0;
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_what_the_other_measured() {
+    fn reported_loss_matches_the_loss_measured_by_the_peer() {
         let (mut measured, mut told) = (Loss::of_peer(), Loss::of_ring());
         settle(&mut measured, 50, 5);
         (0..1_000).for_each(|_| told.record_byte(measured.as_byte()));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_told_apart_and_the_missing_ones_counted() {
+    fn duplicates_are_detected_and_missing_copies_are_counted() {
         assert_eq!(lost(&[(1, 2), (1, 2), (2, 2), (2, 2), (3, 2)]), (vec![true, false, true, false, true], 0));
         assert_eq!(lost(&[(1, 2), (2, 2), (4, 2)]).1, 4, "one of 1, one of 2, both of 3");
         assert_eq!(lost(&[(1, 1), (3, 1), (2, 1), (2, 1)]).0, vec![true, true, true, false], "late is not twice");

@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_goes_leaves_the_order_of_the_others_and_load_is_spread() {
+    fn relay_ranking_is_stable_on_removal_and_spreads_load() {
         let all = || (1..=20).map(Uid::from_u128);
         let before = ranked("west", all());
         let after = ranked("west", all().filter(|node| *node != before[0]));

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_that_hardly_differ_are_cut_in_the_middle() {
+    fn nearly_equal_hashes_are_split_evenly() {
         let mut part: Vec<(u64, Uid)> = (0..1_000).map(|number| (7, Uid::from_u128(number))).collect();
         part[0].0 = 6;
         let mut rings = Vec::new();

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_says_what_it_cannot_do() {
+    fn a_schedule_reports_why_it_is_idle_or_skips_systems() {
         let disks = json!({"data": {"pool": "default", "volume": "data"}});
         let (web, proxy) = (system("web", json!({"disks": disks})), system("proxy", json!({})));
         let app = system("app", json!({"type": "container", "disks": disks}));

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_and_files_are_assigned_to_their_volume() {
+    fn block_nodes_and_files_are_attributed_to_the_original_or_the_copy() {
         let disk = MirroredDisk { slot: 1, top: -2, has_variables: true };
         let cases = [
             (

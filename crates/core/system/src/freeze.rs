@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_with_many_past_snapshots_does_not_use_the_descriptor_set_of_another() {
+    fn descriptor_sets_of_disks_do_not_collide_after_many_snapshots() {
         let file = |set, name: &str| GivenFile { set, fd: 0, name: name.into() };
         let has = Hardware {
             nodes: vec![BlockNode { name: "disk1.-100".into(), size_bytes: 1 }],

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_card_keeps_its_place_and_its_functions() {
+    fn a_pci_device_keeps_its_slot_and_functions() {
         let line = pci_arguments(&[(10, vec!["0000:41:00.0".into(), "0000:41:00.1".into()])]).join(" ");
         let expected = "\
             -device pcie-root-port,id=port8,chassis=16,slot=8,hotplug=off,multifunction=on,addr=0x19.0 \

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_stay() {
+    fn retention_keeps_the_newest_snapshots() {
         let schedule: Name = "nightly".parse().expect("a name");
         let taken = name(&schedule, WallTime(1_795_296_892_345)).expect("it fits");
         assert_eq!(taken.as_str(), "nightly-20261121213452");

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_means_the_system_of_this_cluster() {
+    fn a_name_resolves_to_the_system_of_this_cluster_by_default() {
         let all = [backup(OWN, 1, 1, 1), backup(OTHER, 2, 9, 2)];
         assert_eq!(meant(&all, &[(1, "db")], None).as_deref(), Ok("1.1"));
         assert_eq!(meant(&all, &[], None).as_deref(), Ok("1.1"));
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_former_name_of_a_system_does_not_mean_its_backups() {
+    fn the_former_name_of_a_system_does_not_resolve_to_its_backups() {
         let said = meant(&[backup(OWN, 1, 1, 1)], &[(1, "ledger")], None).expect_err("it was renamed");
         assert!(said.ends_with("nas/ledger"), "{said}");
     }

@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_written_as_protobuf_has_them() {
+    fn fields_use_protobuf_encoding() {
         assert_eq!(field(1, b"ab"), [0x0a, 2, b'a', b'b']);
         let long = field(2, &[7; 300]);
         assert_eq!((&long[..3], long.len()), (&[0x12, 0xac, 0x02][..], 303));

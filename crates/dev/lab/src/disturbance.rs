@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_name_what_does_not_arrive() {
+    fn cuts_and_losses_generate_drop_rules() {
         let dir = std::env::temp_dir();
         let all: Vec<Member> = names(1..=2)
             .into_iter()

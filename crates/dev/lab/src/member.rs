@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_they_are_written() {
+    fn member_names_round_trip() {
         assert_eq!("n7".parse::<MemberName>().expect("a name").to_string(), "n7");
         for bad in ["7", "n0", "n33", "n", "node1", ""] {
             assert!(bad.parse::<MemberName>().is_err(), "{bad}");

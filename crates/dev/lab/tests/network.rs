@@ -97,7 +97,7 @@ fn share(lab: &Lab) -> Result<usize> {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn cuts_losses_and_silence_do_what_they_say_and_heal() {
+fn partitions_loss_and_silence_take_effect_and_can_be_healed() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut wired = LabGuard::new(dir.path(), 3, 2).expect("wired");
     let all = ["n1>n2", "n1>n3", "n2>n1", "n2>n3", "n3>n1", "n3>n2"];
@@ -121,7 +121,7 @@ fn cuts_losses_and_silence_do_what_they_say_and_heal() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_domain_hears_its_own_multicast_alone() {
+fn multicast_stays_within_its_domain() {
     let dir = tempfile::tempdir().expect("a directory");
     let wired = LabGuard::new(dir.path(), 3, 2).expect("wired");
     let sockets: Vec<UdpSocket> = wired
@@ -145,7 +145,7 @@ fn a_domain_hears_its_own_multicast_alone() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn two_labs_never_meet_and_nothing_is_left() {
+fn labs_are_isolated_and_cleaned_up() {
     let (one, other) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     let first = LabGuard::new(one.path(), 2, 1).expect("wired");
     let second = LabGuard::new(other.path(), 2, 1).expect("wired");

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_is_header_name_and_content_each_padded() {
+    fn an_entry_has_a_padded_header_name_and_content() {
         let mut archive = Archive::new();
         archive.file("a", 0o644, b"hello");
         let bytes = archive.bytes;

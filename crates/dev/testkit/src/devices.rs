@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_frameworks_record_is_read() {
+    fn parses_the_device_record_of_the_framework() {
         let text = r#"{"version":1,"/dev/net/tun":{"uid":0,"gid":5,"mode":384}}"#;
         let devices = parse(text).expect("a record");
         assert_eq!(

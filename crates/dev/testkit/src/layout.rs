@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_directories_keep_their_sockets_elsewhere() {
+    fn sockets_move_to_run_when_the_directory_path_is_long() {
         let root = std::env::temp_dir().join(format!("acp-layout-{}", std::process::id()));
         let near = Layout::new(&root.join("a"), Path::new("bin")).expect("a layout");
         assert_eq!(near.run(), near.dir().join("run"));

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_back_as_they_were() {
+    fn lines_round_trip() {
         let subject = || Subject::new("network", "n1");
         let lines = [
             Line::Try(subject(), Some("nat=true".into())),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_is_there_and_stays_away() {
+    fn lost_acknowledged_writes_and_deletes_are_detected() {
         let before =
             ["try network a on", "ack network a on", "try network b on", "ack network b on", "ack network b -"];
         assert_eq!(ledger(&[&before[..], &["have network a on"]].concat()).settle(), Vec::<String>::new());
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_only_asked_for_may_have_happened_or_not() {
+    fn an_unacknowledged_change_may_have_either_outcome() {
         let asked = ["ack network a on", "try network a off"];
         for found in ["have network a on", "have network a off"] {
             assert_eq!(ledger(&[&asked[..], &[found]].concat()).settle(), Vec::<String>::new());

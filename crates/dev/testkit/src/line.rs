@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_stays_one() {
+    fn quoting_preserves_a_single_shell_word() {
         let said = Command::new("sh").arg("-c").arg(format!("printf %s {}", quoted("a 'b' $HOME \\"))).output();
         assert_eq!(said.expect("sh is there").stdout, b"a 'b' $HOME \\");
     }

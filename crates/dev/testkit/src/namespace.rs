@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root; run `cargo xtask test`"]
-    fn a_namespace_comes_with_its_loopback_and_goes_without_a_trace() {
+    fn a_namespace_has_a_working_loopback_and_is_removed_cleanly() {
         let namespace = Namespace::named(&format!("acp-test-{}", std::process::id()));
         namespace.ensure().expect("made");
         namespace.ensure().expect("there");

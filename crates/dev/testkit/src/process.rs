@@ -113,13 +113,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_with_parentheses_do_not_confuse() {
+    fn parses_process_names_with_parentheses() {
         let stat = "42 (a) S b) S 1 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 98765 1 2";
         assert_eq!(state_and_start(stat), Some(('S', 98765)));
     }
 
     #[test]
-    fn this_process_is_alive_and_another_start_is_not() {
+    fn liveness_check_compares_the_start_time() {
         let pid = i32::try_from(std::process::id()).expect("small");
         let own = Identity::of(pid).expect("alive");
         assert!(own.is_alive());

@@ -150,7 +150,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(10);
 
     #[test]
-    fn a_program_has_a_terminal_of_its_own() {
+    fn a_program_runs_in_its_own_terminal() {
         let script =
             "tty >/dev/null && stty size && read line && echo got-$line && stty raw -echo && echo raw && read -r end";
         let mut terminal = Terminal::run(std::path::Path::new("sh"), &["-c", script], &[]).expect("a shell");

@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root; run `cargo xtask test`"]
-    fn everybody_reaches_what_lies_in_a_closed_directory() {
+    fn the_view_exposes_only_selected_paths_of_a_private_directory() {
         let closed = PathBuf::from(format!("/tmp/acp-view-{}", std::process::id()));
         let (open, secret) = (closed.join("a/open"), closed.join("a/secret"));
         fs::create_dir_all(&open).expect("a directory");

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_that_never_holds_fails_with_what_was_seen_last() {
+    fn a_timeout_reports_the_last_observed_state() {
         let mut looks = 0;
         let error = wait_for("a miracle", Duration::from_millis(50), || look(&mut looks)).expect_err("it cannot hold");
         assert!(looks > 1, "one look");
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_their_bound() {
+    fn poll_interval_grows_to_its_maximum() {
         let mut wait = Wait::start("a miracle", Duration::from_secs(1_000));
         let pauses = [(); 7].map(|()| wait.next_pause("nothing").expect("there is time").as_millis());
         assert_eq!(pauses, [1, 2, 4, 8, 16, 20, 20]);
@@ -116,7 +116,7 @@ mod tests {
 
     #[cfg(feature = "tokio")]
     #[test]
-    fn it_is_the_same_where_looks_are_awaited() {
+    fn async_wait_behaves_like_blocking_wait() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         let mut looks = 0;
         let limit = Duration::from_millis(50);

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_benchmarks_are_those_of_the_promises() {
+    fn benchmarks_match_the_promises_page() {
         let page = fs::read_to_string(workspace().join(promises::PAGE)).unwrap();
         let limits = page.lines().skip_while(|line| !line.starts_with("| figure | limit |")).skip(2);
         let cells = limits.map_while(|line| line.rsplit('|').nth(1));

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_start_leaves_no_package_half_configured() {
+    fn package_configuration_succeeds_when_the_node_fails_to_start() {
         let said = staged("FAIL=acpctl script postinst configure");
         assert!(said.contains("acpctl service restart --outdated goes on"), "{said}");
         let said = staged("FAIL='systemctl systemd-tmpfiles deb-systemd-invoke' script postinst configure");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_purge_keeps_what_systems_have_written_and_nothing_else() {
+    fn purge_keeps_only_the_data_of_systems() {
         let purge = "mkdir -p $(dirname $root/$file $root/var/lib/acp/hub/x)
             touch $root/$file $root/var/lib/acp/hub/authority.key
             script postrm purge

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn each_place_exists_once() {
+    fn each_insertion_point_exists_exactly_once() {
         for (path, before, _line) in PLACES {
             let text = fs::read_to_string(workspace().join(path)).expect(path);
             assert_eq!(text.matches(before).count(), 1, "{path}: {before:?}");

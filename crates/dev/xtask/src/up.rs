@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_greeting_is_found_among_escapes() {
+    fn the_greeting_is_found_among_escape_sequences() {
         let console = "\u{1b}c\u{1b}[?7l\r\nWelcome to ACP: demo is up at 10.77.0.11\r\n\u{1b}[6ndemo:/root# ";
         let (greeting, address) = greeting_in(console).expect("it is there");
         assert_eq!(greeting, "Welcome to ACP: demo is up at 10.77.0.11");

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tail_keeps_the_end() {
+    fn tail_keeps_the_last_bytes() {
         let mut tail = Tail::default();
         tail.push(&[b'a'; STDERR_BYTES_KEPT]);
         tail.push(b"why\n");

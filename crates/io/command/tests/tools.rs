@@ -29,7 +29,7 @@ async fn wait_gone(pid: &str) {
 }
 
 #[tokio::test]
-async fn input_output_and_status_come_through() {
+async fn stdin_stdout_stderr_and_exit_status_are_passed_through() {
     let output = shell("cat; echo oops >&2; exit 3").stdin("hello").run().await.expect("runs");
     assert_eq!(output.stdout, b"hello");
     assert_eq!(output.stderr, "oops");
@@ -122,7 +122,7 @@ async fn progress_comes_line_by_line() {
 }
 
 #[tokio::test]
-async fn it_runs_where_it_is_told() {
+async fn runs_in_the_given_working_directory() {
     let output = Command::new("pwd").directory("/usr").run_ok().await.expect("runs");
     assert_eq!(output.text(), "/usr\n");
     assert_eq!(Command::new("cat").run_ok().await.expect("runs").text(), "", "no standard input unless given");

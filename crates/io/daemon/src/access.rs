@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn root_named_daemons_and_readers_pass_and_nobody_else() {
+    fn only_root_listed_daemons_and_read_access_are_allowed() {
         assert_eq!(caller(0).check("m", INTERNAL), Ok(()));
         assert_eq!(caller(61005).check("m", INTERNAL), Ok(()));
         let read = Access { scope: Scope::Read, callers: &[] };
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_principal_has_its_own_rights_and_none_of_who_names_it() {
+    fn a_principal_does_not_inherit_the_rights_of_the_forwarding_caller() {
         const SCOPES: [Scope; 6] =
             [Scope::Send, Scope::Read, Scope::Operate, Scope::Write, Scope::Admin, Scope::Internal];
         for (has, needs) in SCOPES.iter().flat_map(|has| SCOPES.iter().map(move |needs| (*has, *needs))) {
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn another_nodes_daemon_may_do_what_names_it_and_look() {
+    fn a_remote_daemon_may_only_read_or_call_methods_that_list_it() {
         let may = |noun: &str, scope, callers| {
             let mut caller = caller(0);
             let node = principal(PrincipalKind::Node, None).principal.expect("it acts for one");

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_owner_takes_all_and_uses_are_given_back() {
+    fn quota_limits_each_owner_and_permits_are_released_on_drop() {
         let quota = Quota::default();
         let mut held = Vec::new();
         let mut fill = |owner| loop {

@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failures_are_retried_with_longer_pauses_and_triggers_are_collected() {
+    async fn failures_are_retried_with_backoff_and_triggers_are_coalesced() {
         let context = context();
         let pace = Pace::every(s(60)).gather(s(2)).retry(s(5), s(12));
         let mut names = context.reconciler("names", pace);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn health_names_a_desired_state_that_is_not_reached_for_some_time() {
+    async fn health_reports_a_reconciler_that_keeps_failing_or_hangs() {
         let context = context();
         let (mut names, mut zones) = (
             context.reconciler("names", Pace::every(s(60)).impatient()),

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_that_the_log_repeats_is_named_until_it_stays_away() {
+    fn a_repeated_failure_is_reported_until_it_stops() {
         let (failures, begun) = (RepeatedFailures::default(), BootInstant::from_millis(1_000_000));
         let note = |seconds, cause: &str| {
             failures.note(begun + Duration::from_secs(seconds), "cannot renew".to_owned(), cause.to_owned());
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_told_apart_by_their_objects_and_nonsense_of_others_does_not_count() {
+    fn failures_are_tracked_per_object_and_rejected_calls_are_ignored() {
         let failures = RepeatedFailures::default();
         let subscriber = tracing_subscriber::Registry::default().with(failures.clone());
         tracing::subscriber::with_default(subscriber, || {

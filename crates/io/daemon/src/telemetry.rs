@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_and_filters_are_read_and_the_rest_is_refused() {
+    fn valid_log_filters_parse_and_invalid_ones_are_rejected() {
         for good in ["off", "info", "TRACE", "info,acp_cluster=debug", "warn,acp_io_daemon::server=trace"] {
             parse_filter(good).unwrap_or_else(|error| panic!("{error}"));
         }

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_lie_in_their_scopes_and_differ_between_clusters() {
+    fn multicast_groups_are_in_scope_and_differ_between_clusters() {
         let (v4, v6) = (IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST));
         for cluster in (0..1_000).map(Uid::from_u128) {
             let IpAddr::V4(group) = group_address(cluster, v4) else { panic!("it is of IPv4") };

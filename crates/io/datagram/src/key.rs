@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_never_shows_its_secret_and_takes_the_callers_copy() {
+    fn a_key_redacts_its_secret_and_zeroes_the_input() {
         let mut secret = [0xa5; SECRET_BYTES];
         let key = GroupKey::new(7, &mut secret);
         assert_eq!(secret, [0; SECRET_BYTES]);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_life_is_greater_whatever_was_drawn() {
+    fn a_later_run_id_is_greater_regardless_of_its_random_part() {
         assert!(RunId::of(8, 0) > RunId::of(7, u64::MAX));
         assert_eq!(RunId::from_bytes(RunId::of(3, 4).to_bytes()), RunId::of(3, 4));
         assert_ne!(RunId::begin(5).expect("random"), RunId::begin(5).expect("random"));

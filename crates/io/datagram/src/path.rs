@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_byte_means_one_thing() {
+    fn path_and_channel_bytes_round_trip() {
         let mut known = 0;
         for byte in 0..=u8::MAX {
             if let (path, Some(channel)) = of_byte(byte) {

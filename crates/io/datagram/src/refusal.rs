@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reason_has_its_place_and_its_word() {
+    fn each_reason_has_a_unique_index_and_name() {
         for (place, refusal) in Refusal::ALL.into_iter().enumerate() {
             assert_eq!(refusal as usize, place);
         }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn one_line_for_each_reason_and_sender_in_a_window() {
+    fn logs_once_per_reason_and_sender_in_each_window() {
         let (mut refusals, start) = (Refusals::default(), BootInstant::from_millis(5));
         let (one, other) = (Some(Uid::from_u128(1)), Some(Uid::from_u128(2)));
         assert!(refusals.is_to_be_logged(start, Refusal::Forged, one));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn invented_senders_get_no_more_lines_than_the_bound() {
+    fn spoofed_senders_cannot_exceed_the_log_limit() {
         let (mut refusals, start) = (Refusals::default(), BootInstant::from_millis(5));
         let mut lines = |at: BootInstant, first: u128| {
             let senders = (first..first + 1_000).map(|sender| Some(Uid::from_u128(sender)));

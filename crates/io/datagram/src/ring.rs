@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_opened_with_at_once_and_sealed_with_when_it_is_activated() {
+    fn a_new_key_decrypts_immediately_and_encrypts_after_activation() {
         let mut ring = ring(&[1, 2]);
         assert_eq!((ring.sealing().number(), ring.newest()), (1, 2));
         assert!(ring.holds(1) && ring.holds(2));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn two_keys_are_held_and_the_rest_is_told_older_from_newer() {
+    fn two_keys_are_kept_and_others_are_reported_as_older_or_newer() {
         let ring = ring(&[1, 2, 3]);
         assert_eq!(ring.find(1).expect_err("gone"), Refusal::OlderKey);
         assert_eq!(ring.find(4).expect_err("not here yet"), Refusal::NewerKey);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_older_or_another_secret_changes_nothing() {
+    fn installing_a_known_older_or_conflicting_key_changes_nothing() {
         let mut ring = ring(&[4, 6]);
         assert_eq!(ring.install(key(6)), Ok(false));
         assert_eq!(ring.install(key(4)), Ok(false));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn retiring_the_key_that_is_sealed_with_activates_the_newest() {
+    fn retiring_the_active_key_activates_the_newest() {
         let mut ring = ring(&[1, 2]);
         ring.retire_previous();
         assert_eq!(ring.sealing().number(), 2);

@@ -55,7 +55,7 @@ mod tests {
     proptest! {
         /// Compares the window with a set of all used counters.
         #[test]
-        fn it_says_what_a_set_of_all_counters_would(
+        fn the_window_behaves_like_a_set_of_all_counters(
             start in prop_oneof![0..3_u64, any::<u64>().prop_map(|start| start / 2)],
             steps in proptest::collection::vec(prop_oneof![0..70_u64, 0..2_000_u64, any::<u64>()], 1..200),
             backs in proptest::collection::vec(0..1_200_u64, 200),

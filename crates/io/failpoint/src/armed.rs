@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_point_fires_when_it_was_passed_as_often_as_asked() {
+    fn a_failpoint_fires_after_the_configured_number_of_hits() {
         let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join("a.b.c"), "error 3").expect("written");
         look(dir.path(), "a.b.c").expect("the first time");
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_fires_once_and_leaves_a_trace() {
+    fn a_failpoint_fires_once_and_hits_are_traced() {
         let dir = tempfile::tempdir().expect("a directory");
         look(dir.path(), "a.b.c").expect("nothing was asked for");
         fs::write(dir.path().join("trace"), "").expect("written");

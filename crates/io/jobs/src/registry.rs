@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn one_job_per_object_and_its_end_is_kept() {
+    fn one_job_runs_per_object_and_its_result_is_persisted() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (jobs, interrupted) = open(directory.path());
         assert!(interrupted.is_empty());
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn growing_numbers_are_no_steps() {
+    fn changing_progress_numbers_are_not_a_new_step() {
         assert!(is_next_step("", "copying"));
         assert!(is_next_step("copying, 1.5 GiB so far", "checking"));
         assert!(!is_next_step("copying, 1.5 GiB so far", "copying, 12 GiB so far"));
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_job_comes_back_with_its_detail() {
+    fn an_interrupted_job_is_recovered_with_its_detail() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (jobs, _) = open(directory.path());
         let job = jobs.begin("image-import", Kind::Image, "i", Value::Null, true).expect("nothing runs");
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_a_newer_version_is_refused_and_left_alone() {
+    fn a_file_of_a_newer_version_is_rejected_and_not_modified() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (jobs, _) = open(directory.path());
         let job = jobs.begin("x", Kind::System, "a", Value::Null, false).expect("nothing runs");
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn cancelling_is_refused_where_it_cannot_be_done() {
+    fn only_cancellable_jobs_can_be_cancelled() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (jobs, _) = open(directory.path());
         let job = jobs.begin("x", Kind::System, "a", Value::Null, false).expect("nothing runs");
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn ended_jobs_are_forgotten_beyond_the_bound() {
+    fn finished_jobs_beyond_the_limit_are_pruned() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (jobs, _) = open(directory.path());
         for number in 0..ENDED_MAX + 3 {

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn rings_at_its_instant_and_at_once_for_a_past_one() {
+    async fn fires_at_its_deadline_and_immediately_for_a_past_one() {
         let alarm = Alarm::new().expect("the kernel has timers");
         let at = boot_now() + Duration::from_millis(30);
         alarm.set(Some(at)).expect("set");

@@ -73,7 +73,7 @@ fn members_are_counted_measured_and_killed_with_their_children() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn the_caller_has_a_group_too() {
+fn adopt_self_moves_the_caller_into_a_group() {
     let folder = Folder::open("own");
     let before = std::fs::read_to_string("/proc/self/cgroup").expect("readable");
     let own = folder.cgroups.adopt_self("own").expect("entered");

@@ -57,7 +57,7 @@ mod tests {
     use crate::{inspect_write_ahead_log, schema};
 
     #[test]
-    fn a_log_stays_in_its_reserve_and_is_read_from_there() {
+    fn the_wal_stays_within_its_preallocated_size_and_is_recoverable() {
         let directory = tempfile::tempdir().expect("a directory");
         let log = directory.path().join(schema::LOG_FILE);
         let connection = schema::open_writer(schema::SYSTEM_VFS, directory.path()).expect("a new database");

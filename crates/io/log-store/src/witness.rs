@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_witness_is_believed_whole_or_set_aside() {
+    fn a_corrupt_witness_is_never_trusted() {
         let directory = tempfile::tempdir().expect("a directory");
         assert_eq!(read(directory.path(), chain).expect("readable"), None, "a missing one is fine");
         let good = format(chain, 7, &[9; 32]);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_witness_of_a_newer_version_is_left_alone() {
+    fn a_witness_of_a_newer_version_is_rejected_and_kept() {
         let directory = tempfile::tempdir().expect("a directory");
         fs::write(path(directory.path()), "acp-witness 2 whatever").expect("written");
         let error = read(directory.path(), chain).expect_err("newer");

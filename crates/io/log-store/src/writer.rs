@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_changes_nothing_and_passes() {
+    fn an_append_on_a_full_disk_changes_nothing_and_can_be_retried() {
         let directory = tempfile::tempdir().expect("a directory");
         let connection = schema::open_writer(schema::SYSTEM_VFS, directory.path()).expect("a new database");
         let mut writer = writer(directory.path(), connection);

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_off_message_is_unknown() {
+    fn a_truncated_message_is_unknown() {
         let whole = unreadable_link();
         assert_eq!(read(NEW_LINK, &whole[..7]), RouteMessage::Unknown);
         assert_eq!(read(9999, &whole), RouteMessage::Unknown);
@@ -128,7 +128,7 @@ mod tests {
 
     /// The first two bytes of the input are the type of the message, the rest is its payload.
     #[test]
-    fn any_message_is_taken_and_says_which_link_it_is_about() {
+    fn arbitrary_messages_parse_and_unknown_links_keep_their_index() {
         acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "route", |input| {
             let Some((kind, payload)) = input.split_first_chunk::<2>() else { return };
             let kind = u16::from_ne_bytes(*kind);

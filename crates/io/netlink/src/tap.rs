@@ -98,13 +98,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_request_has_the_size_of_the_kernels() {
+    fn the_request_layout_matches_ifreq() {
         assert_eq!(size_of::<InterfaceRequest>(), size_of::<nix::libc::ifreq>());
         assert_eq!(std::mem::offset_of!(InterfaceRequest, flags), NAME_SIZE);
     }
 
     #[test]
-    fn names_that_the_kernel_would_read_otherwise_are_refused() {
+    fn invalid_tap_names_are_rejected() {
         for bad in ["", "sixteen-bytes-xx", "tap%d", "a\0b"] {
             assert!(matches!(open_tap(bad), Err(TapError::BadName(name)) if name == bad), "{bad}");
         }

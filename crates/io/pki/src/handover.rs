@@ -70,7 +70,7 @@ mod tests {
     const CLUSTER: Uid = Uid::from_u128(0xc1);
 
     #[test]
-    fn what_one_controller_hands_over_signs_at_the_next() {
+    fn an_exported_authority_can_be_installed_on_another_controller() {
         let (first, second) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
         assert!(Authority::export(first.path()).expect("readable").is_none());
         let made = Authority::ensure(first.path(), CLUSTER, UnixTime::now()).expect("made");
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_together_leaves_nothing_behind() {
+    fn a_failed_install_leaves_no_files() {
         let (first, second) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
         Authority::ensure(first.path(), CLUSTER, UnixTime::now()).expect("made");
         let text = Authority::export(first.path()).expect("readable").expect("there");

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_spelling_only() {
+    fn only_the_canonical_form_parses() {
         let identity = NodeIdentity { cluster: Uid::from_u128(0xa1), node: Uid::from_u128(0xb2) };
         let uri = identity.to_string();
         assert_eq!(uri.parse::<NodeIdentity>().expect("its own"), identity);

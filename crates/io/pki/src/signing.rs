@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_holder_of_the_key_signs_and_only_what_was_signed_counts() {
+    fn a_signature_verifies_only_for_its_key_and_message() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("checkpoint.key");
         let key = CheckpointKey::ensure(&path).expect("a new key");

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_told_apart() {
+    fn decodes_each_message_type() {
         let bytes = concat!(
             "{\"QMP\": {\"version\": {\"qemu\": {\"micro\": 2, \"minor\": 1, \"major\": 9}, \"package\": \"x\"}, \"capabilities\": [\"oob\"]}}\r\n",
             "{\"return\": {}, \"id\": 7}\r\n\r\n",
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_may_come_in_any_pieces() {
+    fn a_message_can_be_split_at_any_byte() {
         let bytes = b"{\"return\": 1, \"id\": 1}\r\n{\"return\": 2, \"id\": 2}\r\n";
         for cut in 0..bytes.len() {
             let mut decoder = Decoder::default();
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_line_is_refused_and_memory_is_given_back() {
+    fn an_oversized_line_is_rejected_and_the_buffer_shrinks() {
         let mut decoder = Decoder::default();
         decoder.push(&vec![b' '; MESSAGE_BYTES_MAX]);
         assert!(matches!(decoder.next_message(), Ok(None)));

@@ -60,6 +60,6 @@ impl StoreBuilder<Types, Log, Applier<Counter>, TempDir> for Builder {
 }
 
 #[test]
-fn the_store_is_as_openraft_wants_it() {
+fn the_store_passes_the_openraft_test_suite() {
     Suite::test_all(Builder).expect("conforms");
 }

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn elections_take_longer_while_they_fail_and_are_quick_again_after_a_leader_that_lasts() {
+    fn election_timeout_backs_off_and_resets_after_a_stable_leader() {
         let (lease, begin) = (Duration::from_secs(1), Instant::now());
         let mut pace = Pace::new(lease);
         pace.observe(begin, 7, false);

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pauses_double_up_to_their_maximum_and_start_again() {
+    async fn backoff_doubles_up_to_the_maximum_and_resets() {
         let ms = Duration::from_millis;
         let mut backoff = Backoff::new(ms(1), ms(3));
         let mut next = Vec::new();

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_routes_used_last_are_kept_with_a_few_conversations_each() {
+    async fn the_pool_evicts_the_oldest_routes_and_limits_connections_per_route() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("s");
         let listener = UnixListener::bind(&path).expect("bound");

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_private_file_with_a_key_is_read_and_nothing_else() {
+    fn only_a_private_regular_file_with_a_valid_key_is_accepted() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("key");
         assert_eq!(read(&path), Ok(None));

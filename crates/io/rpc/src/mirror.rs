@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_holds_until_everything_was_told_anew_without_it() {
+    fn objects_are_kept_until_a_resync_completes_without_them() {
         let mut mirror = Mirror::new(Client::new("/nowhere"), vec![Kind::Network]);
         mirror.take(event(WatchChange::Put, Some(json!("10.77.0.1/24"))));
         assert!(!mirror.is_whole());

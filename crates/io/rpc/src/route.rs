@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_here_for_certain_goes_to_the_socket() {
+    fn only_calls_known_to_be_local_bypass_the_agent() {
         let here: Name = "n1".parse().expect("a name");
         let secret = Secret::new("acpk.77");
         let asks = |service: &str, node: Option<&str>, key: Option<Key>, here: Option<&Name>| {

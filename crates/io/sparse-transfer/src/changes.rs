@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn changes_arrive_as_they_were_sent_up_to_their_end() {
+    async fn changes_are_forwarded_unmodified_up_to_the_end_marker() {
         let (change, silence) = (ChangeHeader { offset: 1 << 40, zeros: 7, bytes: 3 }, Duration::from_secs(10));
         let sent = [&change.to_bytes()[..], b"abc", &ChangeHeader::END.to_bytes(), b"more"].concat();
         let mut passed = Vec::new();

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn holes_and_zeros_do_not_travel() {
+    fn holes_and_zeros_are_not_transferred() {
         let file = sparse();
         let next = |position| next_piece(&file, position, 9 * PIECE + 7).expect("read");
         let (header, read) = next(0);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_arrives_is_what_was_sent() {
+    async fn the_received_file_equals_the_sent_file() {
         let (source, target) = (sparse(), Arc::new(tempfile::tempfile().expect("a file")));
         let (near, far) = tokio::io::duplex(4096);
         let silence = Duration::from_secs(10);

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_are_read_as_they_were_written_and_no_piece_is_too_long() {
+    fn headers_round_trip_and_oversized_pieces_are_rejected() {
         let header = PieceHeader { holes: 3, bytes: 512 };
         assert_eq!(PieceHeader::parse(header.to_bytes()), Some(header));
         assert_eq!(header.length(), (3 << 20) + 512);

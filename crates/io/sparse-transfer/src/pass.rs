@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_receiver_may_pause_for_longer_than_a_sender() {
+    async fn the_sender_timeout_does_not_apply_to_a_slow_receiver() {
         let (end, silence) = (PieceHeader { holes: 0, bytes: 0 }.to_bytes(), Duration::from_millis(1));
         let (to, _unread) = tokio::io::duplex(1);
         let passed = timeout(silence * 100, pass(&end[..], to, silence, |_bytes| Ok(()))).await;

@@ -100,7 +100,7 @@ mod tests {
     const SILENCE: Duration = Duration::from_secs(10);
 
     #[tokio::test]
-    async fn a_file_is_the_same_after_it_was_cut_and_joined() {
+    async fn a_file_is_unchanged_after_splitting_and_joining() {
         let mut file = vec![0; 5 * PIECE_BYTES + 7];
         (file[3], file[3 * PIECE_BYTES]) = (b'x', b'y');
         for length in [0, 7, 2 * PIECE_BYTES, 5 * PIECE_BYTES, file.len()] {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_sends_nothing_is_given_up() {
+    async fn a_silent_sender_times_out() {
         let (_silent, from) = tokio::io::duplex(1);
         let given_up = cut(from, tokio::io::sink(), Duration::from_millis(1)).await;
         assert!(matches!(given_up, Err(TransferError::Sender(error)) if error.kind() == io::ErrorKind::TimedOut));

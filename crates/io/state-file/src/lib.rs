@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn each_content_is_read_set_aside_or_refused() {
+    fn read_distinguishes_valid_damaged_and_newer_records() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("a.json");
         let cases: [(&[u8], Result<bool, bool>); 8] = [
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_record_is_named_and_left_alone() {
+    fn a_newer_record_is_reported_and_not_modified() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("a.json");
         let before = to_bytes(2, &record()).expect("JSON");
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_gives_its_records_and_sets_damage_aside() {
+    fn read_all_returns_valid_records_and_quarantines_damaged_ones() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name);
         fs::write(path("a.json"), to_bytes(1, &record()).expect("JSON")).expect("written");

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_replaced_as_a_whole_and_nothing_is_left_next_to_it() {
+    fn replace_is_atomic_and_leaves_no_temporary_file() {
         let directory = tempfile::tempdir().expect("a directory");
         let (path, other) = (directory.path().join("a.key"), directory.path().join("other"));
         symlink(&other, directory.path().join("a.key.new")).expect("left by somebody else");
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn only_another_content_is_a_change() {
+    fn publish_reports_a_change_only_for_different_content() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("resolv.conf");
         let put = |text: &str| publish(&path, text.as_bytes()).expect("written");

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn root_is_known_and_nonsense_is_not() {
+    fn resolves_root_and_returns_none_for_unknown_accounts() {
         assert_eq!(user("root").expect("readable"), Some(User { uid: 0, gid: 0 }));
         assert_eq!(group("root").expect("readable"), Some(0));
         assert_eq!(user("acp-no-such-user").expect("readable"), None);

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_the_manual() {
+    fn parses_standard_capability_names() {
         for name in ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_NET_BIND_SERVICE", "CAP_SYS_ADMIN", "CAP_CHOWN"] {
             assert_eq!(name.parse::<Capability>().expect(name).to_string(), name);
         }

@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_made_and_mended() {
+    fn ensure_directory_creates_it_and_corrects_its_mode() {
         let root = tempfile::tempdir().expect("a directory");
         let path = root.path().join("state");
         for mode in [0o700, 0o711, 0o2770] {
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_in_its_place_is_refused() {
+    fn ensure_directory_rejects_a_symlink() {
         let root = tempfile::tempdir().expect("a directory");
         let link = root.path().join("link");
         std::os::unix::fs::symlink("/etc", &link).expect("made");

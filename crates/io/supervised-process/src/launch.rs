@@ -228,13 +228,13 @@ mod tests {
     }
 
     #[test]
-    fn a_description_survives_the_way() {
+    fn launch_round_trips() {
         assert_eq!(Launch::decode(&sample().encode()), Ok(sample()));
         assert_eq!(Launch::decode(&Launch::default().encode()), Ok(Launch::default()));
     }
 
     #[test]
-    fn what_is_not_one_is_refused_precisely() {
+    fn invalid_input_is_rejected_with_specific_errors() {
         assert_eq!(Launch::decode(b""), Err(DecodeError::CutOff));
         assert_eq!(Launch::decode(b"acp-launch=2\0"), Err(DecodeError::Header));
         assert_eq!(Launch::decode(b"acp-launch=1\0secret=x\0"), Err(DecodeError::Record("secret".into())));
@@ -246,19 +246,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_arguments_survive(arguments in prop::collection::vec("[^\0]{0,20}", 0..8)) {
+        fn arbitrary_arguments_round_trip(arguments in prop::collection::vec("[^\0]{0,20}", 0..8)) {
             let launch = Launch { arguments, ..sample() };
             prop_assert_eq!(Launch::decode(&launch.encode()), Ok(launch));
         }
 
         #[test]
-        fn any_bytes_are_taken_or_refused_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             drop(Launch::decode(&bytes));
         }
     }
 
     #[test]
-    fn what_is_taken_is_written_the_same_way() {
+    fn decoded_input_round_trips_and_errors_hide_values() {
         acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "launch", |bytes| match Launch::decode(bytes) {
             Ok(launch) => {
                 assert!(launch.descriptors <= DESCRIPTORS_MAX);

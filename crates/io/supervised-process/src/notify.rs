@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn messages_come_with_their_sender_also_after_a_rebind() {
+    async fn notifications_carry_the_sender_pid_also_after_a_rebind() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("notify");
         let first = NotifySocket::bind(&path).expect("bound");

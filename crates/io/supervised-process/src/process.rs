@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_end_is_seen_and_a_stranger_is_refused() {
+    async fn detects_exit_and_rejects_a_reused_pid() {
         let mut child = Command::new("sleep").arg("60").spawn().expect("sleep runs");
         let start = procfs::start_time(child.id()).expect("it runs");
         assert!(

@@ -43,14 +43,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn start_times_are_read_whatever_the_command_is_called() {
+    fn parses_the_start_time_for_any_command_name() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 4711 1000 2 18446744073709551615";
         assert_eq!(parse_start_time(stat), Some(4711));
         assert_eq!(parse_start_time("7 (a"), None);
     }
 
     #[test]
-    fn a_program_whose_file_was_replaced_is_told() {
+    fn a_replaced_executable_is_detected() {
         let directory = tempfile::tempdir().expect("a directory");
         let (path, next) = (directory.path().join("sleep"), directory.path().join("next"));
         fs::copy("/bin/sleep", &path).and_then(|_bytes| fs::copy(&path, &next)).expect("copied");
@@ -63,13 +63,13 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_a_start_time_and_a_boot() {
+    fn reads_own_start_time_and_the_boot_id() {
         assert!(start_time(std::process::id()).expect("it runs") > 0);
         assert_eq!(boot_id().expect("proc is mounted").len(), 36);
     }
 
     #[test]
-    fn a_start_time_is_one_of_the_numbers_after_the_name() {
+    fn the_parsed_start_time_is_a_field_after_the_command_name() {
         acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "stat", |bytes| {
             let text = String::from_utf8_lossy(bytes);
             if let Some(time) = parse_start_time(&text) {

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_read_as_written_and_cleared() {
+    fn records_round_trip_and_can_be_cleared() {
         let directory = tempfile::tempdir().expect("a directory");
         let directory = directory.path();
         assert_eq!((StartRecord::read(directory), ExitRecord::read(directory)), (None, None));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_record_is_none() {
+    fn a_damaged_record_reads_as_none() {
         let directory = tempfile::tempdir().expect("a directory");
         fs::write(directory.path().join(PID_FILE), "pid=seven\n").expect("written");
         assert_eq!(StartRecord::read(directory.path()), None);

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reports_are_understood() {
+    fn parses_shim_reports() {
         let report = interpret("started 7 70 6 60\n").expect("well-formed");
         assert_eq!(report, Report { pid: 7, start: 70, shim_pid: 6, shim_start: 60 });
         let refused = interpret("started 7 70 6 60\nfailed cannot run /x: no such file\n").expect_err("it says so");

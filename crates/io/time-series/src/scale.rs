@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_size_is_right_to_a_little() {
+    fn packing_has_a_small_relative_error_at_every_magnitude() {
         assert_eq!(unpack(pack(None)), None);
         assert_eq!(unpack(pack(Some(-1.0))), None);
         assert_eq!(unpack(pack(Some(f64::NAN))), None);

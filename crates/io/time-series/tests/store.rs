@@ -23,7 +23,7 @@ fn cpu(series: &Series) -> Vec<Option<[i64; 2]>> {
 }
 
 #[test]
-fn what_was_measured_is_read_finely_at_first_and_coarsely_for_long() {
+fn recent_samples_have_fine_resolution_and_old_ones_are_downsampled() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("series.sqlite");
     let mut store = Store::open(&path).expect("it opens");
@@ -55,7 +55,7 @@ fn what_was_measured_is_read_finely_at_first_and_coarsely_for_long() {
 }
 
 #[test]
-fn a_clock_that_is_wrong_for_a_while_costs_a_little_history() {
+fn a_temporary_clock_jump_loses_little_history() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut store = Store::open(&folder.path().join("series.sqlite")).expect("it opens");
     let year = 365 * 86_400;
@@ -71,7 +71,7 @@ fn a_clock_that_is_wrong_for_a_while_costs_a_little_history() {
 }
 
 #[test]
-fn an_object_goes_with_its_last_row_and_may_come_back() {
+fn an_object_expires_with_its_last_row_and_can_be_added_again() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("series.sqlite");
     let mut store = Store::open(&path).expect("it opens");
@@ -95,7 +95,7 @@ fn an_object_goes_with_its_last_row_and_may_come_back() {
 }
 
 #[test]
-fn what_cannot_be_written_mixes_up_nobody() {
+fn a_failed_write_does_not_mix_up_objects() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("series.sqlite");
     let mut store = Store::open(&path).expect("it opens");
@@ -119,7 +119,7 @@ fn what_cannot_be_written_mixes_up_nobody() {
 }
 
 #[test]
-fn fields_come_later_and_a_foreign_file_is_left_alone() {
+fn fields_can_be_added_later_and_a_foreign_database_is_rejected() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut store = Store::open(&folder.path().join("series.sqlite")).expect("it opens");
     store.write(BEGIN, &[sample(1.0)]).expect("it writes");

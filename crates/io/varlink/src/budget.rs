@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_greediest_connection_of_a_user_pays_for_the_user() {
+    fn exceeding_the_user_limit_evicts_the_largest_connection_of_that_user() {
         let budget = Budget::new(MAX);
         let [small, large, other] = [budget.open(1), budget.open(1), budget.open(2)];
         small.hold(Purpose::Receiving, 20);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn the_greediest_user_pays_for_all_and_among_equals_the_oldest_connection() {
+    fn exceeding_the_total_limit_evicts_the_oldest_connection_of_the_largest_user() {
         let budget = Budget::new(MAX);
         let greedy: Vec<_> = (0..4).map(|_| budget.open(1)).collect();
         greedy.iter().for_each(|account| account.hold(Purpose::Receiving, 20));
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_longer_held_counts_no_more() {
+    fn released_bytes_no_longer_count() {
         let budget = Budget::new(MAX);
         let account = budget.open(1);
         account.hold(Purpose::Answering, 90);

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_out_as_they_were_sent_however_they_arrive() {
+    fn messages_are_reassembled_from_any_chunk_size() {
         let messages: Vec<Vec<u8>> = [0, 1, 5, 1023, 1024, 5000, 40_000, 3].map(|length| vec![b'x'; length]).into();
         let sent: Vec<u8> = messages.iter().flat_map(|message| message.iter().copied().chain([0])).collect();
         for step in [1, 7, 1000, 4096, sent.len()] {
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_is_exact() {
+    fn the_message_size_limit_is_exact() {
         let mut frames = Frames::new(MAX);
         put(&mut frames, &vec![b'x'; MAX]).expect("as much as may be");
         put(&mut frames, b"\0").expect("its end");
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_the_last_message_taken_is_the_rest() {
+    fn into_rest_returns_the_bytes_after_the_last_message() {
         let mut frames = Frames::new(MAX);
         put(&mut frames, b"call\0raw\0bytes").expect("small");
         assert_eq!(next(&mut frames), Some((b"call".to_vec(), 0)));
@@ -247,7 +247,7 @@ mod tests {
 
     /// The first byte of the input determines the size of the parts in which the rest is received.
     #[test]
-    fn any_stream_in_any_pieces_comes_out_as_what_lies_between_its_ends() {
+    fn any_stream_in_any_chunks_is_split_at_nul_bytes() {
         acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "stream", |input| {
             let Some((step, stream)) = input.split_first() else { return };
             let expected: Vec<&[u8]> = stream.split(|byte| *byte == 0).collect();

@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn room_is_asked_for_when_there_was_none() {
+    async fn write_readiness_is_registered_only_after_a_write_would_block() {
         const EPOLLIN: u32 = 1;
         const EPOLLOUT: u32 = 4;
         let (near, far) = UnixStream::pair().expect("a pair");

@@ -22,7 +22,7 @@ fn bounded<T>(bytes: &[u8], decode: impl FnOnce(&[u8]) -> Result<T, String>) -> 
 }
 
 #[test]
-fn calls_read_as_they_were_written() {
+fn calls_round_trip() {
     check(CRATE, "call", |bytes| {
         let Some(call) = bounded(bytes, IncomingCall::decode) else { return };
         let value: Value = serde_json::from_slice(bytes).unwrap_or_default();
@@ -41,7 +41,7 @@ fn calls_read_as_they_were_written() {
 }
 
 #[test]
-fn replies_read_as_they_were_written() {
+fn replies_round_trip() {
     check(CRATE, "reply", |bytes| {
         let Some(reply) = bounded(bytes, IncomingReply::decode) else { return };
         let again = OutgoingReply {

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn arithmetic_of_a_subnet() {
+    fn computes_netmask_broadcast_and_guest_range() {
         let cidr: Cidr = "10.77.3.9/22".parse().expect("a good address");
         assert_eq!(cidr.to_string(), "10.77.3.9/22");
         assert_eq!(cidr.netmask().to_string(), "255.255.252.0");
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_with_what_to_write_instead() {
+    fn parse_errors_suggest_a_correction() {
         assert_eq!(
             refusal("10.77.0.1"),
             r#""10.77.0.1" lacks the prefix length: write ADDRESS/LENGTH, like 10.77.0.1/24"#
@@ -228,7 +228,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn what_parses_prints_the_same_and_is_a_host_of_its_subnet(address: u32, prefix in 0u8..40) {
+        fn a_parsed_cidr_round_trips_and_is_a_host_of_its_subnet(address: u32, prefix in 0u8..40) {
             let text = format!("{}/{prefix}", Ipv4Addr::from_bits(address));
             if let Ok(cidr) = text.parse::<Cidr>() {
                 proptest::prop_assert_eq!(cidr.to_string(), text);
@@ -238,7 +238,7 @@ mod tests {
         }
 
         #[test]
-        fn subnets_overlap_when_one_holds_the_other(a: u32, b: u32, m in 0u8..33, n in 0u8..33) {
+        fn subnets_overlap_when_one_contains_the_other(a: u32, b: u32, m in 0u8..33, n in 0u8..33) {
             let (a, b) = (Cidr::observed(Ipv4Addr::from_bits(a), m), Cidr::observed(Ipv4Addr::from_bits(b), n));
             let shared = a.network().max(b.network()) <= a.broadcast().min(b.broadcast());
             proptest::prop_assert_eq!(a.overlaps(&b), shared);

@@ -280,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_those_of_a_shell() {
+    fn commands_are_split_like_shell_words() {
         let read = |command: &str| words(command).map(|words| words.join("|"));
         assert_eq!(read("nginx -g 'daemon off;'").as_deref(), Ok("nginx|-g|daemon off;"));
         assert_eq!(read(r#"  sh -c "echo \"a b\" '$x'" a\ b "" "#).as_deref(), Ok(r#"sh|-c|echo "a b" '$x'|a b|"#));

@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rule_that_says_most_is_tried_first() {
+    fn the_most_specific_rule_is_ordered_first() {
         let spec = r#"{"rules": {
             "all": {"action": "drop"}, "https": {"protocol": "tcp", "port": 443}, "tcp": {"protocol": "tcp"},
             "bad": {"action": "drop", "peer": "10.6.6.6"}, "site": {"peer": "10.0.0.0/8"}, "web": {"peer": "web", "port": 80, "protocol": "tcp"},

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_ports_and_perhaps_a_protocol() {
+    fn parses_two_ports_and_an_optional_protocol() {
         for (text, same) in [("2222:22", "2222:22"), ("53:5353/udp", "53:5353/udp"), ("80:80/tcp", "80:80")] {
             assert_eq!(text.parse::<Forward>().expect(text).to_string(), same);
         }

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_with_dots_between_and_nothing_else() {
+    fn accepts_only_valid_dot_separated_labels() {
         for (text, name) in [("acp.internal", "acp.internal"), ("Shop.Example.org", "shop.example.org"), ("a", "a")] {
             assert_eq!(text.parse::<HostName>().expect(text).as_str(), name);
         }

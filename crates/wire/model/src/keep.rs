@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_retention_is_written_as_it_was_read() {
+    fn retention_round_trips() {
         for text in ["7", "1000", "daily=7", "last=3,daily=7,weekly=4,monthly=12,yearly=3"] {
             assert_eq!(text.parse::<Keep>().expect(text).to_string(), text);
         }

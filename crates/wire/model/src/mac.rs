@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn macs_read_back_or_are_refused() {
+    fn macs_round_trip_and_invalid_ones_are_rejected() {
         assert_eq!("52:54:00:AB:cd:0f".parse::<Mac>().map(|mac| mac.to_string()), Ok("52:54:00:ab:cd:0f".to_owned()));
         for bad in
             ["", "52:54:00:ab:cd", "52:54:00:ab:cd:0f:00", "52:54:00:ab:cd:g0", "5254:00:ab:cd:0f", "52:54:00:ab:cd:+f"]

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn merges_as_the_appendix_of_rfc_7396_says() {
+    fn passes_the_rfc_7396_examples() {
         let cases = [
             (json!({"a":"b"}), json!({"a":"c"}), json!({"a":"c"})),
             (json!({"a":"b"}), json!({"b":"c"}), json!({"a":"b","b":"c"})),

@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conditions_choose_among_messages() {
+    fn filter_conditions_match_messages() {
         let body = json!({"severity": "error", "hashrate": 120.5, "gpu": {"heat": 71}, "ok": false});
         let r#type = "m".parse().expect("a name");
         let message = Message { r#type, source: "miner/7".into(), sequence: None, time: None, body };

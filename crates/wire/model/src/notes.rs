@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_are_taken_out_and_filled_in() {
+    fn notes_can_be_stripped_and_defaulted() {
         let (plain, noted) = (json!({"cpus": 1}), json!({"cpus": 1, "notes": {"tags": {"prod": ""}}}));
         assert!(matches!(without_notes(&plain), Cow::Borrowed(_)));
         assert_eq!(*without_notes(&noted), plain);

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subnet_of_either_family_or_a_name() {
+    fn parses_an_ipv4_or_ipv6_subnet_or_a_name() {
         for (text, same, width) in [
             ("10.1.2.3/8", "10.0.0.0/8", 24),
             ("10.1.2.3/32", "10.1.2.3", 0),

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_families_are_read_and_cut_to_their_subnet() {
+    fn parses_both_address_families_and_computes_the_subnet() {
         for (text, same, subnet) in [
             ("10.1.2.3/8", "10.1.2.3/8", "10.0.0.0/8"),
             ("10.1.2.3", "10.1.2.3", "10.1.2.3"),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_of_ipv6_has_hosts_by_their_hardware_address() {
+    fn ipv6_host_addresses_are_derived_from_the_mac() {
         let subnet = Prefix::of_bridge6("[fd00:77::1]/64").expect("an address");
         let host = subnet.host([0x52, 0x54, 0, 0x12, 0x34, 0x56]).expect("it has hosts");
         assert_eq!(host.to_string(), "fd00:77::5054:ff:fe12:3456");
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_the_other_family_is_in_no_subnet() {
+    fn a_subnet_never_contains_an_address_of_the_other_family() {
         let prefix = |text: &str| text.parse::<Prefix>().expect(text);
         let address = |text: &str| text.parse::<IpAddr>().expect(text);
         assert!(prefix("10.0.0.1/24").contains(address("10.0.0.200")));

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_back_in_their_order_however_they_are_cut() {
+    fn frames_round_trip_in_order_when_fed_byte_by_byte() {
         let size = TerminalSize { rows: 24, columns: 80 };
         let frames = [
             Frame::Bytes(b"ls".to_vec()),
@@ -138,7 +138,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(mut bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+        fn arbitrary_bytes_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             while let Ok(Some(_)) = Frame::take(&mut bytes) {}
         }
     }

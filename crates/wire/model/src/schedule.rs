@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_of_the_day_has_two_digits_twice() {
+    fn time_of_day_must_be_hh_mm() {
         let minute = |at: &str| {
             let spec: ScheduleSpec = serde_json::from_value(json!({"systems": "*", "at": at})).expect("a spec");
             spec.minute()

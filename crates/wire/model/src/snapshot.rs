@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frozen_volume_has_two_names() {
+    fn a_frozen_volume_parses_as_volume_and_snapshot_name() {
         let frozen = "web-root@before".parse::<FrozenVolume>().expect("two names");
         assert_eq!((frozen.volume.as_str(), frozen.snapshot.as_str()), ("web-root", "before"));
         assert_eq!(frozen.to_string(), "web-root@before");

@@ -30,7 +30,7 @@ fn same<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {
 }
 
 #[test]
-fn records_and_slots_are_written_as_they_are_read() {
+fn records_and_slots_round_trip() {
     acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "json", |bytes| {
         same::<Job>(bytes);
         same::<Object>(bytes);

@@ -52,7 +52,7 @@ impl Drop for Directory {
 }
 
 #[test]
-fn every_daemon_has_its_name_and_answers_by_it() {
+fn every_daemon_is_linked_and_reports_its_name_and_version() {
     let dir = Directory::new("names");
     let linked = dir.run("acp", "link");
     assert!(linked.status.success(), "{linked:?}");
@@ -70,7 +70,7 @@ fn every_daemon_has_its_name_and_answers_by_it() {
 }
 
 #[test]
-fn names_are_replaced_once_and_an_interrupted_link_is_finished() {
+fn link_is_idempotent_and_cleans_up_after_an_interrupted_run() {
     let dir = Directory::new("again");
     fs::write(dir.0.join("acp-hub"), "an older one").expect("written");
     fs::write(dir.0.join("acp-api.new"), "left by a call that was cut off").expect("written");
@@ -86,7 +86,7 @@ fn names_are_replaced_once_and_an_interrupted_link_is_finished() {
 }
 
 #[test]
-fn by_its_own_name_it_says_how_it_is_used() {
+fn unknown_subcommand_prints_usage() {
     let dir = Directory::new("usage");
     let said = dir.run("acp", "start");
     let text = String::from_utf8_lossy(&said.stderr).into_owned();

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_alias_belongs_to_a_command_and_to_one_alone() {
+    fn every_alias_resolves_to_exactly_one_command() {
         let command = command();
         command.clone().debug_assert();
         let of_kind =
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn words_without_their_kind_get_a_hint() {
+    fn verbs_without_an_object_kind_get_a_hint() {
         let instead = |word: &str| instead_of(word).unwrap_or_default();
         assert_eq!(instead("start"), "acpctl system start");
         assert_eq!(instead("migrate"), "acpctl system move");

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_people_write_and_refuses_the_rest() {
+    fn parses_valid_durations_and_rejects_invalid_ones() {
         let ms = |text: &str| text.parse::<Span>().map(|span| span.0.as_millis());
         assert_eq!(ms("500ms"), Ok(500));
         assert_eq!(ms("30"), Ok(30_000));
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read_exactly_or_not_at_all() {
+    fn fuzzed_durations_round_trip_or_are_rejected() {
         acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "duration", |bytes| {
             let text = String::from_utf8_lossy(bytes);
             match text.parse::<Span>() {

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_come_from_files_or_are_given_themselves() {
+    fn ssh_keys_are_read_from_a_file_or_given_inline() {
         let one = "ssh-ed25519 AAAAC3Nz me@home";
         let file = tempfile::NamedTempFile::new().expect("a file");
         fs::write(file.path(), format!("# the team\n{one}\n\n{one}\n")).expect("written");

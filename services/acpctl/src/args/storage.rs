@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_is_named_with_its_pool() {
+    fn volume_name_requires_a_pool_prefix() {
         assert_eq!("default/a.b".parse::<VolumeName>().map(|name| name.to_string()), Ok("default/a.b".into()));
         let refused = |text: &str| text.parse::<VolumeName>().expect_err(text);
         assert_eq!(refused("disk"), "a volume is named POOL/NAME, like default/disk");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_replaces_the_one_before() {
+    fn template_flag_resets_omitted_fields() {
         assert_eq!(
             template("cpus=2,memory=2GiB"),
             Ok(json!({"cpus": 2, "memory_bytes": 2_u64 << 30, "firmware": null, "cpu_model": null}))

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bill_says_what_why_and_what_to_type() {
+    fn health_report_shows_problems_reasons_and_remedies() {
         let expected = "\
 83 of 100. 1 node and 1 pool need attention. 1 problem can wait.
  -10 x node n3 (1m ago; 41 systems with it): it is down: no session

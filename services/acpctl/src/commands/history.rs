@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_field_is_drawn_with_its_gaps() {
+    fn series_is_drawn_with_its_gaps() {
         let average = vec![Some(0.0), None, Some(50.0), Some(100.0)];
         let field = FieldSeries { name: "cpu_percent".into(), max: average.clone(), average };
         let row = row(&field);

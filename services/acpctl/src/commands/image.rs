@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_opened_and_addresses_are_passed_on() {
+    fn files_are_opened_and_urls_are_passed_through() {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("disk.img");
         std::fs::write(&file, "x").expect("written");

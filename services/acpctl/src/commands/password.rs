@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hash_is_what_crypt_makes() {
+    fn password_hash_matches_sha512_crypt() {
         let expected =
             "$6$saltstring$svn8UoSVapNtMuq1ukKS4tPQd8iKwSMHWjl/O817G3uBnIFNjnQJuesI68u4OTLiBFdcbYEdFCoEOfaS35inz1";
         assert_eq!(salted("Hello world!", "saltstring"), expected);

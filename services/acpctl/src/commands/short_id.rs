@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_an_id_is_enough_if_it_is_unique() {
+    fn unique_partial_id_is_accepted() {
         let names = ["0195-aaaa", "0195-bbbb"];
         let select = |text: &str| select(&names, text, "job", "job list");
         assert_eq!(select("bbbb").expect("unique"), "0195-bbbb");

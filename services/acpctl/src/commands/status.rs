@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_daemon_that_is_not_well_is_a_problem_with_its_reason() {
+    fn unhealthy_daemon_is_reported_with_its_reason() {
         let problem = |answer: Result<Health, Failure>| {
             let mut problems = Vec::new();
             daemon("storage", &[], answer, &mut problems).expect("a row");
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_daemon_is_a_problem_with_what_its_unit_says() {
+    fn unresponsive_daemon_is_reported_with_its_unit_state() {
         let unit = |state: UnitState, reason: &str| Unit {
             name: "storage".into(),
             uid: acp_base::Uid::from_u128(1),
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_objects_here_is_said_by_name() {
+    fn local_object_problems_are_reported_by_name() {
         let slot = |node: &str| json!({"reporter": format!("storage@{node}"), "facet": "status", "incarnation": 1, "sequence": 1, "age_ms": 0, "data": {"reason": "it is full"}});
         let pool = |name: &str, node: &str| {
             let pool = json!({"kind": "pool", "name": name, "uid": acp_base::Uid::from_u128(1), "version": 1, "slots": [slot(node)]});

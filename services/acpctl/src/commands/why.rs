@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_keeps_systems_away_is_said_with_them() {
+    fn unplaceable_systems_are_listed_with_the_reason() {
         let stay = |systems: [&str; 2], reason: &str, may_wait| UnplaceableSystems {
             systems: systems.iter().filter_map(|name| name.parse().ok()).collect(),
             reason: reason.to_owned(),

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_terminal_has_a_key_that_leaves() {
+    fn escape_key_detaches_only_on_a_terminal() {
         assert_eq!(sort(b"ls\n".to_vec(), true), InputEvent::Bytes(b"ls\n".to_vec()));
         assert_eq!(sort(b"ab\x1dcd".to_vec(), true), InputEvent::Leave(b"ab".to_vec()));
         assert_eq!(sort(b"\x1d".to_vec(), true), InputEvent::Leave(vec![]));

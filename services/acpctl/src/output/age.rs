@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_past_and_the_future_are_told_apart() {
+    fn past_and_future_times_are_formatted() {
         assert_eq!(ago(1_250), "1.2 s ago");
         assert_eq!(ago(65_000), "1m5s ago");
         assert_eq!(until(160_000, 100_000), "in 1m");

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_read_by_their_style() {
+    fn values_are_formatted_by_their_style() {
         assert_eq!(text(Style::Bytes, json!(268_435_456)), "256MiB");
         assert_eq!(text(Style::Bytes, json!("x")), "-");
         assert_eq!(text(Style::CpuTime, json!(1234)), "1.2s");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_measured_can_be_stale() {
+    fn only_rows_with_stats_are_marked_stale() {
         let cell = |row: Value| Style::Age.cell(row.get("age_ms"), &row, 0);
         assert_eq!(cell(json!({"age_ms": 31_000, "stats": {}})), Cell { text: "31s stale".into(), tone: Tone::Watch });
         assert_eq!(cell(json!({"age_ms": 29_000, "stats": {}})), Cell { text: "29s".into(), tone: Tone::Neutral });

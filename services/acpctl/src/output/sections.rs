@@ -180,13 +180,13 @@ Stats:
     }
 
     #[test]
-    fn an_object_that_nobody_reports_has_no_empty_sections() {
+    fn object_without_status_has_no_empty_sections() {
         let object = json!({"name": "x", "spec": {}, "status": null, "stats": null, "age_ms": null});
         assert_eq!(render(&object), "Name: x\n");
     }
 
     #[test]
-    fn lists_of_anything_are_shown() {
+    fn mixed_and_scalar_lists_are_rendered() {
         let object = json!({"name": "x", "status": {"mixed": [{"a": 1}, "b"], "words": ["c", "d"]}});
         assert_eq!(render(&object), "Name: x\nStatus:\n  Mixed:\n    - A: 1\n    - b\n  Words: c, d\n");
     }

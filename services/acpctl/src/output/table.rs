@@ -239,7 +239,7 @@ c                   ?         -
     }
 
     #[test]
-    fn a_narrow_terminal_has_what_is_known_and_why_below_it() {
+    fn narrow_table_drops_empty_columns_and_moves_the_reason_below() {
         let columns = [COLUMNS[0], COLUMNS[1], Column("VLAN", "/spec/vlan", Style::Plain), COLUMNS[2]];
         let rows = [
             json!({"name": "lan", "status": {"state": "degraded", "reason": "uplink: link eth1 does not exist"}}),
@@ -258,7 +258,7 @@ default  up
     }
 
     #[test]
-    fn of_a_list_of_sentences_the_last_column_goes_on_below_itself() {
+    fn narrow_table_wraps_its_last_text_column() {
         let columns = [Column("INDEX", "/index", Style::Plain), Column("RESTARTS", "/restarts", Style::Plain)];
         let columns =
             [columns[0], columns[1], Column("WHAT", "/what", Style::Plain), Column("REFUSED", "/no", Style::Plain)];
@@ -278,7 +278,7 @@ INDEX  WHAT
     }
 
     #[test]
-    fn tags_have_a_column_if_there_are_some() {
+    fn tags_column_is_shown_only_if_there_are_tags() {
         let columns =
             [COLUMNS[0], Column::of("TAGS", "/spec/notes/tags"), Column::of("AGE", "/spec/notes/tags/age_ms")];
         let rows =
@@ -296,7 +296,7 @@ INDEX  WHAT
     }
 
     #[test]
-    fn how_old_a_word_is_stands_there_when_it_is_old() {
+    fn age_column_is_shown_only_for_old_reports() {
         let columns = [COLUMNS[0], Column("HEARD", "/age_ms", Style::Age)];
         let row = |age_ms: u64| json!({"name": "a", "stats": {}, "age_ms": age_ms});
         assert_eq!(render(&[row(1_000)], &columns, OutputDevice::default()), "NAME\na\n");
@@ -307,7 +307,7 @@ INDEX  WHAT
     }
 
     #[test]
-    fn what_waits_for_a_reboot_stands_beside_what_is_so() {
+    fn value_pending_a_restart_is_shown_with_the_current_value() {
         let columns = [Column::of("CPUS", "/spec/cpus"), Column::of("MEMORY", "/spec/memory_bytes")];
         let status = json!({"memory_now_bytes": 64 << 20});
         let rows = [json!({"spec": {"cpus": 2, "memory_bytes": 96 << 20}, "status": status})];

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_that_could_be_something_else_are_quoted() {
+    fn ambiguous_strings_are_quoted() {
         for quoted in [
             "",
             "no",

@@ -31,7 +31,7 @@ fn is_root() -> bool {
 }
 
 #[tokio::test]
-async fn root_keeps_a_key_before_the_cluster_hears_of_its_hash() {
+async fn root_key_is_stored_and_its_hash_is_sent_on_init_and_join() {
     let bench = Bench::new(Cluster::None, true);
     let run = bench.run("cluster init lab --address 10.0.0.1").await;
     assert_eq!(
@@ -57,7 +57,7 @@ async fn root_keeps_a_key_before_the_cluster_hears_of_its_hash() {
 }
 
 #[tokio::test]
-async fn a_key_that_the_cluster_does_not_take_is_not_kept() {
+async fn root_key_is_deleted_if_the_cluster_does_not_accept_it() {
     let bench = Bench::new(Cluster::None, false);
     let run = bench.run(&format!("node join 10.0.0.1 --token {TOKEN} --address 10.0.0.2:1")).await;
     assert_eq!((run.status, run.out.as_str()), (Some(0), "node n1 at 10.0.0.1:9932 is a member of cluster lab\n"));
@@ -66,7 +66,7 @@ async fn a_key_that_the_cluster_does_not_take_is_not_kept() {
 }
 
 #[tokio::test]
-async fn a_node_in_a_cluster_enters_no_other_and_makes_no_key() {
+async fn member_cannot_init_or_join_and_creates_no_root_key() {
     let bench = Bench::new(Cluster::Here, true);
     for line in ["cluster init other".to_owned(), format!("node join 10.0.0.1 --token {TOKEN}")] {
         let run = bench.run(&line).await;
@@ -78,7 +78,7 @@ async fn a_node_in_a_cluster_enters_no_other_and_makes_no_key() {
 }
 
 #[tokio::test]
-async fn a_token_comes_from_a_file_or_the_environment_and_is_never_said() {
+async fn token_is_read_from_a_file_or_the_environment_and_never_printed() {
     let bench = Bench::new(Cluster::None, true);
     let file = bench.node.folder().join("token");
     std::fs::write(&file, format!("  {TOKEN}  \nmore\n")).expect("written");
@@ -104,7 +104,7 @@ async fn a_token_comes_from_a_file_or_the_environment_and_is_never_said() {
 }
 
 #[tokio::test]
-async fn a_token_is_asked_for_on_a_terminal_and_not_shown() {
+async fn token_prompt_does_not_echo_input() {
     let bench = Bench::new(Cluster::None, true);
     for (keys, status) in [(format!("{TOKEN}x\x7f\r"), 0), ("acpt.\x03".to_owned(), 8)] {
         let (mut screen, theirs) = terminal();
@@ -125,7 +125,7 @@ async fn a_token_is_asked_for_on_a_terminal_and_not_shown() {
 }
 
 #[tokio::test]
-async fn a_plan_says_first_what_stands_against_it() {
+async fn join_plan_lists_conflicts_first() {
     let bench = Bench::new(Cluster::None, true);
     let run = bench.run(&format!("node join 10.0.0.1 --plan --token {TOKEN}")).await.success();
     assert!(run.starts_with("this node can join cluster lab (") && run.contains(") of 3 nodes\n"), "{run}");
@@ -142,7 +142,7 @@ async fn a_plan_says_first_what_stands_against_it() {
 }
 
 #[tokio::test]
-async fn leaving_and_removing_are_asked_about() {
+async fn leave_and_remove_require_confirmation() {
     let bench = Bench::new(Cluster::Here, true);
     std::fs::write(bench.root_key(), "acpk.").expect("written");
     for line in ["node leave", "node leave --force", "node remove n2"] {
@@ -218,7 +218,7 @@ async fn cluster_status_says_what_is_wrong() {
 }
 
 #[tokio::test]
-async fn secrets_are_printed_once_and_alone() {
+async fn secrets_are_printed_once_and_only_to_stdout() {
     let bench = Bench::new(Cluster::Here, true);
     let run = bench.run("key create ci --scope operate --lifetime 2h").await;
     assert_eq!((run.status, run.out.as_str()), (Some(0), "acpk.77\n"));

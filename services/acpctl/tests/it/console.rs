@@ -57,7 +57,7 @@ pub(crate) fn add_vmm(node: &mut Node) -> Arc<AtomicU32> {
 }
 
 #[tokio::test]
-async fn a_pipe_is_passed_on_and_ends_the_console() {
+async fn piped_input_is_forwarded_and_eof_ends_the_console() {
     let mut node = Node::new();
     node.add_cluster(vec![system(1, "demo", "running")]);
     add_vmm(&mut node);
@@ -109,7 +109,7 @@ fn add_framework(node: &mut Node) {
 }
 
 #[tokio::test]
-async fn a_guest_that_is_gone_is_still_heard_by_its_name() {
+async fn logs_of_a_failed_system_can_be_read_by_system_name() {
     let mut node = Node::new();
     node.add_cluster(vec![system(1, "demo", "failed"), system(2, "fresh", "stopped")]);
     add_framework(&mut node);

@@ -59,7 +59,7 @@ fn put_key(path: &std::path::Path, mode: u32) -> String {
 }
 
 #[tokio::test]
-async fn objects_are_those_of_the_node_that_is_named() {
+async fn node_flag_selects_the_node_to_query() {
     let pair = Pair::start();
     for (line, name) in [("system list", "near"), ("--node n2 system list", "far"), ("--node n1 system list", "near")] {
         let listed = pair.here.run(&format!("{line} -o json")).await.json();
@@ -75,14 +75,14 @@ async fn objects_are_those_of_the_node_that_is_named() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_away_is_said_with_its_name() {
+async fn unreachable_node_is_named_in_the_error() {
     let pair = Pair::start();
     let run = pair.here.run("--node n3 --timeout 200ms system list").await;
     assert_eq!((run.status, run.err.as_str()), (Some(75), "error: node n3 cannot be reached\n"));
 }
 
 #[tokio::test]
-async fn whoever_may_ask_nobody_is_told_so_and_not_that_all_are_silent() {
+async fn status_reports_permission_denied_instead_of_unresponsive_daemons() {
     let pair = Pair::start();
     let refused = Failure::new(Code::PermissionDenied, "the key was revoked");
     pair.nodes.script().refusals.extend(std::iter::repeat_n(refused, REFUSALS));
@@ -91,7 +91,7 @@ async fn whoever_may_ask_nobody_is_told_so_and_not_that_all_are_silent() {
 }
 
 #[tokio::test]
-async fn roots_key_goes_to_other_nodes_and_another_key_everywhere() {
+async fn root_key_is_used_for_remote_calls_and_an_explicit_key_for_all_calls() {
     let pair = Pair::start();
     let keys = || {
         let mut script = pair.nodes.script();
@@ -118,7 +118,7 @@ async fn roots_key_goes_to_other_nodes_and_another_key_everywhere() {
 }
 
 #[tokio::test]
-async fn every_step_of_a_call_is_said() {
+async fn trace_shows_every_step_of_a_call() {
     let pair = Pair::start();
     let run = pair.here.run("--node n2 --trace system show far").await;
     let steps: Vec<Vec<&str>> = run.err.lines().map(|line| line.split_whitespace().collect()).collect();
@@ -136,7 +136,7 @@ async fn every_step_of_a_call_is_said() {
 }
 
 #[tokio::test]
-async fn jobs_are_followed_there_and_advice_names_the_node() {
+async fn remote_jobs_are_followed_and_hints_include_the_node() {
     let mut pair = Pair::start();
     add_hypervisor(&mut pair.there);
     let said = pair.here.run("--node n2 system start demo --no-wait").await.success();
@@ -147,7 +147,7 @@ async fn jobs_are_followed_there_and_advice_names_the_node() {
 }
 
 #[tokio::test]
-async fn a_console_there_is_attached_to_again() {
+async fn remote_console_reattaches() {
     let mut pair = Pair::start();
     add_vmm(&mut pair.there);
     let mut command = pair.here.command("--node n2 system console far");
@@ -174,7 +174,7 @@ async fn a_console_there_is_attached_to_again() {
 }
 
 #[tokio::test]
-async fn a_log_there_is_followed_to_its_end() {
+async fn remote_log_is_followed_to_its_end() {
     let mut pair = Pair::start();
     let mut router = Router::new();
     router.stream::<ReadLog, _, _>(|call, sink| async move {
@@ -187,7 +187,7 @@ async fn a_log_there_is_followed_to_its_end() {
 }
 
 #[tokio::test]
-async fn what_changes_something_is_done_there_once() {
+async fn remote_delete_succeeds_only_with_confirmation() {
     let mut pair = Pair::start();
     let mut router = Router::new();
     router.once::<DeleteImage, _, _>(|_call| std::future::ready(Ok(Empty {})));
@@ -197,7 +197,7 @@ async fn what_changes_something_is_done_there_once() {
 }
 
 #[tokio::test]
-async fn a_pipeline_takes_again_what_any_node_has_taken() {
+async fn pipeline_replay_runs_on_all_nodes_unless_one_is_named() {
     let nodes = Nodes::start();
     let (mut here, mut there) = (Node::of(&nodes, "n1"), Node::of(&nodes, "n2"));
     here.add_cluster(vec![member("n1"), member("n2")]);
@@ -218,7 +218,7 @@ async fn a_pipeline_takes_again_what_any_node_has_taken() {
 }
 
 #[tokio::test]
-async fn a_file_of_this_node_is_sent_there_and_an_address_is_passed_on() {
+async fn remote_image_import_uploads_files_and_passes_urls_through() {
     let mut pair = Pair::start();
     let mut router = Router::new();
     router
@@ -244,7 +244,7 @@ async fn a_file_of_this_node_is_sent_there_and_an_address_is_passed_on() {
 }
 
 #[tokio::test]
-async fn a_system_is_on_the_node_that_is_named_or_where_the_cluster_puts_it() {
+async fn system_create_sets_the_node_only_if_one_is_named() {
     let pair = Pair::start();
     pair.nodes.script().hub = "n1".into();
     let made = pair.here.run("system create s --image i --no-wait -o json").await.json();
@@ -256,7 +256,7 @@ async fn a_system_is_on_the_node_that_is_named_or_where_the_cluster_puts_it() {
 }
 
 #[tokio::test]
-async fn a_system_is_acted_on_where_it_is_at_home() {
+async fn system_commands_are_routed_to_the_node_of_the_system() {
     let nodes = Nodes::start();
     let (mut here, mut there) = (Node::of(&nodes, "n1"), Node::of(&nodes, "n2"));
     here.add_cluster(vec![system(7, "near", "running"), unseen(system_on("n2", 1, "demo", "running"))]);
@@ -281,7 +281,7 @@ async fn a_system_is_acted_on_where_it_is_at_home() {
 }
 
 #[tokio::test]
-async fn lists_are_the_whole_clusters_and_say_what_is_not_known_here() {
+async fn lists_cover_the_cluster_and_report_missing_status() {
     let nodes = Nodes::start();
     let mut here = Node::of(&nodes, "n1");
     here.add_cluster(vec![unseen(system_on("n2", 1, "far", "running")), system(7, "near", "running")]);

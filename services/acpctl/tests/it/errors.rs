@@ -17,7 +17,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn without_a_node_it_is_said_at_once() {
+async fn missing_daemon_socket_fails_immediately() {
     let node = Node::new();
     for line in ["system list", "event list", "event follow --from 1", "object get system s --at 1", "lease list"] {
         let run = node.run(line).await;
@@ -28,7 +28,7 @@ async fn without_a_node_it_is_said_at_once() {
 }
 
 #[tokio::test]
-async fn every_code_has_its_exit_status_and_its_sentence() {
+async fn every_error_code_has_its_exit_status_and_message() {
     let mut node = Node::new();
     let mut router = Router::new();
     // The simulated daemon fails with the code whose number is in the name of the system.
@@ -49,7 +49,7 @@ async fn every_code_has_its_exit_status_and_its_sentence() {
 }
 
 #[tokio::test]
-async fn a_wrong_command_line_is_64_in_either_form() {
+async fn usage_error_exits_with_64_in_text_and_json_output() {
     let node = Node::new();
     let run = node.run("system strat demo").await;
     assert_eq!(run.status, Some(64));
@@ -64,7 +64,7 @@ async fn a_wrong_command_line_is_64_in_either_form() {
 }
 
 #[tokio::test]
-async fn nothing_is_destroyed_without_a_yes() {
+async fn destructive_commands_require_confirmation() {
     let mut node = Node::new();
     let counts = Counts::default();
     let mut router = Router::new();
@@ -92,7 +92,7 @@ async fn nothing_is_destroyed_without_a_yes() {
 }
 
 #[tokio::test]
-async fn a_daemon_that_hangs_costs_the_time_allowed() {
+async fn call_to_a_hung_daemon_times_out() {
     let node = Node::new();
     let socket = UnixListener::bind(node.folder().join("hypervisor.sock")).expect("bound");
     let run = node.run("system start demo --timeout 200ms").await;

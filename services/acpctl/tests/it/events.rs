@@ -157,7 +157,7 @@ const TOLD: [&str; 5] = [
 ];
 
 #[tokio::test]
-async fn events_are_told_in_words_with_a_cursor_to_go_on_with() {
+async fn events_are_listed_with_descriptions_and_a_resume_cursor() {
     let (node, heard) = node();
     let run = node.run("event list").await;
     assert_eq!((run.status, run.err.as_str()), (Some(0), "continue with: acpctl event follow --from 1-0000000a:44\n"));
@@ -184,7 +184,7 @@ async fn events_are_told_in_words_with_a_cursor_to_go_on_with() {
 }
 
 #[tokio::test]
-async fn following_goes_on_behind_the_last_event_and_says_where_it_ended() {
+async fn event_follow_resumes_after_the_last_event_and_prints_the_cursor() {
     let (node, _heard) = node();
     let mut command = node.command("event follow --from 40");
     let child = command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped()).spawn();
@@ -211,7 +211,7 @@ async fn following_goes_on_behind_the_last_event_and_says_where_it_ended() {
 }
 
 #[tokio::test]
-async fn undoing_says_what_and_asks() {
+async fn undo_describes_the_event_and_requires_confirmation() {
     let (node, heard) = node();
     let run = node.run("event undo 41").await;
     assert_eq!(run.status, Some(64));
@@ -233,7 +233,7 @@ async fn undoing_says_what_and_asks() {
 }
 
 #[tokio::test]
-async fn a_log_that_does_not_verify_fails_loudly() {
+async fn failed_log_verification_exits_with_an_error() {
     let (node, _heard) = node();
     let run = node.run("event verify").await;
     assert!(run.status == Some(74) && run.out.contains("DOES NOT VERIFY: entry 42"), "{run:?}");
@@ -242,7 +242,7 @@ async fn a_log_that_does_not_verify_fails_loudly() {
 }
 
 #[tokio::test]
-async fn objects_of_the_past_are_listed_without_states() {
+async fn historical_objects_are_listed_without_status() {
     let (node, heard) = node();
     let run = node.run("object list system --at 40 --where node=n2").await;
     let rows: Vec<Vec<&str>> = run.out.lines().map(|line| line.split_whitespace().take(3).collect()).collect();
@@ -262,7 +262,7 @@ async fn objects_of_the_past_are_listed_without_states() {
 }
 
 #[tokio::test]
-async fn the_past_of_an_object_is_shown_and_compared() {
+async fn earlier_object_versions_are_shown_and_diffed() {
     let (node, heard) = node();
     let shown = node.run("object get system web --at 40").await.success();
     assert!(shown.contains("  Memory: 256MiB\n") && !shown.contains("Status"), "{shown}");

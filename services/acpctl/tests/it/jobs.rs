@@ -82,7 +82,7 @@ pub(crate) fn add_hypervisor(node: &mut Node) -> Arc<AtomicU32> {
 }
 
 #[tokio::test]
-async fn whoever_does_not_wait_is_told_the_job() {
+async fn no_wait_prints_the_job_id() {
     let mut node = Node::new();
     let watches = add_hypervisor(&mut node);
     let id = Uid::from_u128(1);
@@ -104,7 +104,7 @@ async fn a_job_is_followed_across_a_restart() {
 }
 
 #[tokio::test]
-async fn the_command_ends_as_its_job() {
+async fn exit_status_reflects_the_job_result() {
     let mut node = Node::new();
     add_hypervisor(&mut node);
     let run = node.run("system start big").await;

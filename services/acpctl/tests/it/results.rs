@@ -9,7 +9,7 @@ use tokio::{io::AsyncReadExt as _, net::UnixListener, time::timeout};
 use crate::node::{Node, member, system};
 
 #[tokio::test]
-async fn a_list_is_an_array_of_objects_and_a_table_and_yaml() {
+async fn list_is_printed_as_json_table_and_yaml() {
     let mut node = Node::new();
     node.add_cluster(vec![system(1, "demo", "running"), system(2, "other", "stopped")]);
 
@@ -37,7 +37,7 @@ async fn a_list_is_an_array_of_objects_and_a_table_and_yaml() {
 }
 
 #[tokio::test]
-async fn a_declaration_goes_to_a_controller_and_its_nodes_are_waited_for() {
+async fn create_is_sent_to_a_controller_and_waits_for_the_nodes() {
     let nodes = Nodes::start();
     nodes.script().hub = "n1".into();
     let mut node = Node::of(&nodes, "n1");
@@ -59,7 +59,7 @@ async fn a_declaration_goes_to_a_controller_and_its_nodes_are_waited_for() {
 }
 
 #[tokio::test]
-async fn status_says_the_cause_first_and_fails() {
+async fn status_prints_the_cause_first_and_exits_with_an_error() {
     let mut node = Node::new();
     node.add_cluster(vec![system(1, "demo", "running")]);
     let run = node.run("status -o json").await;
@@ -80,7 +80,7 @@ async fn status_says_the_cause_first_and_fails() {
 }
 
 #[tokio::test]
-async fn a_node_that_ends_during_a_command_is_not_reported_as_never_reached() {
+async fn node_that_stops_during_a_command_is_not_reported_as_not_running() {
     let node = Node::new();
     let [agent, cluster] =
         ["agent.sock", "cluster.sock"].map(|name| UnixListener::bind(node.folder().join(name)).expect("bound"));

@@ -61,7 +61,7 @@ async fn local_callers_connect_directly_and_keys_are_checked() {
 }
 
 #[tokio::test]
-async fn a_single_node_reports_that() {
+async fn standalone_node_serves_only_local_calls() {
     let alone = Host::started("n9").await;
     let (reply, _io) = alone.open(wanted("network", None, None)).await.expect("here");
     assert!(reply.local && reply.node == "n9", "{reply:?}");

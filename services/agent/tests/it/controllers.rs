@@ -202,7 +202,7 @@ async fn a_new_address_in_the_configuration_is_announced() {
 }
 
 #[tokio::test]
-async fn a_node_has_left_if_one_controller_knows_it_although_the_others_lag() {
+async fn leave_succeeds_if_one_controller_confirms_the_removal_while_others_lag() {
     let (controllers, n4) = three().await;
     let informed = &controllers[(session(&controllers, &n4).await + 1) % controllers.len()];
     let before = informed.hub.directory();

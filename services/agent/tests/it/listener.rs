@@ -113,7 +113,7 @@ async fn each_connection_class_has_its_own_purpose() {
 }
 
 #[tokio::test]
-async fn thousands_of_idle_connections_block_nobody() {
+async fn thousands_of_idle_connections_do_not_block_peers() {
     let (n1, others) = cluster(&["n2"]).await;
     let n2 = &others[0];
     let key = n1.hub.key("ops", Scope::Admin, None);

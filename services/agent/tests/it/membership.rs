@@ -13,7 +13,7 @@ use acp_wire_api::{
 use crate::world::{Host, LIMIT, cluster};
 
 #[tokio::test]
-async fn nodes_join_through_any_member_and_are_online_and_the_same_after_a_restart() {
+async fn nodes_join_through_any_member_and_keep_their_identity_after_a_restart() {
     let (n1, mut others) = cluster(&["n2"]).await;
     let n3 = Host::started("n3").await;
     let token = n1.hub.token();
@@ -50,7 +50,7 @@ async fn nodes_join_through_any_member_and_are_online_and_the_same_after_a_resta
 }
 
 #[tokio::test]
-async fn a_node_in_no_cluster_has_the_name_that_its_own_log_gives_it() {
+async fn standalone_node_takes_its_name_from_its_own_log() {
     let mut host = Host::new("n1");
     host.database.lock().name = Some("west");
     host.start().await;

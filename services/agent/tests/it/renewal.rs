@@ -76,7 +76,7 @@ async fn certificates_are_renewed_and_stored() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_removed_while_offline_is_told() {
+async fn node_removed_while_offline_reports_its_removal() {
     let (n1, _others) = cluster(&[]).await;
     n1.hub.set_life(Duration::from_secs(2));
     let mut hosts = [Host::started("n2").await, Host::started("n3").await];

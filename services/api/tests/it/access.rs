@@ -11,7 +11,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn without_a_key_that_is_known_nothing_is_done() {
+async fn requests_without_a_valid_key_are_rejected() {
     let world = World::start().await;
     let bare = world.request("GET", "/v1/systems/web");
     let cases = [
@@ -33,7 +33,7 @@ async fn without_a_key_that_is_known_nothing_is_done() {
 }
 
 #[tokio::test]
-async fn a_key_may_do_what_its_scope_includes() {
+async fn key_is_limited_to_its_scope() {
     let world = World::start().await;
     let read = world.request("GET", "/v1/systems/web").key(&reader()).send().await;
     assert_eq!(read.status, 200, "{read:?}");
@@ -46,7 +46,7 @@ async fn a_key_may_do_what_its_scope_includes() {
 }
 
 #[tokio::test]
-async fn a_revoked_key_is_unknown_soon() {
+async fn revoked_key_is_eventually_rejected() {
     let world = World::start().await;
     let request = world.request("GET", "/v1/self").key(&reader());
     assert_eq!(request.clone().send().await.status, 200);
@@ -55,7 +55,7 @@ async fn a_revoked_key_is_unknown_soon() {
 }
 
 #[tokio::test]
-async fn an_agent_that_is_away_costs_the_time_that_the_request_gives() {
+async fn request_fails_within_its_timeout_when_the_agent_is_down() {
     let world = World::start().await;
     world.agent.end().await;
     let begun = Instant::now();
@@ -90,7 +90,7 @@ async fn only_requests_for_this_host_are_served() {
 }
 
 #[tokio::test]
-async fn conversations_are_kept_and_used_again() {
+async fn agent_connections_are_reused() {
     let world = World::start().await;
     for _ in 0..20 {
         assert_eq!(world.get("/v1/systems/web").await.status, 200);
@@ -121,7 +121,7 @@ async fn flood_with_guesses() -> (Duration, usize) {
 }
 
 #[tokio::test]
-async fn a_flood_of_guesses_keeps_nobody_out() {
+async fn flood_of_invalid_keys_does_not_block_valid_requests() {
     flood_with_guesses().await;
 }
 

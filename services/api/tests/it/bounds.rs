@@ -10,7 +10,7 @@ use tokio::{
 use crate::harness::{LIMIT, World, admin, problem};
 
 #[tokio::test]
-async fn heads_and_bodies_have_an_end() {
+async fn header_and_body_sizes_are_limited() {
     let world = World::start().await;
     let post = world.request("POST", "/v1/systems").key(&admin());
     let large = format!("{{\"name\":\"{}\"}}", "a".repeat(64 * 1024));
@@ -29,7 +29,7 @@ async fn heads_and_bodies_have_an_end() {
 }
 
 #[tokio::test]
-async fn who_only_connects_keeps_nobody_out() {
+async fn idle_connections_do_not_block_requests() {
     let world = World::start().await;
     let mut idle = Vec::new();
     for _ in 0..400 {
@@ -46,7 +46,7 @@ async fn who_only_connects_keeps_nobody_out() {
 }
 
 #[tokio::test]
-async fn who_is_served_does_not_give_way() {
+async fn active_connection_is_not_evicted() {
     let world = World::start().await;
     let mut watch = world.request("GET", "/v1/watch").key(&admin()).open().await;
     watch.until("event: synced").await;
@@ -60,7 +60,7 @@ async fn who_is_served_does_not_give_way() {
 }
 
 #[tokio::test]
-async fn a_deadline_holds_and_says_what_is_not_known() {
+async fn deadline_is_enforced_and_reports_an_unknown_outcome() {
     let world = World::start().await;
     world.here.answers.send_replace(false);
     let start = world.request("POST", "/v1/systems/web/start?timeout_ms=200").key(&admin());

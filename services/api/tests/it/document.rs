@@ -97,7 +97,7 @@ async fn every_remedy_is_an_operation_without_a_body() {
 }
 
 #[tokio::test]
-async fn every_operation_that_asks_for_a_key_refuses_without() {
+async fn every_protected_operation_rejects_requests_without_a_key() {
     let world = World::start().await;
     let document = document(&world).await;
     let operations = operations(&document);
@@ -128,7 +128,7 @@ fn sizes(schemas: &Value, schema: &Value) -> Option<Value> {
 
 /// All writes have the same conventions. Most services are missing here, so only complaints about the request matter.
 #[tokio::test]
-async fn every_write_can_wait_and_takes_an_empty_object_and_sizes_with_units() {
+async fn every_write_accepts_wait_an_empty_body_and_sizes_with_units() {
     let world = World::start().await;
     let document = document(&world).await;
     let is_write =
@@ -157,7 +157,7 @@ async fn every_write_can_wait_and_takes_an_empty_object_and_sizes_with_units() {
 }
 
 #[tokio::test]
-async fn the_document_names_nothing_that_it_does_not_describe() {
+async fn openapi_document_has_no_dangling_references() {
     let world = World::start().await;
     let document = document(&world).await;
     let text = document.to_string();
@@ -185,7 +185,7 @@ async fn the_document_names_nothing_that_it_does_not_describe() {
 }
 
 #[tokio::test]
-async fn the_page_needs_nothing_from_elsewhere() {
+async fn page_loads_no_external_resources() {
     let world = World::start().await;
     for (path, media_type) in [("/", "text/html"), ("/page.js", "text/javascript"), ("/page.css", "text/css")] {
         let answer = world.request("GET", path).send().await;

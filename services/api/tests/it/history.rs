@@ -9,7 +9,7 @@ fn indexes(answer: &Value) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn events_are_listed_and_gone_on_with_by_cursor() {
+async fn events_are_paginated_by_cursor() {
     let world = World::start().await;
     for _ in 0..5 {
         world.here.log();
@@ -33,7 +33,7 @@ async fn events_are_listed_and_gone_on_with_by_cursor() {
 }
 
 #[tokio::test]
-async fn a_watch_of_events_goes_on_after_the_last_one_seen() {
+async fn event_watch_resumes_after_the_last_event_id() {
     let world = World::start().await;
     world.here.log();
     let watch = || world.request("GET", "/v1/events/watch").key(&reader());
@@ -52,7 +52,7 @@ async fn a_watch_of_events_goes_on_after_the_last_one_seen() {
 }
 
 #[tokio::test]
-async fn what_was_is_answered_and_undone() {
+async fn earlier_object_versions_can_be_read_and_events_undone() {
     let world = World::start().await;
     // The entry that undoes another one has index 9.
     (0..9).for_each(|_| world.here.log());
@@ -80,7 +80,7 @@ async fn what_was_is_answered_and_undone() {
 }
 
 #[tokio::test]
-async fn the_quorum_and_its_members_are_seen_and_changed() {
+async fn quorum_and_members_can_be_read_and_changed() {
     let world = World::start().await;
     assert_eq!(world.get("/v1/quorum").await.json()["voters"][0]["lag_entries"], 7);
     assert_eq!(world.post("/v1/quorum/transfer", &json!({ "to": "n2" })).await.json()["leader"], "n2");
@@ -104,7 +104,7 @@ async fn the_quorum_and_its_members_are_seen_and_changed() {
 }
 
 #[tokio::test]
-async fn a_system_is_acted_on_where_it_is_at_home() {
+async fn system_actions_are_routed_to_the_node_of_the_system() {
     let world = World::start().await;
     world.here.put_of("n2", "far");
     world.there.put_of("n2", "far");

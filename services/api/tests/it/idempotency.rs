@@ -34,7 +34,7 @@ async fn the_same_request_is_executed_once_also_across_a_restart() {
 }
 
 #[tokio::test]
-async fn what_is_being_executed_is_not_begun_again_and_goes_on_when_its_caller_leaves() {
+async fn running_request_is_not_repeated_and_survives_a_client_disconnect() {
     let world = World::start().await;
     world.here.answers.send_replace(false);
     let left = create(&world, "a", "k1").open().await;
@@ -50,7 +50,7 @@ async fn what_is_being_executed_is_not_begun_again_and_goes_on_when_its_caller_l
 }
 
 #[tokio::test]
-async fn a_failure_is_kept_unless_sending_again_can_help() {
+async fn failure_is_replayed_unless_it_is_retryable() {
     let world = World::start().await;
     let first = create(&world, "taken", "k1").send().await;
     problem(&first, 409, "AlreadyExists");
@@ -65,7 +65,7 @@ async fn a_failure_is_kept_unless_sending_again_can_help() {
 }
 
 #[tokio::test]
-async fn a_secret_is_said_once_and_written_nowhere() {
+async fn secret_is_returned_once_and_never_stored() {
     let world = World::start().await;
     let body = json!({ "name": "ci", "scope": "read" }).to_string();
     let request = world.request("POST", "/v1/keys").key(&admin()).body(body).header("Idempotency-Key", "k1");
@@ -95,7 +95,7 @@ async fn a_secret_is_said_once_and_written_nowhere() {
 }
 
 #[tokio::test]
-async fn a_key_does_not_see_the_answers_to_another() {
+async fn stored_responses_are_isolated_per_api_key() {
     let world = World::start().await;
     assert_eq!(create(&world, "a", "k1").send().await.status, 201);
     let other = create(&world, "a", "k1").key(&reader()).send().await;

@@ -27,7 +27,7 @@ async fn a_node_can_be_named_in_two_ways() {
 }
 
 #[tokio::test]
-async fn lists_go_on_where_they_were_left() {
+async fn lists_are_paginated() {
     let world = World::start().await;
     for name in ["a", "b", "c", "d"] {
         world.here.put(name);
@@ -52,7 +52,7 @@ async fn lists_go_on_where_they_were_left() {
 }
 
 #[tokio::test]
-async fn long_work_is_a_job_with_a_place() {
+async fn long_operation_returns_a_job_with_a_location_header() {
     let world = World::start().await;
     for (target, prefix) in [("/v1/systems/web/start", "/v1"), ("/v1/nodes/n2/systems/web/start", "/v1/nodes/n2")] {
         let target = format!("{target}?wait=false");
@@ -76,7 +76,7 @@ async fn long_work_is_a_job_with_a_place() {
 }
 
 #[tokio::test]
-async fn a_job_has_ended_when_it_is_answered() {
+async fn request_waits_for_its_job_until_the_timeout() {
     let world = World::start().await;
     let start = |target: &str| world.request("POST", target).key(&crate::harness::admin()).send();
     let late = start("/v1/systems/web/start?timeout_ms=1500").await;
@@ -93,7 +93,7 @@ async fn a_job_has_ended_when_it_is_answered() {
 }
 
 #[tokio::test]
-async fn a_system_is_gone_when_its_deletion_is_answered() {
+async fn delete_waits_until_the_system_is_deleted() {
     let world = World::start().await;
     let delete = |target: &str| world.request("DELETE", target).key(&crate::harness::admin()).send();
     let going = delete("/v1/systems/web?wait=false").await;
@@ -114,7 +114,7 @@ async fn a_system_is_gone_when_its_deletion_is_answered() {
 }
 
 #[tokio::test]
-async fn what_a_request_says_wrongly_is_named() {
+async fn invalid_request_error_names_the_field() {
     let world = World::start().await;
     for (body, place) in [
         (json!({ "name": "a", "cpus": 2 }), "cpus"),
@@ -140,7 +140,7 @@ async fn what_a_request_says_wrongly_is_named() {
 }
 
 #[tokio::test]
-async fn a_spec_is_changed_by_what_is_to_be_different() {
+async fn spec_is_updated_by_merge_patch() {
     let world = World::start().await;
     let before = world.get("/v1/objects/system/web").await.json();
     let (uid, version) = (before["uid"].as_str().expect("a uid"), before["version"].as_u64().expect("a version"));
@@ -179,7 +179,7 @@ async fn a_spec_is_changed_by_what_is_to_be_different() {
 }
 
 #[tokio::test]
-async fn the_request_id_goes_all_the_way() {
+async fn request_id_is_propagated_to_the_service() {
     let world = World::start().await;
     let request = world.request("GET", "/v1/systems/web").key(&crate::harness::admin());
     let answer = request.clone().header("X-Request-Id", "trace-7").send().await;
@@ -191,7 +191,7 @@ async fn the_request_id_goes_all_the_way() {
 }
 
 #[tokio::test]
-async fn objects_and_logs_are_read_as_they_are() {
+async fn raw_objects_and_service_logs_can_be_read() {
     let world = World::start().await;
     let volume = Object {
         kind: Kind::Volume,

@@ -18,7 +18,7 @@ async fn event(stream: &mut Stream, name: &str) -> (String, String) {
 }
 
 #[tokio::test]
-async fn a_watch_tells_state_and_changes_and_goes_on_after_the_last_one_seen() {
+async fn watch_sends_state_and_changes_and_resumes_after_the_last_event_id() {
     let world = World::start().await;
     let mut stream = watch(&world, "?kind=system").open().await;
     let head = stream.until("\r\n\r\n").await;
@@ -39,7 +39,7 @@ async fn a_watch_tells_state_and_changes_and_goes_on_after_the_last_one_seen() {
 }
 
 #[tokio::test]
-async fn a_watch_that_cannot_go_on_says_so_and_tells_all_again() {
+async fn watch_with_an_unknown_cursor_resyncs() {
     let world = World::start().await;
     let mut stream = watch(&world, "").header("Last-Event-ID", "of-another-life").open().await;
     let (all, _) = event(&mut stream, "synced").await;
@@ -48,7 +48,7 @@ async fn a_watch_that_cannot_go_on_says_so_and_tells_all_again() {
 }
 
 #[tokio::test]
-async fn a_watch_that_is_lost_says_why_and_ends() {
+async fn lost_watch_sends_an_error_and_ends() {
     let world = World::start().await;
     let mut stream = watch(&world, "").open().await;
     event(&mut stream, "synced").await;
@@ -58,7 +58,7 @@ async fn a_watch_that_is_lost_says_why_and_ends() {
 }
 
 #[tokio::test]
-async fn a_job_is_told_until_it_has_ended() {
+async fn job_watch_streams_until_the_job_ends() {
     let world = World::start().await;
     let target = "/v1/jobs/00000000-0000-0000-0000-000000000b0b/watch";
     let mut stream = world.request("GET", target).key(&admin()).open().await;
@@ -69,7 +69,7 @@ async fn a_job_is_told_until_it_has_ended() {
 }
 
 #[tokio::test]
-async fn watches_of_a_key_are_bounded_and_their_places_given_back() {
+async fn watches_are_limited_per_key_and_released_on_close() {
     let world = World::start().await;
     let mut open = Vec::new();
     for _ in 0..16 {

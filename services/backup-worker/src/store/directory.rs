@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn backups_leave_space_for_deleting_others() {
+    fn backups_leave_a_free_space_reserve() {
         let space = |free_bytes, all_bytes| Space { free_bytes, all_bytes };
         assert!(space(101, 10_000).has_room(1) && !space(101, 10_000).has_room(2));
         assert!(space(RESERVE_BYTES_MAX, u64::MAX).has_room(0) && !space(RESERVE_BYTES_MAX, u64::MAX).has_room(1));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_configuration_stays() {
+    fn repository_config_is_not_overwritten() {
         let (_place, directory) = directory();
         directory.write(Kind::Config, "", &[Bytes::from_static(b"1")]).expect("written");
         let second = directory.write(Kind::Config, "", &[Bytes::from_static(b"2")]).expect_err("there is one");

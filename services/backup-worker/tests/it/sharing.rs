@@ -44,7 +44,7 @@ async fn a_prune_during_a_backup_does_not_damage_it() {
 
 #[tokio::test]
 #[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
-async fn a_lock_counts_although_its_node_has_the_same_name_and_another_time() {
+async fn lock_of_a_node_with_the_same_name_and_a_skewed_clock_is_respected() {
     let mut rig = Rig::new().await;
     let other = rig.beside("-10d").await;
     other.arm("backup-worker.prune.locked", "stop");

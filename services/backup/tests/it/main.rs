@@ -195,7 +195,7 @@ async fn a_backup_from_the_future_does_not_hide_later_ones() {
 }
 
 #[tokio::test]
-async fn a_backup_names_what_it_leaves_out() {
+async fn backup_reports_excluded_data() {
     let world = World::start().await;
     world.cluster.declare(Kind::Share, "uploads", json!({}));
     world.cluster.change(Kind::System, "web", |spec| spec["shares"] = json!({"uploads": {}}));

@@ -53,7 +53,7 @@ async fn only_the_listed_kinds_are_open_to_writers() {
 }
 
 #[tokio::test]
-async fn nobody_creates_or_deletes_a_node_without_a_cluster() {
+async fn nodes_cannot_be_created_or_deleted_without_a_cluster() {
     let directory = directory();
     let node = Node::start(directory.path());
     node.create(Kind::Firewall, "first", json!({})).await.expect("the log has begun");
@@ -113,7 +113,7 @@ async fn a_writer_cannot_choose_the_host_or_the_certificate_of_an_ingress() {
 }
 
 #[tokio::test]
-async fn a_manifest_with_an_object_of_admins_is_theirs() {
+async fn manifest_that_lists_an_admin_only_object_requires_an_admin() {
     let directory = directory();
     let node = Node::start(directory.path());
     let local = node.create(Kind::Provider, "local", json!({"second_factor": "required"})).await.expect("valid").uid;

@@ -19,7 +19,7 @@ use crate::{
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn units_run_on_and_are_adopted_when_the_framework_crashes() {
+async fn units_keep_running_and_are_adopted_after_a_framework_crash() {
     let mut node = Node::start().await;
     node.call::<StopUnit>(UnitRequest { name: "storage".into() }).await.expect("it stops");
     let cluster = node.unit("cluster").await.expect("it runs");
@@ -87,7 +87,7 @@ async fn a_socket_outlives_unit_and_framework() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn a_node_comes_back_after_everything_was_killed() {
+async fn node_recovers_after_all_processes_are_killed() {
     let mut node = Node::start().await;
     node.script("script", "g", "exec sleep 1000").await;
     node.crash();
@@ -100,7 +100,7 @@ async fn a_node_comes_back_after_everything_was_killed() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn guests_run_on_although_somebody_removes_the_run_directory() {
+async fn guests_survive_the_removal_of_the_run_directory() {
     let mut node = Node::start().await;
     let guest = node.script("script", "g", "sleep 1000 & exec sleep 1000").await;
     node.crash();

@@ -45,7 +45,7 @@ async fn everything_starts_in_order_and_a_shutdown_leaves_nothing() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn units_are_who_their_template_says() {
+async fn units_run_with_the_user_and_capabilities_of_their_template() {
     let node = Node::start().await;
     let network = node.unit("network").await.expect("it runs");
     let pid = network.status.pid.expect("it has a process");
@@ -67,7 +67,7 @@ async fn units_are_who_their_template_says() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn directories_are_open_to_all_daemons_whoever_made_them() {
+async fn directory_permissions_are_repaired_at_startup() {
     let mut node = Node::start().await;
     node.crash();
     for name in ["etc", "run", "state"] {
@@ -107,7 +107,7 @@ async fn operators_stop_start_and_restart() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn a_killed_unit_comes_back() {
+async fn killed_unit_is_restarted() {
     let node = Node::start().await;
     let before = node.unit("storage").await.expect("it runs").status.pid.expect("it has a process");
     signal(before, Signal::KILL);
@@ -137,7 +137,7 @@ async fn the_exit_code_contract_holds() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn why_a_daemon_gives_up_is_the_reason_of_its_unit() {
+async fn fatal_daemon_error_becomes_the_unit_failure_reason() {
     let node = Node::start().await;
     let mut refusing = request("play", "r");
     refusing.environment.insert(MODE.into(), REFUSING.into());
@@ -198,7 +198,7 @@ async fn units_are_signalled_on_request() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn units_are_heard_again_after_somebody_removed_their_socket() {
+async fn notify_socket_is_recreated_after_removal() {
     let node = Node::start().await;
     let mut lively = request("play", "l");
     lively.environment.insert(MODE.into(), LIVELY.into());

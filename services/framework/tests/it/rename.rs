@@ -36,7 +36,7 @@ fn identity(node: &Node) -> String {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn daemons_read_the_new_name_once_the_database_has_it_and_go_on() {
+async fn node_rename_reaches_daemons_after_the_database_without_a_restart() {
     let mut node = Node::start().await;
     let (peers, before) = (Peers::start(&node, &[]), pids(&node).await);
     assert!(identity(&node).contains(r#""name":"n1""#));
@@ -64,7 +64,7 @@ async fn daemons_read_the_new_name_once_the_database_has_it_and_go_on() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn a_renamed_host_keeps_its_node_and_says_so() {
+async fn host_rename_keeps_the_node_name_and_reports_the_mismatch() {
     let mut node = Node::start().await;
     assert!(node.shut_down().is_some(), "its daemons are started anew");
     let file = node.path("etc/framework.toml");

@@ -32,7 +32,7 @@ async fn descriptors_are_passed_by_name() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn asking_again_changes_nothing_and_asking_for_another_is_refused() {
+async fn spawn_is_idempotent_and_rejects_different_parameters() {
     let node = Node::start().await;
     let one = node.script("again", "a", "exec sleep 1000").await;
     let two = node.script("again", "a", "exec sleep 1000").await;
@@ -87,7 +87,7 @@ async fn bad_requests_are_refused_and_change_nothing() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn owners_end_their_units_in_their_own_way_before_everything_is_stopped() {
+async fn owners_can_stop_their_units_before_the_shutdown_proceeds() {
     let mut node = Node::start().await;
     node.spawn_with(request("guest", "g"), Vec::new()).await.expect("it runs");
     let watch = WatchUnitsRequest { templates: vec!["guest".into()] };
@@ -143,7 +143,7 @@ async fn a_raised_memory_limit_survives_the_framework() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn watchers_see_units_come_change_and_go() {
+async fn watch_reports_added_changed_and_removed_units() {
     let node = Node::start().await;
     let watch = WatchUnitsRequest { templates: vec!["script".into()] };
     let mut replies = node.client.service("framework").stream::<WatchUnits>(watch).await.expect("it answers");

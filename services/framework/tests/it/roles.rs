@@ -27,7 +27,7 @@ async fn wait_health(node: &Node, what: &str, wanted: impl Fn(&str) -> bool) {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn a_role_takes_daemons_away_in_order_and_gives_them_back() {
+async fn role_changes_stop_daemons_in_order_and_start_them_again() {
     let node = Node::start().await;
     let made = node.spawn_with(request("worker", "w"), Vec::new()).await.expect("it runs");
     let peers = Peers::start(&node, &COMPUTE);
@@ -59,7 +59,7 @@ async fn a_role_takes_daemons_away_in_order_and_gives_them_back() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn what_was_known_last_counts_when_nobody_can_be_asked() {
+async fn last_known_roles_apply_when_peers_are_unavailable() {
     let mut node = Node::start().await;
     let peers = Peers::start(&node, &COMPUTE);
     node.wait_state("storage", UnitState::Stopped).await;
@@ -94,7 +94,7 @@ async fn what_was_known_last_counts_when_nobody_can_be_asked() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn a_daemon_whose_systems_run_is_not_taken_away() {
+async fn role_change_does_not_stop_a_daemon_with_running_systems() {
     let mut node = Node::start().await;
     let guest = node.script("script", "g", "exec sleep 1000").await;
     let _peers = Peers::start(&node, &COMPUTE);
@@ -117,7 +117,7 @@ async fn a_daemon_whose_systems_run_is_not_taken_away() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn what_begins_after_others_waits_when_the_node_starts_and_not_later() {
+async fn role_dependencies_delay_units_only_at_node_startup() {
     let mut node = Node::start().await;
     let peers = Peers::start(&node, &["network", "hypervisor"]);
     node.wait_state("network", UnitState::Stopped).await;

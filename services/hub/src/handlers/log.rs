@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_contains_who_vouches_for_its_actor() {
+    fn actor_is_qualified_with_the_vouching_node() {
         assert_eq!(qualified_actor("root".to_owned(), "n4"), "root@n4");
         assert_eq!(qualified_actor("storage@n4".to_owned(), "n4"), "storage@n4");
         assert_eq!(qualified_actor("root@n1".to_owned(), "n4"), "root@n1@n4");

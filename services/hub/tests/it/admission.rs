@@ -16,7 +16,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn a_node_without_a_cluster_reports_that() {
+async fn cluster_methods_fail_on_a_standalone_node() {
     let directory = directory();
     let node = Node::founded(directory.path()).await;
     let status = node.status().await;
@@ -66,7 +66,7 @@ async fn repeated_creation_returns_the_same_cluster() {
 }
 
 #[tokio::test]
-async fn a_node_joins_once_with_a_token_for_one_and_may_ask_again() {
+async fn single_use_token_admits_one_node_and_allows_retries() {
     let directory = directory();
     let (node, _first) = Node::with_members(directory.path(), &[]).await;
     let (reply, token) = node.token(1).await;
@@ -173,7 +173,7 @@ async fn the_data_of_a_new_node_is_validated_first() {
 }
 
 #[tokio::test]
-async fn nodes_that_join_at_the_same_moment_all_do() {
+async fn concurrent_joins_all_succeed() {
     /// As many nodes as a rack has.
     const NODES: u8 = 40;
     let directory = directory();

@@ -99,7 +99,7 @@ async fn live(process: &mut Process<'_>) {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn a_crash_at_any_step_loses_nothing_and_blocks_nobody() {
+async fn hub_recovers_from_a_crash_at_any_step_without_data_loss() {
     let steps = {
         let directory = directory();
         let mut process = Process::start(directory.path());

@@ -92,7 +92,7 @@ async fn the_last_controller_cannot_leave_before_other_members() {
 }
 
 #[tokio::test]
-async fn a_node_or_a_newcomer_may_change_nothing_else() {
+async fn removing_nodes_and_managing_tokens_require_an_admin() {
     let directory = directory();
     let second = Peer::new("n2", 2);
     let (node, _first) = Node::with_members(directory.path(), &[&second]).await;

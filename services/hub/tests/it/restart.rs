@@ -16,7 +16,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn everything_is_read_back() {
+async fn state_is_restored_after_a_restart() {
     let directory = directory();
     let second = Peer { root_key_hash: Some("ab".repeat(32)), ..Peer::new("n2", 2) };
     let (node, first) = Node::with_members(directory.path(), &[&second]).await;

@@ -56,7 +56,7 @@ async fn news(watch: &mut PrincipalClient) -> WatchNodesReply {
 }
 
 #[tokio::test]
-async fn roles_and_presence_find_nodes() {
+async fn nodes_are_filtered_by_role_and_presence() {
     let directory = directory();
     let (second, third) = (Peer::new("n2", 2), Peer::new("n3", 3));
     let (node, _first) = Node::with_members(directory.path(), &[&second, &third]).await;

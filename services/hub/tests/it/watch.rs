@@ -63,7 +63,7 @@ async fn a_watch_sends_only_new_data() {
 }
 
 #[tokio::test]
-async fn a_removed_member_is_told_and_its_watch_ends() {
+async fn removed_member_is_notified_and_its_watch_ends() {
     let directory = directory();
     let second = Peer::new("n2", 2);
     let (node, _first) = Node::with_members(directory.path(), &[&second]).await;

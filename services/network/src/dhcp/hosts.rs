@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn guests_come_and_go_as_files_that_another_user_can_read() {
+    fn host_files_are_added_removed_and_readable_by_other_users() {
         let directory = tempfile::tempdir().expect("a directory");
         let state = directory.path().join("network");
         let hosts = HostsDirectories::new(&state);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_killed_writer_left_aside_is_no_guest() {
+    fn leftover_temporary_file_is_not_treated_as_a_host() {
         let directory = tempfile::tempdir().expect("a directory");
         let hosts = HostsDirectories::new(directory.path());
         let network = Uid::from_u128(1);

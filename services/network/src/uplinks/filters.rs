@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_for_a_link_have_to_be_for_the_bridge_as_well() {
+    fn nftables_rules_that_match_the_uplink_but_not_the_bridge_are_found() {
         let rule = |table: &str, link: &str| {
             let is_by = json!({ "match": { "op": "==", "left": { "meta": { "key": "iifname" } }, "right": link } });
             json!({ "rule": { "family": "inet", "table": table, "chain": "input", "expr": [is_by, { "accept": null }] } })
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn so_have_those_of_iptables_legacy() {
+    fn iptables_legacy_rules_that_match_the_uplink_but_not_the_bridge_are_found() {
         let asked = |rules: &str| {
             let saved = format!("# Generated\n*filter\n:INPUT DROP [0:0]\n{rules}\nCOMMIT\n");
             found_legacy(&saved, "eth0", "acpb0000000001")

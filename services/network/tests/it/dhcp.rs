@@ -131,7 +131,7 @@ fn declare_other(node: &Node, name: &str, address: &str) {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_guest_gets_what_its_spec_says() {
+fn dhcp_lease_matches_the_spec() {
     on_node(|node| async move {
         let guest = served(&node).await;
         declare(&node);
@@ -164,7 +164,7 @@ fn offered6(namespace: &str, mac: [u8; 6]) -> Option<Ipv6Addr> {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_guest_gets_its_ipv6_address_and_hears_of_its_router() {
+fn guest_gets_its_ipv6_address_and_a_router_advertisement() {
     on_node(|node| async move {
         node.framework.run_programs();
         let spec = json!({ "address": "10.77.0.1/24", "address6": "fd00:77::1/64" });
@@ -183,7 +183,7 @@ fn a_guest_gets_its_ipv6_address_and_hears_of_its_router() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_guest_that_is_no_longer_declared_gets_nothing() {
+fn deleted_system_gets_no_dhcp_lease() {
     on_node(|node| async move {
         let guest = served(&node).await;
         declare(&node);
@@ -196,7 +196,7 @@ fn a_guest_that_is_no_longer_declared_gets_nothing() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn an_address_goes_to_its_next_owner_at_once() {
+fn released_address_is_reassigned_immediately() {
     on_node(|node| async move {
         let guest = served(&node).await;
         declare(&node);

@@ -36,7 +36,7 @@ fn the_table_holds_every_network_and_no_other_table_is_touched() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_filter_of_others_is_told_until_the_advised_command_was_run() {
+fn blocking_host_firewall_is_reported_until_the_suggested_command_is_run() {
     on_node(|node| async move {
         run(
             "nft",
@@ -55,7 +55,7 @@ fn a_filter_of_others_is_told_until_the_advised_command_was_run() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_table_changed_behind_our_back_is_set_again() {
+fn externally_changed_table_is_restored() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         run("nft", &["flush", "chain", "inet", "acp", "postrouting"]);

@@ -136,7 +136,7 @@ async fn passing(forger: &OwnedFd, witness: &OwnedFd, frames: &[(&'static str, V
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_guest_speaks_for_itself_alone_unless_it_is_trusted() {
+fn guest_cannot_spoof_addresses_unless_it_is_trusted() {
     on_node(|node| async move {
         let subnets = json!({ "address": "10.77.0.1/24", "address6": "fd00:77::1/64" });
         node.create_with("lan", subnets).await.expect("it comes up");

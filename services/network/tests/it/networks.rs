@@ -62,7 +62,7 @@ fn a_network_comes_up() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_second_life_changes_nothing() {
+fn daemon_restart_changes_nothing() {
     on_node(|mut node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         let uid = node.uid("lan");
@@ -82,7 +82,7 @@ fn a_second_life_changes_nothing() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_bridge_deleted_behind_our_back_comes_back() {
+fn externally_deleted_bridge_is_recreated() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         let name = bridge_link(node.uid("lan"));
@@ -96,7 +96,7 @@ fn a_bridge_deleted_behind_our_back_comes_back() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn an_address_changed_behind_our_back_is_put_right() {
+fn externally_changed_address_is_restored() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         let name = bridge_link(node.uid("lan"));
@@ -109,7 +109,7 @@ fn an_address_changed_behind_our_back_is_put_right() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_foreign_link_of_our_name_is_reported_and_left_alone() {
+fn foreign_link_with_the_bridge_name_is_reported_and_left_alone() {
     on_node(|node| async move {
         let name = bridge_link(UID);
         ip(&["link", "add", &name, "type", "bridge"]);
@@ -129,7 +129,7 @@ fn a_foreign_link_of_our_name_is_reported_and_left_alone() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_subnet_that_somebody_has_is_left_to_them() {
+fn overlapping_subnet_is_rejected() {
     on_node(|node| async move {
         ip(&["link", "add", "uplink", "type", "bridge"]);
         ip(&["address", "add", "10.77.3.4/16", "dev", "uplink"]);
@@ -149,7 +149,7 @@ fn a_subnet_that_somebody_has_is_left_to_them() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn the_way_out_is_followed() {
+fn uplink_mtu_and_route_changes_are_tracked() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         let uid = node.uid("lan");
@@ -172,7 +172,7 @@ fn the_way_out_is_followed() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_changed_network_is_done_when_it_is_as_its_spec_says() {
+fn changed_network_reports_its_version_once_the_spec_is_applied() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         let uid = node.uid("lan");
@@ -219,7 +219,7 @@ fn a_dhcp_server_that_fails_degrades_its_network() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn units_and_bridges_of_networks_that_ended_unseen_are_removed() {
+fn units_and_bridges_of_networks_deleted_during_downtime_are_removed() {
     on_node(|mut node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         let uid = node.uid("lan");

@@ -39,7 +39,7 @@ async fn wait_tap(node: &Node) -> Vec<TapStatus> {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_tap_is_attached_counted_and_gone_with_its_descriptor() {
+fn tap_is_attached_reports_stats_and_is_removed_on_close() {
     on_node(|node| async move {
         let bridge = network(&node).await;
         declare(&node);
@@ -66,7 +66,7 @@ fn a_tap_is_attached_counted_and_gone_with_its_descriptor() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_tap_held_by_a_process_on_its_way_out_is_waited_for() {
+fn opening_a_tap_waits_until_its_previous_holder_closes_it() {
     on_node(|node| async move {
         network(&node).await;
         declare(&node);
@@ -82,7 +82,7 @@ fn a_tap_held_by_a_process_on_its_way_out_is_waited_for() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_system_that_is_heard_of_only_now_gets_its_tap() {
+fn opening_a_tap_waits_for_the_system_spec() {
     on_node(|node| async move {
         network(&node).await;
         let (opened, ()) = tokio::join!(node.open_tap(SYSTEM, "lan"), async { declare(&node) });
@@ -93,7 +93,7 @@ fn a_system_that_is_heard_of_only_now_gets_its_tap() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn taps_survive_a_restart_and_follow_a_bridge_that_was_made_anew() {
+fn taps_survive_a_restart_and_reattach_to_a_recreated_bridge() {
     on_node(|mut node| async move {
         network(&node).await;
         declare(&node);
@@ -120,7 +120,7 @@ fn report(node: &Node, state: &str) {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_tap_that_somebody_removed_is_told_while_its_system_runs() {
+fn externally_removed_tap_is_reported_while_its_system_runs() {
     on_node(|node| async move {
         network(&node).await;
         declare(&node);
@@ -139,7 +139,7 @@ fn a_tap_that_somebody_removed_is_told_while_its_system_runs() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn what_the_specs_do_not_name_gets_no_tap() {
+fn tap_is_refused_without_a_matching_spec() {
     on_node(|node| async move {
         let unknown = node.open_tap(SYSTEM, "lan").await.expect_err("there is no such system");
         assert_eq!(unknown.code, Code::NotFound);

@@ -88,7 +88,7 @@ async fn wait_reached(from: &Space, address: &str) {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_link_becomes_a_port_and_is_given_back() {
+fn uplink_is_attached_to_the_bridge_and_released() {
     on_node(|node| async move {
         ip(&["link", "add", "eth7", "type", "veth", "peer", "name", "port7"]);
         ip(&["link", "set", "port7", "up"]);
@@ -117,7 +117,7 @@ fn a_link_becomes_a_port_and_is_given_back() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn the_address_of_a_network_stays_on_no_wire() {
+fn network_addresses_are_removed_while_an_uplink_is_attached() {
     on_node(|node| async move {
         ip(&["link", "add", "eth7", "type", "veth", "peer", "name", "port7"]);
         ip(&["link", "set", "port7", "up"]);
@@ -137,7 +137,7 @@ fn the_address_of_a_network_stays_on_no_wire() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_node_that_gets_another_name_keeps_its_wires() {
+fn renamed_node_keeps_its_uplinks() {
     on_node(|node| async move {
         ip(&["link", "add", "eth7", "type", "veth", "peer", "name", "port7"]);
         ip(&["link", "set", "port7", "up"]);
@@ -239,7 +239,7 @@ fn a_port_of_open_vswitch_is_attached_again_when_it_returns() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn what_is_to_be_encrypted_leaves_by_the_tunnel_or_not_at_all() {
+fn encrypted_overlay_uses_the_tunnel_or_is_not_created() {
     on_node(|node| async move {
         let far = Uid::from_u128(0x62);
         let _agent = FakeAgent::start(node.directory.path(), &[(HERE, "192.0.2.1:9932"), (far, "192.0.2.2:9932")]);

@@ -49,7 +49,7 @@ fn wait_gone(pid: i32) {
 }
 
 #[test]
-fn a_killed_program_is_started_again_and_a_terminated_guard_takes_it_along() {
+fn killed_program_is_restarted_and_stops_with_its_guard() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut child = guard(directory.path(), "trap 'echo bye; exit 0' TERM; echo $$; while :; do sleep 0.05; done");
     let first = lives(directory.path(), 1)[0];
@@ -75,7 +75,7 @@ impl Drop for KillOnDrop {
 
 #[test]
 #[ignore = "needs Python; run `cargo xtask test`"]
-fn a_program_that_stands_still_is_started_again() {
+fn program_that_misses_the_watchdog_is_restarted() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = Command::new(SHIM);
     command.arg("respawn").arg("--log").arg(directory.path().join("guard.log"));
@@ -101,7 +101,7 @@ signal.pause()";
 
 #[test]
 #[ignore = "needs Python; run `cargo xtask test`"]
-fn the_init_hears_that_the_program_is_ready_and_why_it_has_given_up() {
+fn readiness_and_status_notifications_are_forwarded_to_init() {
     let directory = tempfile::tempdir().expect("a directory");
     let init = UnixDatagram::bind(directory.path().join("init")).expect("bound");
     init.set_read_timeout(Some(LIMIT)).expect("set");
@@ -125,7 +125,7 @@ sys.exit(78)";
 
 #[test]
 #[ignore = "needs Python; run `cargo xtask test`"]
-fn a_program_whose_socket_was_removed_is_heard_again() {
+fn notify_socket_is_recreated_after_removal() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = Command::new(SHIM);
     command.arg("respawn").arg("--log").arg(directory.path().join("guard.log"));
@@ -186,7 +186,7 @@ fn a_hangup_renews_guard_and_program_under_the_same_process_id() {
 }
 
 #[test]
-fn the_contract_ends_the_guard_with_the_programs_status() {
+fn non_restartable_exit_status_ends_the_guard_with_that_status() {
     for status in [0, 64, 78] {
         let directory = tempfile::tempdir().expect("a directory");
         let mut child = guard(directory.path(), &format!("echo $$; exit {status}"));
@@ -196,7 +196,7 @@ fn the_contract_ends_the_guard_with_the_programs_status() {
 }
 
 #[test]
-fn other_ends_are_followed_by_a_restart() {
+fn other_exit_statuses_cause_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut child =
         guard(directory.path(), "echo $$; [ -e third ] && exit 0; [ -e second ] && touch third; touch second; exit 75");

@@ -111,7 +111,7 @@ fn status(pid: u32, key: &str) -> String {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn ends_and_output_are_recorded() {
+async fn exit_status_and_output_are_recorded() {
     let bench = Bench::new();
     let ended = bench.end(&bench.shell("echo out; echo err >&2; exit 3")).await;
     assert_eq!((ended.status, ended.signal), (Some(3), None));
@@ -123,7 +123,7 @@ async fn ends_and_output_are_recorded() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn a_program_has_only_what_it_was_given() {
+async fn program_has_only_the_requested_privileges_and_limits() {
     let bench = Bench::new();
     let mut launch = bench.shell("exec sleep 1000");
     launch.capabilities = vec!["CAP_NET_ADMIN".parse().expect("known")];
@@ -157,7 +157,7 @@ async fn a_program_has_only_what_it_was_given() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn the_shim_itself_has_nothing() {
+async fn shim_drops_its_privileges_and_exposes_no_secrets() {
     let bench = Bench::new();
     let RunningUnit(unit) = &running(&bench.shell("exec sleep 1000")).await;
     let pid = unit.shim.pid();
@@ -173,7 +173,7 @@ async fn the_shim_itself_has_nothing() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn signals_that_ask_do_not_end_the_shim() {
+async fn shim_ignores_sigterm_sigint_and_sighup() {
     let bench = Bench::new();
     let RunningUnit(unit) = &running(&bench.shell("exec sleep 1000")).await;
     for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
@@ -231,7 +231,7 @@ async fn descriptors_land_in_order_and_listeners_are_announced() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn a_program_that_cannot_run_is_told_with_its_reason() {
+async fn launch_failure_is_reported_with_its_reason() {
     let bench = Bench::new();
     let mut launch = bench.shell("");
     launch.program = "/no/such/program".into();
@@ -245,7 +245,7 @@ async fn a_program_that_cannot_run_is_told_with_its_reason() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn what_outlives_the_main_process_does_not_hold_the_shim() {
+async fn orphaned_child_does_not_keep_the_shim_running() {
     let bench = Bench::new();
     let ended = bench.end(&bench.shell("sleep 1000 & echo $!; exit 0")).await;
     assert_eq!(ended.status, Some(0));
@@ -259,7 +259,7 @@ async fn what_outlives_the_main_process_does_not_hold_the_shim() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn a_long_log_is_set_aside() {
+async fn long_log_is_rotated() {
     let bench = Bench::new();
     let mut launch = bench.shell("i=0; while [ $i -lt 5000 ]; do echo line $i of a log; i=$((i+1)); done");
     launch.log_bytes_max = 32 << 10;
@@ -286,7 +286,7 @@ async fn with_mount(bench: &Bench, disk: &Path, script: &str, read_only: bool) -
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn programs_share_the_file_system_in_a_file_and_fill_no_more_than_it() {
+async fn programs_share_a_file_backed_file_system_and_are_limited_to_its_size() {
     let [one, two, three] = [(); 3].map(|()| Bench::new());
     let disk = one.path().join("disk");
     let make = "truncate --size 16M \"$0\" && mkfs.ext4 -q -F -m 0 \"$0\"";

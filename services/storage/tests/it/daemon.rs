@@ -206,7 +206,7 @@ async fn a_renamed_pool_keeps_its_content() {
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn volumes_are_published_as_they_come_and_go() {
+async fn volumes_are_published_when_created_and_deleted() {
     let node = Node::with_pool().await;
     node.create_volume("a", None).await.expect("made");
     let published = node.wait_statuses(Kind::Volume, |statuses| statuses.contains_key("default/a")).await;

@@ -93,7 +93,7 @@ async fn an_installer_disc_is_detected() {
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn a_pipe_is_a_source_too() {
+async fn image_can_be_imported_from_a_pipe() {
     let rig = Rig::start();
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
     let mut disk = vec![0; 1 << 20];

@@ -192,7 +192,7 @@ async fn deleting_snapshots_frees_space_while_a_machine_runs() {
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn a_guest_that_runs_keeps_no_other_volume_from_being_merged_nor_does_a_damaged_one() {
+async fn busy_or_damaged_volume_does_not_block_merges_of_other_volumes() {
     let rig = Rig::start();
     for name in ["a", "b", "c"] {
         rig.create(name, Some(SIZE)).await.expect("made");
@@ -214,7 +214,7 @@ async fn a_guest_that_runs_keeps_no_other_volume_from_being_merged_nor_does_a_da
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn the_layers_of_a_floating_system_stay_as_they_are_once_its_lease_is_over() {
+async fn freeze_is_rejected_after_the_lease_expires() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
     let (_layers, _running) = rig.open("a").await.expect("a machine has it");
@@ -397,7 +397,7 @@ async fn a_snapshot_stays_while_its_system_moves_to_another_node() {
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn a_pool_that_cannot_be_used_keeps_only_snapshots_that_may_have_a_part_there() {
+async fn failed_pool_blocks_deletion_only_of_snapshots_that_may_use_it() {
     let node = node_with_snapshot().await;
     node.cluster.declare(Kind::Pool, "lost", json!({ "source": "/dev/null/pool" }));
     node.pool_state("lost", "failed").await;

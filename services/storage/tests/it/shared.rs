@@ -17,7 +17,7 @@ const SIZE: ByteSize = ByteSize::mib(1);
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn nodes_see_each_others_volumes_and_one_has_each_open() {
+async fn shared_volumes_are_visible_to_all_nodes_and_opened_exclusively() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (one, other) = (Rig::sharing(directory.path()), Rig::sharing(directory.path()));
     let seen = tokio::join!(one.scan(), other.scan());

@@ -103,7 +103,7 @@ async fn futures<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> V
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn a_linked_clone_lies_above_its_image_and_guards_it() {
+async fn linked_clone_protects_its_backing_image() {
     let rig = Rig::start();
     let source = rig.outside("source.qcow2");
     make_image(&source);

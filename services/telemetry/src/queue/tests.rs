@@ -30,7 +30,7 @@ fn rest(segments: &watch::Receiver<Segments>, place: &mut Cursor) -> Page {
 }
 
 #[test]
-fn what_is_appended_is_read_in_order_also_after_a_crash() {
+fn appended_messages_are_read_in_order_after_a_crash() {
     let directory = tempfile::tempdir().expect("a directory");
     let (mut queue, seen) = Queue::open(directory.path(), Config::default(), NOW).expect("new");
     queue.append(5, NOW, &[message(1), message(2)]).expect("room");
@@ -50,7 +50,7 @@ fn what_is_appended_is_read_in_order_also_after_a_crash() {
 }
 
 #[test]
-fn the_oldest_goes_and_is_counted_for_those_who_have_not_read_it() {
+fn oldest_messages_are_dropped_and_counted_as_missed_for_slow_readers() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = Config { queue_bytes_max: 1 << 20, ..Config::default() };
     let (mut queue, seen) = Queue::open(directory.path(), config, NOW).expect("new");
@@ -79,7 +79,7 @@ fn the_oldest_goes_and_is_counted_for_those_who_have_not_read_it() {
 }
 
 #[test]
-fn files_that_somebody_has_removed_to_make_room_hold_up_nobody() {
+fn externally_deleted_segments_do_not_block_readers_or_writers() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = Config { queue_bytes_max: 1 << 20, ..Config::default() };
     let (mut queue, seen) = Queue::open(directory.path(), config, NOW).expect("new");

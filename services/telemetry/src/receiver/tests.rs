@@ -39,7 +39,7 @@ async fn hand_over(bodies: &[Value], answer: fn(&[Message]) -> Result<(), Failur
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_receiver_that_comes_back_between_two_tries_loses_nothing() {
+async fn receiver_that_recovers_between_retries_loses_no_messages() {
     static CALLS: Mutex<Vec<Vec<u64>>> = Mutex::new(Vec::new());
     /// Refuses everything until it is called with only the second message.
     fn answer(messages: &[Message]) -> Result<(), Failure> {
@@ -54,7 +54,7 @@ async fn a_receiver_that_comes_back_between_two_tries_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_nobody_can_take_is_left_out() {
+async fn undeliverable_message_is_skipped() {
     fn answer(messages: &[Message]) -> Result<(), Failure> {
         let is_bad = messages.iter().any(|message| message.body == "bad");
         if is_bad { Err(Failure::precondition("it is bad")) } else { Ok(()) }
@@ -75,7 +75,7 @@ async fn a_batch_of_large_messages_fits_into_a_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_rejected_message_of_many_holds_up_none() {
+async fn rejected_messages_do_not_delay_the_rest_of_the_batch() {
     fn answer(messages: &[Message]) -> Result<(), Failure> {
         let is_bad = messages.iter().any(|message| message.body == "bad");
         if is_bad { Err(Failure::precondition(format!("{REJECTED} (status 422)"))) } else { Ok(()) }
@@ -89,7 +89,7 @@ async fn one_rejected_message_of_many_holds_up_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_busy_gets_the_time_that_it_asks_for() {
+async fn retry_delay_requested_by_a_busy_receiver_is_respected() {
     static CALLS: Mutex<Vec<tokio::time::Instant>> = Mutex::new(Vec::new());
     fn answer(_messages: &[Message]) -> Result<(), Failure> {
         let mut calls = CALLS.lock();

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_an_address_or_a_message_becomes_another_setting() {
+    fn addresses_and_messages_cannot_inject_settings_or_headers() {
         let (settings, _) = request("https://h/\"\\x", Form::Text, &[message()]);
         assert!(settings.contains(r#"url = "https://h/\"\\x""#), "{settings}");
         let node = "n1".parse().expect("a name");

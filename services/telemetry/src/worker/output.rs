@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lines_stay_until_they_are_kept_elsewhere() {
+    async fn lines_are_buffered_until_acknowledged() {
         let output = Output::default();
         output.push("a".to_owned()).await;
         output.push("b".to_owned()).await;

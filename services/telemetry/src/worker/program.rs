@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_that_is_run_by_the_clock_does_not_hang_for_ever() {
+    fn periodic_program_has_a_time_limit() {
         let limit = |spec| limit(&serde_json::from_value(spec).expect("a pipeline"));
         assert_eq!(limit(json!({"run": "x", "every_s": 5})), BATCH_LIMIT);
         assert_eq!(limit(json!({"run": "x", "every_s": 3_600})), Duration::from_secs(3_600));

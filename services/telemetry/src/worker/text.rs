@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alarm_reads_the_same_in_a_chat_and_in_a_mail() {
+    fn alarm_text_is_the_same_in_chat_and_email() {
         let spec = json!({
             "by": 1, "rule": "reason", "object_kind": "system", "object": "mail", "at": "n4", "severity": "error", "text": "QEMU crashed",
             "remedy": "acpctl system start mail", "since_ms": 1_795_269_720_000_u64, "count": 1,

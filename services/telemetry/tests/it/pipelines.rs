@@ -19,7 +19,7 @@ fn message(r#type: &str, sequence: u64, body: Value) -> Message {
 }
 
 #[tokio::test]
-async fn what_is_sent_is_taken_once_and_in_order_also_over_a_restart() {
+async fn messages_are_delivered_once_and_in_order_across_a_restart() {
     let mut world = World::new();
     let file = world.directory.path().join("taken");
     let refused = world.send(vec![message("metrics", 1, json!({}))]).await.expect_err("nobody takes it");
@@ -48,7 +48,7 @@ async fn what_is_sent_is_taken_once_and_in_order_also_over_a_restart() {
 }
 
 #[tokio::test]
-async fn programs_give_messages_and_dashboards_show_the_newest() {
+async fn programs_produce_messages_and_dashboards_show_the_latest() {
     let world = World::new();
     world.declare("board", json!({"inputs": ["heat"], "to": "dashboard"}));
     world.declare(
@@ -72,7 +72,7 @@ async fn programs_give_messages_and_dashboards_show_the_newest() {
 }
 
 #[tokio::test]
-async fn a_source_that_falls_silent_is_missed_once() {
+async fn silent_source_is_reported_once_per_outage() {
     let mut world = World::new();
     let file = world.directory.path().join("taken");
     world.declare("board", json!({"inputs": ["heat"], "to": "dashboard", "stale_after_s": 1}));
@@ -123,7 +123,7 @@ fn webhook(statuses: Vec<u16>) -> (String, mpsc::Receiver<(String, String)>) {
 
 #[tokio::test]
 #[ignore = "needs curl; run `cargo xtask test`"]
-async fn alarms_are_handed_over_at_once_and_each_receiver_answers() {
+async fn alarms_are_delivered_immediately_with_a_result_per_receiver() {
     let world = World::new();
     let (good, heard) = webhook(vec![200]);
     let (bad, _) = webhook(vec![500]);

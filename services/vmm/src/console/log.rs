@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_that_is_not_there_is_empty() {
+    fn missing_log_is_empty() {
         let folder = tempfile::tempdir().expect("a folder");
         let log = Log::new(folder.path());
         assert_eq!(log.size().expect("no error"), 0);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn trimming_keeps_one_old_file_and_answers_what_was_not_read() {
+    fn trim_keeps_one_old_file_and_returns_the_unread_bytes() {
         let folder = tempfile::tempdir().expect("a folder");
         let log = Log::new(folder.path());
         let mut writer =
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_loss_of_power_leaves_of_the_base_keeps_no_system_from_its_start() {
+    fn empty_base_file_after_a_power_loss_is_read_as_zero() {
         let folder = tempfile::tempdir().expect("a folder");
         let log = Log::new(folder.path());
         fs::write(folder.path().join("console.log.base"), "").expect("written");

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_connection_alone_shows_nothing_before_the_log_has_it() {
+    fn received_output_is_held_until_it_is_logged() {
         let mut output = Output::new(100, 0, 0);
         output.received(b"hello");
         assert!(output.is_waiting());
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_read_first_is_not_waited_for() {
+    fn output_that_is_logged_first_is_shown_without_waiting() {
         let mut output = Output::new(100, 0, 0);
         output.logged(b"early hello");
         output.received(b"hello");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_lost_bytes_goes_on_with_the_next() {
+    fn output_continues_after_the_log_loses_bytes() {
         let mut output = Output::new(100, 0, 0);
         output.logged(b"one ");
         output.settled();
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_bounded() {
+    fn pending_output_is_bounded() {
         let mut output = Output::new(10, 0, 0);
         output.received(&vec![b'x'; 3 * WAITING_BYTES_MAX]);
         assert_eq!(output.waiting.len(), WAITING_BYTES_MAX);

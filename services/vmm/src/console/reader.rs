@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_gets_the_backlog_and_then_what_comes() {
+    async fn reader_gets_the_backlog_and_then_live_output() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut log = fs::File::create(folder.path().join(super::super::log::LOG_NAME)).expect("created");
         log.write_all(b"before ").expect("written");
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_reader_is_skipped_forward_and_told() {
+    async fn slow_reader_is_skipped_forward_with_a_notice() {
         let folder = tempfile::tempdir().expect("a folder");
         let console = console(folder.path());
         console.received(&[b'x'; 10_000]);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_typed_before_leaving_arrives() {
+    async fn input_sent_before_a_disconnect_is_delivered() {
         let folder = tempfile::tempdir().expect("a folder");
         let console = console(folder.path());
         let mut typed = console.shared.typed.lock().take().expect("nobody feeds");
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_position_that_is_gone_is_told_as_lost() {
+    async fn overwritten_position_reports_the_lost_bytes() {
         let folder = tempfile::tempdir().expect("a folder");
         let console = console(folder.path());
         console.received(&[b'x'; 5000]);

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_stay_while_the_oldest_bytes_give_way() {
+    fn positions_are_stable_when_the_oldest_bytes_are_dropped() {
         let mut ring = Ring::new(4, 100);
         assert_eq!((ring.start(), ring.end()), (100, 100));
         ring.push(b"abc");

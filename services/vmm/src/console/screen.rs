@@ -87,7 +87,7 @@ mod tests {
     const SIZE: ScreenRequest = ScreenRequest { rows: 5, columns: 20, lines_before: 0, is_text: false };
 
     #[test]
-    fn the_text_alone_has_nothing_for_a_terminal() {
+    fn text_mode_strips_escape_sequences() {
         let output = b"\x1b[31mred\x1b[m\r\n\x1b[3;4Hthere\x1b[c";
         assert_eq!(draw(output, ScreenRequest { is_text: true, ..SIZE }), "red\n\n   there");
     }
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prompt_comes_below_what_the_terminal_shows() {
+    fn prompt_is_drawn_below_the_existing_terminal_content() {
         let drawing = draw(b"\x1b[2J\x1b[Hone\r\n\x1b[1mtwo\x1b[m\r\nlogin: ", SIZE);
         assert_eq!(shown(&drawing), ("$ attach\none\ntwo\nlogin: ".to_owned(), (3, 7)));
         let drawing = draw(b"1\r\n2\r\n3\r\n4\r\n5\r\n6\r\n7\r\n$ ls -l\x1b[3D", SIZE);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_fills_the_screen_has_its_lines_where_they_were() {
+    fn full_screen_program_keeps_its_line_positions() {
         let drawing = draw(b"old\r\n\x1b[H\x1b[Jtop\r\n\r\nPID\r\n 17\x1b[2;1H", SIZE);
         assert_eq!(shown(&drawing), ("top\n\nPID\n 17".to_owned(), (1, 0)));
         let drawing = draw(b"$ vim\r\n\x1b[?1049h\x1b[Htext\x1b[5;1H-- INSERT --\x1b[1;3H", SIZE);
@@ -151,7 +151,7 @@ mod tests {
     ];
 
     #[test]
-    fn questions_of_the_past_are_not_asked_again() {
+    fn terminal_queries_are_not_replayed() {
         for question in QUESTIONS {
             for output in
                 [format!("a{question}b"), format!("\x1b[?1049ha{question}b"), format!("a{question}b\r\nc\x1b[H")]
@@ -166,7 +166,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn whatever_a_guest_says_is_drawn_and_asks_nothing(
+        fn arbitrary_guest_output_is_drawn_without_terminal_queries(
             pieces in proptest::collection::vec(proptest::prop_oneof![
                 "\x1b\\[[?>]?[0-9]{0,3}(;[0-9]{1,3})?[@-~]",
                 "[ -~\r\n\t\x08äあ\u{301}\u{9b}]{1,30}",

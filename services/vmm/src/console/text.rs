@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_character_cut_in_two_comes_out_whole() {
+    fn split_utf8_character_is_reassembled() {
         for text in ["aä", "€", "x😀", "plain"] {
             for cut in 0..=text.len() {
                 let mut pending = text.as_bytes()[..cut].to_vec();
@@ -34,7 +34,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_replaced_and_not_kept() {
+    fn invalid_utf8_is_replaced_and_not_buffered() {
         let mut pending = b"a\xff\xfeb\x80".to_vec();
         assert_eq!(take_text(&mut pending), "a\u{fffd}\u{fffd}b\u{fffd}");
         assert!(pending.is_empty());

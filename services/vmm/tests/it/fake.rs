@@ -87,7 +87,7 @@ fn all() -> AttachConsoleRequest {
 }
 
 #[tokio::test]
-async fn from_connecting_to_gone() {
+async fn machine_state_follows_qemu_from_connect_to_exit() {
     let folder = tempfile::tempdir().expect("a folder");
     let qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -125,7 +125,7 @@ async fn from_connecting_to_gone() {
 }
 
 #[tokio::test]
-async fn a_qemu_that_ends_instead_of_answering_has_quit() {
+async fn quit_succeeds_if_qemu_exits_without_a_response() {
     let folder = tempfile::tempdir().expect("a folder");
     let qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -144,7 +144,7 @@ async fn a_qemu_that_ends_instead_of_answering_has_quit() {
 }
 
 #[tokio::test]
-async fn a_restarted_vmm_finds_machine_and_console_as_they_are() {
+async fn restarted_vmm_recovers_machine_state_and_console() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut qemu = Qemu::new(folder.path());
     qemu.log.write_all(b"said before anybody listened\n").expect("written");
@@ -182,7 +182,7 @@ async fn a_restarted_vmm_finds_machine_and_console_as_they_are() {
 }
 
 #[tokio::test]
-async fn several_read_and_all_may_type() {
+async fn multiple_console_clients_can_read_and_write() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -208,7 +208,7 @@ async fn several_read_and_all_may_type() {
 }
 
 #[tokio::test]
-async fn a_guest_that_does_not_answer_what_is_typed_may_sleep_and_is_woken() {
+async fn unanswered_console_input_wakes_the_guest() {
     let folder = tempfile::tempdir().expect("a folder");
     let qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -222,7 +222,7 @@ async fn a_guest_that_does_not_answer_what_is_typed_may_sleep_and_is_woken() {
 }
 
 #[tokio::test]
-async fn people_are_shown_the_last_screen_and_their_terminal_is_asked_nothing_old() {
+async fn attach_shows_the_last_screen_without_replaying_terminal_queries() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut qemu = Qemu::new(folder.path());
     (0..50).for_each(|boot| writeln!(qemu.log, "boot {boot}\x1b[6n\x1b[c\r").expect("written"));
@@ -243,7 +243,7 @@ async fn people_are_shown_the_last_screen_and_their_terminal_is_asked_nothing_ol
 }
 
 #[tokio::test]
-async fn output_is_shown_although_the_log_does_not_take_it() {
+async fn output_is_shown_when_the_log_cannot_be_written() {
     let folder = tempfile::tempdir().expect("a folder");
     let qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());

@@ -39,7 +39,7 @@ async fn stopped(monitor: &mut Monitor) {
 }
 
 #[tokio::test]
-async fn a_machine_whose_lease_is_not_renewed_is_paused_and_goes_on_when_it_is() {
+async fn machine_is_paused_on_lease_expiry_and_resumed_on_renewal() {
     let folder = tempfile::tempdir().expect("a folder");
     let qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -75,7 +75,7 @@ async fn a_machine_whose_lease_is_not_renewed_is_paused_and_goes_on_when_it_is()
 
 /// The renewal arrives after QEMU has stopped the processors and before its event.
 #[tokio::test]
-async fn a_machine_whose_pause_is_heard_of_after_the_renewal_goes_on() {
+async fn machine_resumes_if_the_stop_event_arrives_after_the_renewal() {
     let folder = tempfile::tempdir().expect("a folder");
     let qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -99,7 +99,7 @@ async fn a_machine_whose_pause_is_heard_of_after_the_renewal_goes_on() {
 
 /// Simulates a busy host: QEMU stops the processors, but its answer comes too late.
 #[tokio::test]
-async fn a_machine_that_is_paused_without_an_answer_goes_on_when_its_lease_is_renewed() {
+async fn machine_resumes_on_renewal_after_an_unanswered_stop_command() {
     let folder = tempfile::tempdir().expect("a folder");
     let qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -122,7 +122,7 @@ async fn a_machine_that_is_paused_without_an_answer_goes_on_when_its_lease_is_re
 }
 
 #[tokio::test]
-async fn a_machine_that_somebody_else_paused_stays_so_and_its_clock_is_behind() {
+async fn externally_paused_machine_stays_paused_on_renewal_and_reports_clock_lag() {
     let folder = tempfile::tempdir().expect("a folder");
     let qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -148,7 +148,7 @@ async fn a_machine_that_somebody_else_paused_stays_so_and_its_clock_is_behind() 
 }
 
 #[tokio::test]
-async fn a_machine_that_begins_to_run_without_a_lease_is_stopped() {
+async fn machine_that_resumes_without_a_lease_is_paused() {
     let folder = tempfile::tempdir().expect("a folder");
     let qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -164,7 +164,7 @@ async fn a_machine_that_begins_to_run_without_a_lease_is_stopped() {
 }
 
 #[tokio::test]
-async fn a_qemu_whose_process_is_not_known_is_told_to_end() {
+async fn qemu_with_an_unknown_pid_is_sent_quit_on_lease_expiry() {
     let folder = tempfile::tempdir().expect("a folder");
     let qemu = Qemu::new(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -181,7 +181,7 @@ async fn a_qemu_whose_process_is_not_known_is_told_to_end() {
 }
 
 #[tokio::test]
-async fn deadlines_that_cannot_be_are_refused() {
+async fn invalid_deadlines_are_rejected() {
     let folder = tempfile::tempdir().expect("a folder");
     let vmm = TestVmm::start(folder.path());
     let refused = extend(&vmm, 1, 2, 1).await.expect_err("the pause after the kill");
@@ -203,7 +203,7 @@ fn record(folder: &Path, pid: u32) {
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn a_real_qemu_is_paused_goes_on_and_is_killed_also_by_a_vmm_that_was_started_again() {
+async fn real_qemu_is_paused_resumed_and_killed_across_vmm_restarts() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut qemu = real::start(folder.path());
     record(folder.path(), qemu.id().expect("it runs"));

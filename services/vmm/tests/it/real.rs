@@ -105,7 +105,7 @@ pub(crate) fn start(folder: &Path) -> Child {
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn a_disk_is_plugged_into_a_machine_that_runs_and_what_fails_is_undone() {
+async fn disk_is_hot_plugged_and_a_failed_hot_plug_is_rolled_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let _qemu = start(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -141,7 +141,7 @@ async fn a_disk_is_plugged_into_a_machine_that_runs_and_what_fails_is_undone() {
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn a_guest_whose_memory_is_written_goes_on_whoever_dies() {
+async fn guest_resumes_after_a_memory_save_even_if_the_vmm_dies() {
     let folder = tempfile::tempdir().expect("a folder");
     let _qemu = start(folder.path());
     let vmm = TestVmm::start(folder.path());
@@ -171,7 +171,7 @@ async fn a_guest_whose_memory_is_written_goes_on_whoever_dies() {
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn a_guest_greets_echoes_is_left_alone_by_a_restart_and_powers_off() {
+async fn guest_boots_echoes_survives_a_vmm_restart_and_powers_off() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut qemu = start(folder.path());
     let vmm = TestVmm::start(folder.path());

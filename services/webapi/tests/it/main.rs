@@ -128,7 +128,7 @@ fn cookie(answer: &str) -> String {
 const VOLUME: &str = "/v1/nodes/n1/volumes/default/data/file";
 
 #[tokio::test]
-async fn who_is_refused_hears_it_while_it_sends_and_when_it_has_sent_all() {
+async fn rejected_upload_gets_an_early_response_and_its_body_is_drained() {
     let world = World::start().await;
     let mut stream = world.connect().await;
     let parts = vec![7; 1 << 20];
@@ -145,7 +145,7 @@ async fn who_is_refused_hears_it_while_it_sends_and_when_it_has_sent_all() {
 }
 
 #[tokio::test]
-async fn a_key_or_a_link_signs_in_and_nothing_else_does() {
+async fn sign_in_requires_a_valid_key_or_link() {
     let world = World::start().await;
     assert!(world.ask("GET", "/session", OWN, "", "").await.starts_with("HTTP/1.1 401"));
     assert!(world.ask("POST", "/session", OWN, "", r#"{"key":"acpk.1"}"#).await.starts_with("HTTP/1.1 401"));
@@ -168,7 +168,7 @@ async fn a_key_or_a_link_signs_in_and_nothing_else_does() {
 }
 
 #[tokio::test]
-async fn a_guest_that_was_shown_the_cookie_at_another_port_can_do_nothing_with_it() {
+async fn stolen_cookie_is_rejected_without_the_page_secret() {
     let world = World::start().await;
     let begun = world.ask("POST", "/session", OWN, "", &format!(r#"{{"key":"{KEY}","page":"5ec4e7"}}"#)).await;
     let cookie = cookie(&begun);
@@ -184,7 +184,7 @@ async fn a_guest_that_was_shown_the_cookie_at_another_port_can_do_nothing_with_i
 }
 
 #[tokio::test]
-async fn who_signs_out_in_one_window_is_out_in_all() {
+async fn sign_out_closes_the_websockets_of_the_session() {
     let world = World::start().await;
     let begun = world.ask("POST", "/session", OWN, "", &format!(r#"{{"key":"{KEY}"}}"#)).await;
     let cookie = cookie(&begun);
@@ -195,7 +195,7 @@ async fn who_signs_out_in_one_window_is_out_in_all() {
 }
 
 #[tokio::test]
-async fn all_that_a_watch_has_at_once_comes_in_frames_for_a_slow_line() {
+async fn initial_watch_state_is_sent_in_frames_of_bounded_size() {
     let world = World::start().await;
     let begun = world.ask("POST", "/session", OWN, "", &format!(r#"{{"key":"{KEY}"}}"#)).await;
     let mut page = world.open("/ws", &format!("Origin: {OWN}\r\n{}", cookie(&begun))).await;

@@ -17,7 +17,7 @@ fn nics(world: &World, name: &str) -> Vec<NicSpec> {
 }
 
 #[test]
-fn the_lowest_free_address_is_given_and_comes_back() {
+fn the_lowest_free_address_is_allocated_and_reused_after_release() {
     let mut world = World::furnished();
     world
         .create(
@@ -36,7 +36,7 @@ fn the_lowest_free_address_is_given_and_comes_back() {
 }
 
 #[test]
-fn what_a_system_held_alone_is_free_when_it_is_gone() {
+fn deleting_a_system_releases_its_addresses_and_volumes() {
     let mut world = World::furnished();
     let nics = json!([{"network": "lan", "mac": "52:54:00:00:00:07", "address": "10.0.0.7"}]);
     let disks = json!([{"pool": "default", "volume": "v", "size_bytes": 512}]);
@@ -48,7 +48,7 @@ fn what_a_system_held_alone_is_free_when_it_is_gone() {
 }
 
 #[test]
-fn a_full_subnet_says_so() {
+fn allocation_fails_when_the_subnet_is_full() {
     let mut world = World::furnished();
     world.create(Kind::Network, "small", json!({"address": "10.0.0.2/30"})).expect("valid");
     world.create(Kind::System, "a", system(json!([]), json!([{"network": "small"}]))).expect("one guest fits");
@@ -91,7 +91,7 @@ fn an_interface_keeps_its_addresses_when_others_change() {
 }
 
 #[test]
-fn two_interfaces_of_one_system_cannot_share() {
+fn two_interfaces_of_one_system_cannot_share_an_address() {
     let mut world = World::furnished();
     let mac = json!([{"network": "lan", "mac": "52:54:00:00:00:01"}, {"network": "lan", "mac": "52:54:00:00:00:01"}]);
     let refusal = world.create(Kind::System, "a", system(json!([]), mac)).expect_err("twice");

@@ -9,7 +9,7 @@ use crate::{
 };
 
 #[test]
-fn a_system_from_a_containers_image_is_a_container_and_has_only_what_one_has() {
+fn a_container_image_creates_a_container_and_its_spec_is_validated() {
     let mut world = World::furnished();
     world.create(Kind::Image, "nginx", with(image("default"), "format", json!("oci"))).expect("an image");
     let root = |image: &str| json!({"node": "n1", "disks": {"root": {"image": image}}});

@@ -26,7 +26,7 @@ fn entries_are_canonical() {
 
 /// The input is a log: each entry is preceded by its length in two bytes.
 #[test]
-fn replicas_agree_about_any_log() {
+fn replicas_agree_on_any_log() {
     check(CRATE, "log", |mut bytes| {
         let mut replicas = [Database::default(), Database::default()];
         while let Some((length, rest)) = bytes.split_first_chunk::<2>() {
@@ -50,7 +50,7 @@ fn replicas_agree_about_any_log() {
 }
 
 #[test]
-fn a_snapshot_comes_whole_or_not_at_all() {
+fn a_snapshot_restores_completely_or_fails() {
     check(CRATE, "snapshot", |bytes| {
         let (read, peak) = peak_bytes(|| State::restore(bytes));
         assert!(peak <= MEMORY + 200 * bytes.len(), "{peak} bytes for {}", bytes.len());
@@ -67,7 +67,7 @@ fn a_snapshot_comes_whole_or_not_at_all() {
 }
 
 #[test]
-fn cursors_are_written_as_they_are_read() {
+fn cursors_round_trip() {
     check(CRATE, "text", |bytes| {
         let text = String::from_utf8_lossy(bytes);
         if let Ok(cursor) = text.parse::<Cursor>() {

@@ -43,7 +43,7 @@ fn a_change_is_taken_back_field_by_field() {
 }
 
 #[test]
-fn a_later_change_of_other_fields_stays() {
+fn undo_keeps_later_changes_to_other_fields() {
     let mut world = World::of_two();
     let a = world.create(Kind::System, "a", guest("n1", "a")).expect("free").record.uid;
     world.update(Kind::System, a, json!({"cpus": 4})).expect("valid");
@@ -55,7 +55,7 @@ fn a_later_change_of_other_fields_stays() {
 }
 
 #[test]
-fn what_was_made_ends_unless_it_was_changed() {
+fn undoing_a_create_deletes_the_object_unless_it_was_changed() {
     let mut world = World::of_two();
     let a = world.create(Kind::System, "a", guest("n1", "a")).expect("free").record.uid;
     let made = world.state().index();
@@ -69,7 +69,7 @@ fn what_was_made_ends_unless_it_was_changed() {
 }
 
 #[test]
-fn what_changed_nothing_has_no_opposite() {
+fn entries_that_changed_no_object_cannot_be_undone() {
     let mut world = World::of_two();
     let a = world.create(Kind::System, "a", guest("n1", "a")).expect("free").record.uid;
     world.update(Kind::System, a, json!({"cpus": 0})).expect_err("out of range");

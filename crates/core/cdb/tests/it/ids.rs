@@ -73,7 +73,7 @@ fn no_name_looks_like_an_id() {
 }
 
 #[test]
-fn a_schedule_goes_on_with_a_renamed_system() {
+fn a_schedule_follows_the_rename_of_a_system() {
     let mut world = World::furnished();
     world.create(Kind::System, "a", guest("n1", "a")).expect("free");
     world.create(Kind::Schedule, "daily", json!({"systems": "a"})).expect("free");

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::world::{EPOCH, World, entry, genesis, name, plain_system, uid};
 
 #[test]
-fn names_are_unique_within_a_kind_alone() {
+fn names_are_unique_per_kind() {
     let mut world = World::furnished();
     world.create(Kind::System, "x", plain_system()).expect("free");
     let refusal = world.create(Kind::System, "x", plain_system()).expect_err("taken");
@@ -20,7 +20,7 @@ fn names_are_unique_within_a_kind_alone() {
 }
 
 #[test]
-fn a_refused_entry_counts_and_changes_nothing() {
+fn a_rejected_entry_advances_the_index_and_changes_no_object() {
     let mut world = World::furnished();
     let (index, position) = (world.db.state().index(), world.db.position());
     let before = world.db.list(&[]);
@@ -30,7 +30,7 @@ fn a_refused_entry_counts_and_changes_nothing() {
 }
 
 #[test]
-fn an_identity_is_never_used_again() {
+fn a_uid_is_never_reused() {
     let mut world = World::furnished();
     let done = world.create(Kind::System, "x", plain_system()).expect("free");
     world.delete(Kind::System, done.record.uid).expect("unused");
@@ -45,7 +45,7 @@ fn an_identity_is_never_used_again() {
 }
 
 #[test]
-fn an_update_merges_and_can_be_tied_to_a_version() {
+fn an_update_merges_and_can_require_a_version() {
     let mut world = World::furnished();
     let mut spec = plain_system();
     spec["newer"] = json!({"kept": true});
@@ -73,7 +73,7 @@ fn an_update_merges_and_can_be_tied_to_a_version() {
 }
 
 #[test]
-fn what_cannot_be_judged_stalls_and_nothing_after_it_is_applied() {
+fn an_unprocessable_entry_stalls_the_log() {
     let newer = json!({"index": 2, "action": {"type": "teleport"}});
     let newer = rmp_serde_bytes(&newer);
     let other_epoch = EpochId { number: 2, ..EPOCH };
@@ -111,7 +111,7 @@ fn rmp_serde_bytes(value: &serde_json::Value) -> Vec<u8> {
 }
 
 #[test]
-fn the_hash_chains_every_entry_also_refused_ones() {
+fn the_hash_chain_includes_rejected_entries() {
     let mut world = World::furnished();
     world.create(Kind::System, "x", json!({})).expect_err("incomplete");
     let expected = world.log.iter().fold(Hash::ZERO, |hash, bytes| hash.link(bytes));
@@ -120,7 +120,7 @@ fn the_hash_chains_every_entry_also_refused_ones() {
 }
 
 #[test]
-fn a_snapshot_with_the_rest_of_the_log_is_the_whole_log() {
+fn snapshot_plus_remaining_log_equals_full_replay() {
     let mut world = World::furnished();
     world.create(Kind::System, "gone", plain_system()).expect("free");
     world.delete(Kind::System, world.uid_of(Kind::System, "gone")).expect("unused");

@@ -35,7 +35,7 @@ fn order(
 }
 
 #[test]
-fn a_pinned_system_goes_with_all_it_has_when_its_own_node_says_so() {
+fn a_pinned_system_moves_with_its_spec_when_its_source_node_proposes_it() {
     let mut world = of_level_1();
     world.update(Kind::Image, world.uid_of(Kind::Image, "base"), json!({"nodes": ["n1"]})).expect("nobody uses it");
     let web = world.create(Kind::System, "web", guest("n1", "web")).expect("free").record;
@@ -74,7 +74,7 @@ fn a_pinned_system_goes_with_all_it_has_when_its_own_node_says_so() {
 }
 
 #[test]
-fn what_it_names_has_to_be_there() {
+fn a_move_fails_if_the_target_lacks_a_required_network() {
     let mut world = of_level_1();
     let web = world.create(Kind::System, "web", guest("n1", "web")).expect("free").record;
     world
@@ -86,7 +86,7 @@ fn what_it_names_has_to_be_there() {
 }
 
 #[test]
-fn whoever_keeps_a_system_has_no_earlier_order_to_fear() {
+fn a_move_to_the_same_node_invalidates_earlier_moves() {
     let mut world = of_level_1();
     let web = world.create(Kind::System, "web", guest("n1", "web")).expect("free").record;
     order(&mut world, web.uid, 1, 1, web.version, None).expect("it stays");
@@ -99,7 +99,7 @@ fn whoever_keeps_a_system_has_no_earlier_order_to_fear() {
 }
 
 #[test]
-fn the_lease_goes_along_with_a_new_term() {
+fn a_move_transfers_the_lease_with_a_new_term() {
     let mut world = of_level_1();
     let mut spec = guest("n1", "web");
     spec["floating"] = json!(true);
@@ -124,7 +124,7 @@ fn the_lease_goes_along_with_a_new_term() {
 }
 
 #[test]
-fn the_state_tells_with_which_version_a_system_left_its_previous_node() {
+fn state_records_the_version_at_which_a_system_left_its_previous_node() {
     let mut world = of_level_1();
     let left = |world: &World, system| world.state().moved_at_version(system);
     let web = world.create(Kind::System, "web", guest("n1", "web")).expect("free").record;

@@ -31,7 +31,7 @@ fn every_kind_has_notes_that_survive_renames_and_snapshots() {
 }
 
 #[test]
-fn notes_outside_their_bounds_are_refused_by_name() {
+fn invalid_notes_are_rejected_with_the_field_name() {
     let mut world = World::of_two();
     let tags = |count| (0..count).map(|at| (format!("t{at}"), json!(""))).collect::<Map<String, Value>>();
     world.update(Kind::Node, uid(1), json!({"notes": {"tags": tags(TAGS_MAX)}})).expect("just as many");
@@ -51,7 +51,7 @@ fn notes_outside_their_bounds_are_refused_by_name() {
 }
 
 #[test]
-fn a_tag_is_undone_although_another_one_was_added_since() {
+fn undoing_a_tag_keeps_tags_added_later() {
     let mut world = World::of_two();
     let tag = |tag: &str| json!({"notes": {"tags": {tag: ""}}});
     world.update(Kind::Node, uid(2), tag("prod")).expect("valid");

@@ -10,7 +10,7 @@ fn guest(nic: Value) -> Value {
 }
 
 #[test]
-fn a_guest_gets_only_addresses_that_can_work() {
+fn unusable_guest_addresses_are_rejected() {
     let mut world = World::furnished();
     world.create(Kind::Network, "wire", json!({"uplink": "eth1"})).expect("valid");
     world.create(Kind::Network, "dmz", json!({"trunk": "wire", "vlan": 40})).expect("valid");

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::world::{World, name, uid};
 
 #[test]
-fn a_node_has_each_subnet_once() {
+fn subnets_on_the_same_node_cannot_overlap() {
     let mut world = World::of_two();
     world.create(Kind::Network, "here", json!({"address": "10.7.0.1/24", "nodes": ["n1"]})).expect("free");
     let lan = world.uid_of(Kind::Network, "lan");

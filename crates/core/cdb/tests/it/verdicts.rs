@@ -25,7 +25,7 @@ fn code(outcome: Outcome) -> Code {
 }
 
 #[test]
-fn a_change_is_told_once_whoever_tells_it() {
+fn duplicate_verdicts_are_rejected() {
     let mut world = of_level_1();
     assert_eq!(world.state().verdict(uid(2)), NodeStanding::Online, "nothing was said");
     assert_eq!(code(world.order(verdict(2, NodeStanding::Online))), Code::Conflict, "which goes without saying");
@@ -45,7 +45,7 @@ fn a_change_is_told_once_whoever_tells_it() {
 }
 
 #[test]
-fn a_note_is_about_something_that_is_there_and_changes_nothing() {
+fn a_note_requires_an_existing_object_and_changes_nothing() {
     let mut world = of_level_1();
     let network = world.uid_of(Kind::Network, "lan");
     let note = |uid, text: &str| Action::Note { kind: Kind::Network, uid, text: text.to_owned() };
@@ -57,7 +57,7 @@ fn a_note_is_about_something_that_is_there_and_changes_nothing() {
 }
 
 #[test]
-fn verdicts_are_in_snapshots_and_go_with_their_nodes() {
+fn verdicts_survive_snapshots_and_are_removed_with_their_node() {
     let mut world = of_level_1();
     decided(world.order(verdict(2, NodeStanding::Down))).expect("it has changed");
     let kept = world.state().image().expect("founded").encode();
@@ -69,7 +69,7 @@ fn verdicts_are_in_snapshots_and_go_with_their_nodes() {
 }
 
 #[test]
-fn below_its_level_nothing_of_it_occurs() {
+fn verdicts_are_rejected_below_their_feature_level() {
     let mut world = World::of_two();
     let action = verdict(2, NodeStanding::Down);
     let refusal = world.state().may_occur(&action).expect_err("an earlier version would stall");

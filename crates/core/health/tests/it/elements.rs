@@ -14,7 +14,7 @@ fn with_switch(spec: Value) -> World {
 }
 
 #[test]
-fn an_element_is_suspected_when_all_its_nodes_are_offline_and_hides_none_of_them() {
+fn an_element_is_suspected_when_all_its_nodes_are_offline_and_they_stay_listed() {
     let mut world = with_switch(json!({"type": "switch", "dependent_nodes": ["n4", "n5", "removed"]}));
     assert_eq!(world.says(200), "100");
     world.judged(4, MemberLiveness::Down);

@@ -52,7 +52,7 @@ fn a_failed_reboot_is_reported_unless_it_was_cancelled() {
 }
 
 #[test]
-fn no_remedy_needs_a_missing_quorum() {
+fn remedies_that_need_quorum_are_not_suggested_without_it() {
     let mut world = World::new(3);
     "this hub hears no majority".clone_into(&mut world.degraded);
     world.nodes[2].online = false;
@@ -91,7 +91,7 @@ fn a_dead_node_and_its_objects_are_one_line() {
 }
 
 #[test]
-fn problems_of_a_node_do_not_end_when_it_is_away() {
+fn problems_of_an_offline_node_are_not_resolved() {
     let mut world = World::new(3);
     world.system(10, "web", "n3", "failed", "QEMU crashed");
     let score = world.after(11);
@@ -127,7 +127,7 @@ fn a_rejected_node_reports_the_reason() {
 }
 
 #[test]
-fn a_node_whose_certificate_has_expired_gets_another_one() {
+fn an_expired_node_certificate_suggests_rejoining() {
     let mut world = World::new(3);
     world.nodes[0].node.address = "10.0.0.1:9932".to_owned();
     world.unit(20, "agent", "n3", "ready", "its certificate has expired");
@@ -260,7 +260,7 @@ fn a_restarted_hub_reports_no_node_as_away() {
 }
 
 #[test]
-fn a_role_that_another_one_requires_needs_a_node() {
+fn a_required_role_without_an_online_node_is_reported() {
     let mut world = World::new(3);
     let role = |text: &str, nodes: &[&str], requires: &[&str]| {
         let names = |names: &[&str]| names.iter().map(|text| name(text)).collect();
@@ -290,7 +290,7 @@ fn a_missing_quorum_is_listed_first() {
 }
 
 #[test]
-fn reserved_huge_pages_are_no_lack_of_memory() {
+fn reserved_huge_pages_do_not_count_as_low_memory() {
     let mut world = World::new(1);
     let memory = json!({"memory_bytes": 1_000, "memory_available_bytes": 40, "hugepages_bytes": 900});
     world.put(Kind::Node, 1, "n1", json!({}), "hypervisor@n1", memory);

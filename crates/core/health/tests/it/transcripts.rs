@@ -99,7 +99,7 @@ fn stopped_and_waiting_objects_are_not_problems() {
 }
 
 #[test]
-fn remedies_of_a_service_work_on_any_node() {
+fn service_commands_in_remedies_include_the_node() {
     let mut world = World::new(2);
     world.system(11, "mail", "n2", "failed", "QEMU ended; for details, see its log: acpctl service log qemu@0b");
     assert!(world.says(11).contains("see its log: acpctl --node n2 service log qemu@0b; "));
@@ -132,7 +132,7 @@ fn a_silent_service_is_reported_unless_the_database_is_the_cause() {
 }
 
 #[test]
-fn stopped_services_may_be_silent_and_the_host_restarts_the_framework() {
+fn silence_is_ignored_for_stopped_services_and_reported_for_the_framework() {
     let mut world = World::new(1);
     world.unit(20, "hypervisor", "n1", "stopped", acp_wire_model::unit::WITHHELD);
     world.unit(21, "storage", "n1", "ready", "");

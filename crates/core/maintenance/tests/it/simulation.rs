@@ -155,7 +155,7 @@ impl World {
     }
 }
 
-fn reboots_keep_the_quorum_happen_once_and_end(tier: Tier) {
+fn reboots_keep_quorum_happen_once_and_complete(tier: Tier) {
     let mut reboots = 0;
     let runs = tier.cases(100, 1_000);
     for seed in tier.seeds(100, 1_000) {
@@ -178,4 +178,4 @@ fn reboots_keep_the_quorum_happen_once_and_end(tier: Tier) {
     assert!(reboots > runs, "only {reboots} reboots were simulated");
 }
 
-tiers!(reboots_keep_the_quorum_happen_once_and_end);
+tiers!(reboots_keep_quorum_happen_once_and_complete);

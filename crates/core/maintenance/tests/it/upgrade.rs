@@ -247,7 +247,7 @@ impl World {
     }
 }
 
-fn one_node_has_a_turn_the_quorum_holds_and_all_nodes_end_with_one_version(tier: Tier) {
+fn nodes_upgrade_one_at_a_time_keep_quorum_and_end_on_one_version(tier: Tier) {
     let mut rollbacks = 0;
     let runs = tier.cases(60, 1_000);
     for seed in tier.seeds(60, 1_000) {
@@ -283,7 +283,7 @@ fn one_node_has_a_turn_the_quorum_holds_and_all_nodes_end_with_one_version(tier:
 }
 
 #[test]
-fn the_first_node_is_watched_longest_and_only_new_errors_pause() {
+fn the_canary_is_observed_longest_and_only_new_errors_pause_the_upgrade() {
     let mut world = World::new(0, RebootPolicy::Never);
     world.hosts[3].has_error = true;
     world.run(10);
@@ -302,7 +302,7 @@ fn the_first_node_is_watched_longest_and_only_new_errors_pause() {
 }
 
 #[test]
-fn offline_nodes_follow_later_and_an_offline_voter_holds_back_the_other_voters() {
+fn offline_nodes_upgrade_later_and_an_offline_voter_blocks_other_voters() {
     let mut world = World::new(0, RebootPolicy::Never);
     (world.hosts[2].is_off, world.hosts[3].is_off) = (true, true);
     let upgrade = world.run(30);
@@ -390,4 +390,4 @@ fn a_node_does_only_the_tasks_of_its_own_windows() {
     assert_eq!([0, 1, 2, 3, 4].map(work), [None, Some((true, false)), Some((true, true)), Some((false, true)), None]);
 }
 
-tiers!(one_node_has_a_turn_the_quorum_holds_and_all_nodes_end_with_one_version);
+tiers!(nodes_upgrade_one_at_a_time_keep_quorum_and_end_on_one_version);

@@ -10,7 +10,7 @@ use crate::model::{
 };
 
 #[test]
-fn nothing_is_done_without_a_cluster() {
+fn commands_are_rejected_without_a_cluster() {
     let nothing = State::default();
     assert_eq!(nothing.directory(), None);
     let commands = [
@@ -41,7 +41,7 @@ fn a_single_node_keeps_its_api_keys_in_a_cluster() {
 }
 
 #[test]
-fn the_first_node_controls_and_is_answered_again() {
+fn init_makes_the_first_node_a_controller_and_is_idempotent() {
     let mut state = State::default();
     assert_eq!(done(&mut state, init(with_root_key(1, "root's"))), Outcome::Changed);
     let directory = state.directory().expect("there is a cluster");
@@ -57,7 +57,7 @@ fn the_first_node_controls_and_is_answered_again() {
 }
 
 #[test]
-fn a_node_joins_with_a_token_and_uses_it_up_once() {
+fn join_is_idempotent_and_consumes_the_token_once() {
     let mut state = cluster();
     done(&mut state, token("once", HOUR, 1));
     assert_eq!(done(&mut state, join("once", with_root_key(2, "root's"))), Outcome::Changed);
@@ -81,7 +81,7 @@ fn a_node_joins_with_a_token_and_uses_it_up_once() {
 }
 
 #[test]
-fn a_root_that_asks_again_with_another_secret_has_that_one() {
+fn a_repeated_join_replaces_the_root_key_unless_it_was_revoked() {
     let mut state = cluster();
     done(&mut state, join("t", with_root_key(2, "lost")));
     assert_eq!(done(&mut state, join("t", with_root_key(2, "new"))), Outcome::Changed);
@@ -96,7 +96,7 @@ fn a_root_that_asks_again_with_another_secret_has_that_one() {
 }
 
 #[test]
-fn a_token_may_allow_no_key_for_root() {
+fn a_token_can_forbid_a_root_key() {
     let mut state = cluster();
     let (secret, token) = (digest("plain"), uid(0x77));
     let new = NewToken { uid: token, digest: secret, lifetime_ms: HOUR, uses: 1, no_root_key: true };
@@ -108,7 +108,7 @@ fn a_token_may_allow_no_key_for_root() {
 }
 
 #[test]
-fn a_token_is_known_counts_for_its_time_and_can_be_revoked() {
+fn unknown_expired_and_revoked_tokens_are_rejected() {
     let mut state = cluster();
     assert_eq!(refused(&mut state, join("wrong", node(2))), Rejection::TokenUnknown);
     assert_eq!(refused_at(&mut state, join("t", node(2)), NOW + HOUR), Rejection::TokenExpired);
@@ -122,7 +122,7 @@ fn a_token_is_known_counts_for_its_time_and_can_be_revoked() {
 }
 
 #[test]
-fn each_clash_is_told_and_the_plan_tells_them_all() {
+fn join_rejects_each_conflict_and_the_plan_lists_all_conflicts() {
     let mut state = cluster();
     done(&mut state, join("t", node(2)));
     done(&mut state, key("ci", "theirs"));
@@ -150,7 +150,7 @@ fn each_clash_is_told_and_the_plan_tells_them_all() {
 }
 
 #[test]
-fn a_node_that_is_gone_does_not_come_back_under_its_id() {
+fn a_removed_node_cannot_join_with_its_old_id() {
     let mut state = cluster();
     done(&mut state, join("t", with_root_key(2, "root's")));
     done(&mut state, Command::Remove { name: name("n2") });
@@ -174,7 +174,7 @@ fn a_node_that_is_gone_does_not_come_back_under_its_id() {
 }
 
 #[test]
-fn the_last_controller_stays() {
+fn the_last_controller_cannot_leave_or_be_removed() {
     let mut state = cluster();
     done(&mut state, join("t", node(2)));
     let last = Rejection::LastController { name: name("n1") };
@@ -185,7 +185,7 @@ fn the_last_controller_stays() {
 }
 
 #[test]
-fn keys_have_names_of_their_own_and_end() {
+fn keys_are_unique_and_can_expire_or_be_revoked() {
     let mut state = cluster();
     done(&mut state, key("ci", "a"));
     assert_eq!(refused(&mut state, key("ci", "b")), Rejection::KeyNameTaken { name: name("ci") });

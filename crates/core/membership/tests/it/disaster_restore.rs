@@ -22,7 +22,7 @@ fn admit(state: &mut State, node: NewNode) {
 }
 
 #[test]
-fn one_after_the_other_takes_the_name_and_the_address_and_nobody_is_forgotten() {
+fn repeated_restores_take_over_name_and_address_and_keep_the_old_members() {
     let mut state = cluster();
     for number in [0x10, 0x11, 0x12] {
         admit(&mut state, machine(number, 1));
@@ -38,7 +38,7 @@ fn one_after_the_other_takes_the_name_and_the_address_and_nobody_is_forgotten() 
 }
 
 #[test]
-fn a_machine_of_its_own_displaces_nobody_and_a_copy_is_refused() {
+fn a_new_machine_displaces_no_member_and_a_clone_is_rejected() {
     let mut state = cluster();
     let commands = state.admit_for_restore(node(2), uid(0xA1)).expect("nothing stands against it");
     assert!(matches!(commands[..], [Command::Ask { .. }, Command::Approve { .. }]), "{commands:?}");

@@ -30,7 +30,7 @@ fn three() -> (State, Vec<NodePresence>) {
 }
 
 #[test]
-fn filters_find_the_nodes_for_which_everything_holds() {
+fn filters_match_nodes_that_meet_all_conditions() {
     let (state, seen) = three();
     let directory = state.directory().expect("a cluster");
     let found = |filter: NodeFilter| -> String {
@@ -59,7 +59,7 @@ fn filters_find_the_nodes_for_which_everything_holds() {
 }
 
 #[test]
-fn a_filter_that_makes_no_sense_is_refused_precisely() {
+fn unknown_roles_and_services_in_a_filter_are_rejected() {
     let (state, _seen) = three();
     let directory = state.directory().expect("a cluster");
     let refused = |filter| Filter::new(filter, &directory).expect_err("it makes no sense");

@@ -18,7 +18,7 @@ fn full() -> State {
 }
 
 #[test]
-fn members_are_bounded_and_a_place_becomes_free() {
+fn member_count_is_limited_and_removal_frees_capacity() {
     let mut state = full();
     assert_eq!(refused(&mut state, join("many", node(2_000))), Rejection::MembersFull);
     done(&mut state, Command::Remove { name: name("n7") });
@@ -28,7 +28,7 @@ fn members_are_bounded_and_a_place_becomes_free() {
 }
 
 #[test]
-fn who_joins_and_leaves_without_end_is_stopped_and_removals_are_not() {
+fn repeated_joins_and_leaves_hit_the_node_limit() {
     let mut state = State::default();
     done(&mut state, init(node(0)));
     let mut gone = 0;
@@ -49,7 +49,7 @@ fn who_joins_and_leaves_without_end_is_stopped_and_removals_are_not() {
 }
 
 #[test]
-fn tokens_are_bounded_and_those_that_do_not_count_make_room() {
+fn token_count_is_limited_and_expired_tokens_free_capacity() {
     let mut state = cluster();
     for number in 1..limits::TOKENS_MAX {
         done(&mut state, token(&format!("t{number}"), if number == 9 { 1 } else { HOUR }, 1));
@@ -65,7 +65,7 @@ fn tokens_are_bounded_and_those_that_do_not_count_make_room() {
 }
 
 #[test]
-fn keys_are_bounded_and_a_root_without_room_does_not_join() {
+fn key_count_is_limited_and_blocks_a_join_with_a_root_key() {
     let mut state = cluster();
     for number in 0..limits::KEYS_MAX {
         state.apply(key(&format!("k{number}"), &format!("secret {number}")), NOW).expect("there is room");
@@ -76,7 +76,7 @@ fn keys_are_bounded_and_a_root_without_room_does_not_join() {
 }
 
 #[test]
-fn a_state_that_no_command_leads_to_is_seen() {
+fn verify_detects_corrupt_state() {
     let state = cluster();
     let damage = |what: &str, change: &dyn Fn(&mut serde_json::Value)| {
         let mut value = serde_json::to_value(&state).expect("JSON");

@@ -185,7 +185,7 @@ proptest! {
     }
 
     #[test]
-    fn asking_twice_is_asking_once(history in history(), last in command()) {
+    fn repeatable_commands_are_idempotent(history in history(), last in command()) {
         let mut state = State::default();
         for (command, _passed) in history {
             drop(state.apply(command, NOW));

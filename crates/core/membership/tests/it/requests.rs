@@ -15,7 +15,7 @@ fn waiting(state: &State, now_ms: u64) -> Vec<acp_base::Uid> {
 }
 
 #[test]
-fn who_asks_waits_until_somebody_answers_or_its_time_is_over() {
+fn a_join_request_is_pending_until_approved_rejected_or_expired() {
     let mut state = cluster();
     let revision = state.revision();
     assert_eq!(done(&mut state, ask(0xA1, with_root_key(2, "root's"))), Outcome::Changed);
@@ -42,7 +42,7 @@ fn who_asks_waits_until_somebody_answers_or_its_time_is_over() {
 }
 
 #[test]
-fn one_node_has_one_request_and_a_copy_with_another_key_has_another() {
+fn join_requests_are_deduplicated_by_node_and_key() {
     let mut state = cluster();
     done(&mut state, ask(0xA1, node(2)));
     done(&mut state, ask(0xA2, NewNode { address: address(9), ..node(2) }));
@@ -57,7 +57,7 @@ fn one_node_has_one_request_and_a_copy_with_another_key_has_another() {
 }
 
 #[test]
-fn requests_are_bounded_and_those_whose_time_is_over_make_room() {
+fn request_count_is_limited_and_expired_requests_free_capacity() {
     let mut state = cluster();
     let last = u16::try_from(limits::REQUESTS_MAX).expect("small") + 1;
     for number in 2..=last {
@@ -81,7 +81,7 @@ fn requests_are_bounded_and_those_whose_time_is_over_make_room() {
 }
 
 #[test]
-fn a_node_comes_back_by_an_approved_request_and_with_its_key_alone_until_that_counts_no_more() {
+fn rejoin_by_request_requires_the_old_key_until_the_certificate_expires() {
     let mut state = cluster();
     done(&mut state, join("t", with_root_key(2, "root's")));
     done(&mut state, Command::Leave { node: uid(2) });
@@ -104,7 +104,7 @@ fn a_node_comes_back_by_an_approved_request_and_with_its_key_alone_until_that_co
 }
 
 #[test]
-fn a_node_comes_back_by_a_token_and_with_its_key_alone_until_that_counts_no_more() {
+fn rejoin_by_token_requires_the_old_key_until_the_certificate_expires() {
     let mut state = cluster();
     let rejoin = |secret: &str, node| Command::Rejoin { token: digest(secret), node };
     done(&mut state, join("t", with_root_key(2, "root's")));

@@ -17,7 +17,7 @@ fn set_role(role: &str, units: Option<&[&str]>, nodes: Option<&[&str]>) -> Comma
 }
 
 #[test]
-fn a_member_is_renamed_with_its_roots_key() {
+fn renaming_a_member_renames_its_root_key() {
     let mut state = cluster();
     done(&mut state, join("t", with_root_key(2, "root's")));
     done(&mut state, Command::Rename { node: uid(2), to: name("west") });
@@ -33,7 +33,7 @@ fn a_member_is_renamed_with_its_roots_key() {
 }
 
 #[test]
-fn a_member_is_dialled_where_it_says() {
+fn readdress_rejects_used_and_invalid_addresses() {
     let mut state = cluster();
     done(&mut state, join("t", node(2)));
     done(&mut state, Command::Readdress { node: uid(2), address: address(50) });
@@ -48,7 +48,7 @@ fn a_member_is_dialled_where_it_says() {
 }
 
 #[test]
-fn a_member_is_of_the_domain_that_was_said_last() {
+fn a_member_belongs_to_its_last_assigned_domain() {
     let mut state = cluster();
     done(&mut state, join("t", node(2)));
     let assign = |number, domain| Command::AssignDomain { node: uid(number), domain: name(domain) };
@@ -66,7 +66,7 @@ fn a_member_is_of_the_domain_that_was_said_last() {
 }
 
 #[test]
-fn the_last_controller_does_not_go_and_the_last_node_is_not_set_aside() {
+fn the_last_controller_cannot_be_demoted_and_the_last_node_cannot_be_parked() {
     let mut state = cluster();
     let alone = Rejection::LastUnparked { name: name("n1") };
     assert_eq!(refused(&mut state, Command::Park { node: uid(1) }), alone);
@@ -99,7 +99,7 @@ fn the_last_controller_does_not_go_and_the_last_node_is_not_set_aside() {
 }
 
 #[test]
-fn there_are_one_three_or_five_voters() {
+fn voter_count_must_be_one_three_or_five() {
     let mut state = cluster();
     assert_eq!(state.voters_wanted(), 5);
     let revision = state.revision();
@@ -134,7 +134,7 @@ fn roles_decide_which_units_a_node_runs() {
 }
 
 #[test]
-fn a_role_says_which_others_it_needs() {
+fn a_role_can_require_other_roles() {
     let mut state = cluster();
     let set = |requires: &[&str], bootstrap: &[&str]| Command::SetRole {
         name: name("ingress"),
@@ -157,7 +157,7 @@ fn a_role_says_which_others_it_needs() {
 }
 
 #[test]
-fn roles_are_bounded_and_the_control_planes_is_not_given_by_hand() {
+fn roles_are_limited_and_the_controller_role_cannot_be_assigned_manually() {
     let mut state = cluster();
     let given = refused(&mut state, set_role("controller", None, Some(&["n1"])));
     assert_eq!(given, Rejection::RoleGiven { name: name("controller") });

@@ -156,7 +156,7 @@ fn subsets(count: u32) -> impl Iterator<Item = BTreeSet<Uid>> {
 }
 
 #[test]
-fn every_small_cluster_comes_to_rest_where_it_should() {
+fn every_small_cluster_converges_to_the_expected_voters() {
     let mut settled = 0;
     for count in 1..=5_u32 {
         for mut number in 0..3_usize.pow(count) {
@@ -194,7 +194,7 @@ fn the_control_plane_grows_with_the_cluster() {
 }
 
 #[test]
-fn the_second_of_two_nodes_keeps_the_log() {
+fn the_second_of_two_nodes_is_a_permanent_learner() {
     let mut view = rest(view(&[Condition::Online; 2], &BTreeSet::from([uid(1)]), 5).expect("a leader"));
     assert_eq!(view.permanent_learners, [uid(2)].into());
     assert!(view.learners.contains_key(&uid(2)) && view.voters == [uid(1)].into(), "{view:?}");
@@ -213,7 +213,7 @@ fn the_second_of_two_nodes_keeps_the_log() {
 }
 
 #[test]
-fn a_voter_without_its_log_goes_and_comes_back_where_nobody_can_replace_it() {
+fn a_voter_that_lost_its_log_is_replaced_or_added_again() {
     let all = |count: u128| (1..=count).map(uid).collect::<BTreeSet<Uid>>();
     for count in [3, 5] {
         let mut conditions = vec![Condition::Online; usize::try_from(count).expect("few")];
@@ -236,7 +236,7 @@ fn a_voter_without_its_log_goes_and_comes_back_where_nobody_can_replace_it() {
 }
 
 #[test]
-fn a_voter_is_replaced_when_it_has_been_away_for_long_and_another_is_there() {
+fn a_long_offline_voter_is_replaced_if_a_candidate_exists() {
     let voters: BTreeSet<Uid> = [1, 2, 3].map(uid).into();
     let condition = |third, fourth| {
         let conditions = [Condition::Online, Condition::Online, third, fourth];
@@ -260,7 +260,7 @@ fn config(tier: Tier) -> ProptestConfig {
     ProptestConfig { cases: tier.cases(200, 2_000), failure_persistence: None, ..ProptestConfig::default() }
 }
 
-fn larger_clusters_come_to_rest_whatever_changes_on_the_way(tier: Tier) {
+fn larger_clusters_converge_despite_concurrent_changes(tier: Tier) {
     proptest!(config(tier), |(
         conditions in prop::collection::vec(prop::sample::select(ALL.to_vec()), 1..8),
         voters in prop::collection::btree_set((1..9_u128).prop_map(uid), 1..7),
@@ -288,4 +288,4 @@ fn larger_clusters_come_to_rest_whatever_changes_on_the_way(tier: Tier) {
     });
 }
 
-tiers!(larger_clusters_come_to_rest_whatever_changes_on_the_way);
+tiers!(larger_clusters_converge_despite_concurrent_changes);

@@ -65,7 +65,7 @@ fn port(field: &str, port: u16) -> Value {
 }
 
 #[test]
-fn each_firewall_is_reported_with_its_own_command_until_that_was_run() {
+fn each_blocking_firewall_is_reported_with_its_remedy_until_fixed() {
     let (accept, drop) = (json!({ "accept": null }), json!({ "drop": null }));
     let tracked = json!({ "xt": { "type": "match", "name": "conntrack" } });
     let docker = |family| {
@@ -133,7 +133,7 @@ fn each_firewall_is_reported_with_its_own_command_until_that_was_run() {
 }
 
 #[test]
-fn what_may_accept_the_packets_of_guests_is_left_alone() {
+fn rules_that_may_accept_guest_traffic_are_not_reported() {
     let accept = json!({ "accept": null });
     let source = json!({ "payload": { "protocol": "ip", "field": "saddr" } });
     let own = json!({ "prefix": { "addr": "10.77.0.0", "len": 16 } });

@@ -18,7 +18,7 @@ fn a_network() -> DesiredState {
 }
 
 #[test]
-fn listings_of_any_shape_are_compared() {
+fn arbitrary_listings_are_handled_with_bounded_memory() {
     check(CRATE, "nft", |bytes| {
         let Ok(listing) = serde_json::from_slice::<Value>(bytes) else { return };
         let (content, peak) = peak_bytes(|| TableContent::of_listing(&listing));
@@ -31,7 +31,7 @@ fn listings_of_any_shape_are_compared() {
 }
 
 #[test]
-fn addresses_are_written_as_they_are_read() {
+fn addresses_round_trip() {
     check(CRATE, "text", |bytes| {
         let text = String::from_utf8_lossy(bytes);
         if let Ok(cidr) = text.parse::<Cidr>() {

@@ -30,13 +30,13 @@ fn golden(text: &str) -> serde_json::Value {
 }
 
 #[test]
-fn a_network_with_nat_and_one_without() {
+fn networks_with_and_without_nat_match_the_golden_file() {
     let networks = [network(1, "lan", "10.77.0.1/24", true), network(2, "inner", "192.168.5.9/28", false)];
     assert_eq!(document(&networks), golden(include_str!("../golden/two_networks.json")));
 }
 
 #[test]
-fn without_networks_the_table_goes() {
+fn the_table_is_deleted_without_networks() {
     assert_eq!(document(&[]), golden(include_str!("../golden/no_network.json")));
 }
 
@@ -56,7 +56,7 @@ fn a_listing_is_compared_with_the_document() {
 }
 
 #[test]
-fn every_lost_or_changed_object_is_noticed() {
+fn every_missing_or_changed_object_is_detected() {
     let wanted = TableContent::of_listing(&listing());
     let count = listing()["nftables"].as_array().expect("a list").len();
     for lost in 1..count {
@@ -72,7 +72,7 @@ fn every_lost_or_changed_object_is_noticed() {
 }
 
 #[test]
-fn a_port_leads_to_a_guest_unless_somebody_listens_there() {
+fn a_port_is_forwarded_to_a_guest_unless_the_host_listens_on_it() {
     let name = |text: &str| text.parse::<Name>().expect("a good name");
     let forwards = serde_json::from_str(r#"{"ssh": "2222:22", "dns": "53:53/udp"}"#).expect("pairs of ports");
     let (slot, address) = (SlotNumber::new(1), Some("10.77.0.9".to_owned()));
@@ -93,7 +93,7 @@ fn a_port_leads_to_a_guest_unless_somebody_listens_there() {
 
 /// This also applies if the kernel passes packets within a bridge through `forward`.
 #[test]
-fn a_firewall_is_for_packets_from_elsewhere() {
+fn a_firewall_filters_only_packets_from_outside_the_bridge() {
     let spec = serde_json::from_str(r#"{"rules": {}}"#).expect("a good spec");
     let name = |text: &str| text.parse::<Name>().expect("a good name");
     let firewall =
@@ -122,7 +122,7 @@ fn a_firewall_is_for_packets_from_elsewhere() {
 /// Covers firewalls set by the guest and by its network, both IP versions, and kernels that support connection tracking
 /// within bridges.
 #[test]
-fn firewalls_stand_where_the_kernel_can_keep_them() {
+fn firewall_rules_are_placed_according_to_bridge_conntrack_support() {
     let name = |text: &str| text.parse::<Name>().expect("a good name");
     let rules =
         r#"{"rules": {"web": {"peer": "web"}, "no": {"direction": "out", "action": "drop", "protocol": "icmp"}}}"#;

@@ -16,7 +16,7 @@ use acp_dev_seeded_rng::{Tier, tiers};
 use acp_dev_sync_simulator::{network, relays, world};
 
 /// This is a single test, because each test is a process of its own and would repeat all simulations.
-fn every_invariant_holds_in_every_life(tier: Tier) {
+fn every_invariant_holds_in_every_simulation(tier: Tier) {
     let all = script::Simulations::run(tier);
     ages::ages_do_not_lie(&all);
     bounds::no_datagram_is_longer_than_fits(&all);
@@ -25,4 +25,4 @@ fn every_invariant_holds_in_every_life(tier: Tier) {
     incarnation::no_older_incarnation_wins(&all);
 }
 
-tiers!(every_invariant_holds_in_every_life);
+tiers!(every_invariant_holds_in_every_simulation);

@@ -9,7 +9,7 @@ const CRATE: &str = env!("CARGO_MANIFEST_DIR");
 const MEMORY: usize = 16 * 1024;
 
 #[test]
-fn what_is_taken_as_an_image_is_one_within_the_bounds() {
+fn accepted_images_are_within_limits() {
     check(CRATE, "image", |head| {
         for length in [head.len() as u64, 1 << 20, u64::MAX] {
             let (found, peak) = peak_bytes(|| inspect(head, length));
@@ -30,7 +30,7 @@ fn what_is_taken_as_an_image_is_one_within_the_bounds() {
 }
 
 #[test]
-fn places_and_sources_lead_where_they_say() {
+fn parsed_sources_round_trip_and_hide_credentials() {
     check(CRATE, "text", |bytes| {
         let text = String::from_utf8_lossy(bytes);
         if let Ok(source) = Source::parse(&text) {

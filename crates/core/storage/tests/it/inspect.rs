@@ -31,14 +31,14 @@ fn images_of_both_versions_are_read() {
 }
 
 #[test]
-fn the_backing_of_a_volume_is_read() {
+fn the_backing_file_of_a_volume_is_parsed() {
     let header = Qcow2::parse(corpus!("qcow2-v3-backing")).expect("a header");
     assert_eq!(header.backing.as_deref(), Some("a.q"));
     assert_eq!(header.backing_format.as_deref(), Some("qcow2"));
 }
 
 #[test]
-fn images_that_reach_for_other_files_are_refused() {
+fn images_that_reference_other_files_are_rejected() {
     let outside = refusal(corpus!("qcow2-v3-backing-outside"));
     assert_eq!(outside, InspectError::Backing("/etc/shadow".into()));
     assert_eq!(refusal(corpus!("qcow2-v3-backing")), InspectError::Backing("a.q".into()));
@@ -46,7 +46,7 @@ fn images_that_reach_for_other_files_are_refused() {
 }
 
 #[test]
-fn other_formats_are_named() {
+fn unsupported_formats_are_identified() {
     assert_eq!(foreign(corpus!("vdi")), "a VDI image");
     assert_eq!(foreign(corpus!("vmdk")), "a VMDK image");
     assert_eq!(foreign(corpus!("vhd")), "a VHD image");
@@ -56,7 +56,7 @@ fn other_formats_are_named() {
 }
 
 #[test]
-fn damaged_headers_are_refused_with_their_damage() {
+fn corrupt_headers_are_rejected_with_specific_errors() {
     let damaged = |what| InspectError::Header(HeaderError::Damaged(what));
     let cut_off = InspectError::Header(HeaderError::CutOff);
     for (head, expected) in [
@@ -80,7 +80,7 @@ fn damaged_headers_are_refused_with_their_damage() {
 }
 
 #[test]
-fn a_raw_disk_shows_that_it_is_one() {
+fn a_raw_disk_needs_a_known_signature() {
     let mut head = vec![0; 4096];
     assert_eq!(inspect(&head, 4096), Err(InspectError::Unknown));
     assert_eq!(inspect(b"", 0), Err(InspectError::Empty));
@@ -91,7 +91,7 @@ fn a_raw_disk_shows_that_it_is_one() {
 }
 
 #[test]
-fn a_disc_without_its_end_is_none() {
+fn a_truncated_iso_is_rejected() {
     let mut head = vec![0; HEAD_BYTES];
     head[32_769..32_774].copy_from_slice(b"CD001");
     let whole = |size| Ok(Content::Raw { kind: RawKind::Iso9660, size: ByteSize(size) });
@@ -105,7 +105,7 @@ fn a_disc_without_its_end_is_none() {
 }
 
 #[test]
-fn every_prefix_of_the_corpus_is_decided() {
+fn truncated_corpus_files_never_panic() {
     for whole in [corpus!("qcow2-v2"), corpus!("qcow2-v3"), corpus!("qcow2-v3-backing"), corpus!("qcow2-v3-data-file")]
     {
         for length in 0..whole.len() {
@@ -117,7 +117,7 @@ fn every_prefix_of_the_corpus_is_decided() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_decided(bytes in proptest::collection::vec(any::<u8>(), 0..2048), length in any::<u64>()) {
+    fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..2048), length in any::<u64>()) {
         if let Ok(content) = inspect(&bytes, length) {
             prop_assert!(content.virtual_size().bytes() > 0);
         }
@@ -125,7 +125,7 @@ proptest! {
 
     /// Damages a real header at random. Most results keep the magic number, so they reach the deeper parts of the parser.
     #[test]
-    fn any_damage_is_decided(edits in proptest::collection::vec((4_usize..600, any::<u8>()), 1..24), cut in 8_usize..1024) {
+    fn corrupt_headers_never_panic(edits in proptest::collection::vec((4_usize..600, any::<u8>()), 1..24), cut in 8_usize..1024) {
         let mut bytes = corpus!("qcow2-v3-backing").to_vec();
         for (offset, byte) in edits {
             bytes[offset] = byte;
@@ -137,7 +137,7 @@ proptest! {
     }
 
     #[test]
-    fn long_heads_are_decided(seed in any::<u64>(), offset in 0_usize..HEAD_BYTES) {
+    fn full_size_headers_never_panic(seed in any::<u64>(), offset in 0_usize..HEAD_BYTES) {
         let mut head = vec![0; HEAD_BYTES];
         let bytes = seed.to_le_bytes();
         let end = (offset + bytes.len()).min(HEAD_BYTES);

@@ -135,7 +135,7 @@ fn deeds() -> impl Strategy<Value = Vec<Operation>> {
 
 proptest! {
     #[test]
-    fn every_volume_and_every_kept_layer_reads_as_it_did(deeds in deeds()) {
+    fn cleanup_preserves_the_content_of_volumes_and_retained_layers(deeds in deeds()) {
         let volumes = ["a", "b"].map(|name| PoolFile::Volume(name.parse().expect("a name")));
         let mut pool = Pool::default();
         pool.files.extend(volumes.iter().map(|volume| (volume.clone(), File::default())));

@@ -59,7 +59,7 @@ fn signal(signal: i32) -> Input {
 }
 
 #[test]
-fn a_crash_loop_ends_after_doubling_pauses() {
+fn a_crash_loop_fails_the_unit_after_exponential_backoff() {
     let mut unit = Unit::ready(DAEMON);
     let mut pauses = Vec::new();
     for _ in 1..ENDS_MAX {
@@ -81,7 +81,7 @@ fn a_crash_loop_ends_after_doubling_pauses() {
 }
 
 #[test]
-fn ten_good_seconds_reset_the_pause() {
+fn ten_seconds_of_uptime_reset_the_backoff() {
     let mut unit = Unit::ready(DAEMON);
     for _ in 0..3 {
         unit.feed(signal(11));
@@ -94,7 +94,7 @@ fn ten_good_seconds_reset_the_pause() {
 }
 
 #[test]
-fn temporary_trouble_is_never_final() {
+fn temporary_failures_are_retried_forever() {
     let mut unit = Unit::ready(DAEMON);
     for _ in 0..50 {
         unit.feed(status(75));
@@ -105,7 +105,7 @@ fn temporary_trouble_is_never_final() {
 }
 
 #[test]
-fn a_refusal_is_final_whatever_the_policy() {
+fn a_permanent_failure_is_not_restarted_under_any_policy() {
     for (code, restart) in
         [(64, Restart::Always), (78, Restart::Always), (78, Restart::OnFailure), (64, Restart::Never)]
     {
@@ -117,7 +117,7 @@ fn a_refusal_is_final_whatever_the_policy() {
 }
 
 #[test]
-fn done_is_stopped_unless_it_shall_always_run() {
+fn a_clean_exit_restarts_only_with_policy_always() {
     for (restart, state) in [
         (Restart::Always, UnitState::Backoff),
         (Restart::OnFailure, UnitState::Stopped),
@@ -161,7 +161,7 @@ fn a_unit_that_does_not_stop_is_killed() {
 }
 
 #[test]
-fn a_unit_that_is_never_ready_is_killed_and_tried_again() {
+fn a_unit_that_never_becomes_ready_is_killed_and_restarted() {
     let mut unit = Unit { machine: Machine::new(DAEMON), now: BootInstant::from_millis(1) };
     unit.feed(Input::Start);
     unit.feed(Input::DependenciesReady);
@@ -174,7 +174,7 @@ fn a_unit_that_is_never_ready_is_killed_and_tried_again() {
 }
 
 #[test]
-fn a_lost_shim_is_told_and_the_unit_goes_on() {
+fn a_lost_shim_is_reported_and_the_unit_keeps_running() {
     let mut unit = Unit::ready(DAEMON);
     assert_eq!(unit.feed(Input::ShimLost), [Output::Changed]);
     assert_eq!(unit.machine.state(), UnitState::Ready);
@@ -184,7 +184,7 @@ fn a_lost_shim_is_told_and_the_unit_goes_on() {
 }
 
 #[test]
-fn an_adopted_unit_is_what_it_was() {
+fn an_adopted_unit_keeps_its_state() {
     for (ready, state) in [(true, UnitState::Ready), (false, UnitState::Starting)] {
         let mut unit = Unit {
             machine: Machine::with_past(DAEMON, UnitHistory { restarts: 3, ..UnitHistory::default() }),
@@ -198,7 +198,7 @@ fn an_adopted_unit_is_what_it_was() {
 }
 
 #[test]
-fn a_start_while_it_stops_starts_it_again() {
+fn starting_a_stopping_unit_restarts_it() {
     let mut unit = Unit::ready(DAEMON);
     unit.feed(Input::Stop);
     unit.feed(Input::Start);
@@ -208,7 +208,7 @@ fn a_start_while_it_stops_starts_it_again() {
 }
 
 #[test]
-fn a_failed_unit_stays_failed_over_a_change_of_supervisor() {
+fn a_failed_unit_stays_failed_across_a_supervisor_restart() {
     let past = UnitHistory { failed: Some("was ended by signal 9".into()), ..UnitHistory::default() };
     let mut unit = Unit { machine: Machine::with_past(DAEMON, past), now: BootInstant::from_millis(1) };
     assert_eq!((unit.machine.state(), unit.machine.reason()), (UnitState::Failed, "was ended by signal 9"));

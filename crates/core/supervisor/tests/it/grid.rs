@@ -94,7 +94,7 @@ fn table() -> String {
 }
 
 #[test]
-fn every_pair_is_decided_as_the_table_says() {
+fn transitions_match_the_golden_table() {
     let actual = table();
     assert!(actual == include_str!("../grid.txt"), "the table is not grid.txt any more; it is now:\n{actual}");
 }

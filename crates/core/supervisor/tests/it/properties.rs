@@ -139,7 +139,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn there_are_never_two_processes_and_stop_always_stops(policy in policy(), events in prop::collection::vec(event(), 0..80)) {
+    fn at_most_one_process_runs_and_stop_always_succeeds(policy in policy(), events in prop::collection::vec(event(), 0..80)) {
         let mut run = Run::new(policy);
         for event in events {
             run.apply(event);

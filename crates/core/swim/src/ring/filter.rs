@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_cut_out_wherever_they_stand() {
+    fn non_members_are_filtered_from_every_message_field() {
         let news: Vec<_> = [1, 2, 3, 9].map(id).map(Member::alive).into();
         let passed = read(&datagram(id(2), id(1), Message::Gossip, &news)).expect("a member sent it");
         assert_eq!(passed.bytes, datagram(id(2), id(1), Message::Gossip, &news[..3]));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn news_of_other_lives_of_this_node_is_taken_apart() {
+    fn updates_about_other_incarnations_of_this_node_are_extracted() {
         let earlier = Identity { incarnation: 4, ..id(1) };
         let later = Identity { incarnation: 6, renewal: 2, ..id(1) };
         let news = [earlier, later].map(|id| Member::new(id, 0, State::Alive));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspicion_that_is_refuted_is_cut_out() {
+    fn a_refuted_suspicion_is_filtered_out() {
         for (incarnation, outdated) in [(1, true), (2, false)] {
             let news = [Member::new(id(1), incarnation, State::Suspect)];
             let passed = read(&datagram(id(2), id(1), Message::Gossip, &news)).expect("a member sent it");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_cut_or_longer_is_refused() {
+    fn truncated_or_padded_datagrams_are_rejected() {
         let whole = datagram(id(2), id(1), Message::Ping(1), &[Member::alive(id(3))]);
         let header = whole.len() - 33;
         for end in (0..whole.len()).filter(|end| *end != header) {

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_late_together_comes_in_its_order() {
+    fn overdue_timers_fire_in_protocol_order() {
         let mut timers = Timers::default();
         timers.set(at(10), set(Timer::ProbeRandomMember(0)));
         timers.set(at(20), set(indirect()));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspicion_is_kept_once_and_everything_can_be_put_off() {
+    fn suspicion_timers_are_deduplicated_and_timers_can_be_postponed() {
         let member_id = Identity::unknown(Uid::from_u128(1));
         let suspicion = || set(Timer::ChangeSuspectToDown { member_id, incarnation: 0, token: 0 });
         let mut timers = Timers::default();

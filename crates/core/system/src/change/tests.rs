@@ -148,7 +148,7 @@ fn a_disc_is_changed_by_opening_the_drive() {
 }
 
 #[test]
-fn an_interface_takes_its_tap_and_leaves_none() {
+fn plugging_and_unplugging_an_interface_leaks_no_tap() {
     let plugged = plug_nic(&Nic { has_vhost: false, queues: 1, slot: 3, mac: MAC.into() }, &spec(&[]));
     assert_eq!(commands(&plugged), ["getfd \"tap3\"", "netdev_add \"net3\"", "device_add \"nic3\""]);
     assert!(plugged[0].takes_fd && forget_tap(3).iter().all(|step| step.may_fail));

@@ -75,7 +75,7 @@ fn a_linked_clone_is_based_on_its_image() {
 }
 
 #[test]
-fn qemu_for_disks_only_has_no_machine() {
+fn disk_only_qemu_has_no_machine_or_devices() {
     let name: Name = "demo".parse().expect("a name");
     let disk = Disk { backup: None, name: name.clone(), slot: 3, volume: "default/demo".to_owned(), layers: vec![TOP] };
     let spec = SystemSpec::on(name.clone());
@@ -126,7 +126,7 @@ fn the_maximum_number_of_devices_has_unique_addresses() {
 }
 
 #[test]
-fn a_machine_with_shares_has_memory_that_their_servers_write() {
+fn a_machine_with_shares_uses_shared_memory() {
     let name: Name = "docs".parse().expect("a name");
     let share = SharedSpec { slot: SlotNumber::new(2), ..SharedSpec::default() };
     let spec = SystemSpec { shares: [(name.clone(), share)].into_iter().collect(), ..SystemSpec::on(name.clone()) };
@@ -173,7 +173,7 @@ fn a_guest_without_virtio_drivers_gets_emulated_hardware() {
 
 /// Windows asks for a new activation, and for the recovery key of its disks, if its hardware changes.
 #[test]
-fn the_hardware_of_windows_never_changes() {
+fn windows_guest_hardware_is_stable() {
     let spec = json!({
         "node": "n1",
         "vm": {"os": "windows", "firmware": "uefi", "secure_boot": true, "tpm": true, "clock": "local",

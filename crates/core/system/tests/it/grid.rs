@@ -301,7 +301,7 @@ fn other_work(system: &System) -> String {
 }
 
 #[test]
-fn every_pair_does_what_the_transcript_says() {
+fn transitions_match_the_golden_transcript() {
     let actual = transcript();
     let expected = include_str!("../grid.txt");
     if actual != expected {
@@ -355,7 +355,7 @@ fn answers_to_an_abandoned_attempt_are_ignored() {
 }
 
 #[test]
-fn an_unexpected_end_says_why() {
+fn an_unexpected_exit_records_its_reason() {
     let cases = [
         (killed(), ExitReason::Killed),
         (UnitObservation::Ended(exit(None, Some(9), true)), ExitReason::OutOfMemory),

@@ -381,7 +381,7 @@ fn running_systems_restart_with_their_host(tier: Tier) {
     });
 }
 
-fn a_deleted_declaration_ends_the_system_but_not_its_guest(tier: Tier) {
+fn a_system_with_a_deleted_spec_is_removed_once_its_guest_stops(tier: Tier) {
     proptest!(config(tier), |(
         events in prop::collection::vec(event(), 0..40), after in prop::collection::vec(event(), 0..20)
     )| {
@@ -405,7 +405,7 @@ fn a_deleted_declaration_ends_the_system_but_not_its_guest(tier: Tier) {
 }
 
 #[test]
-fn an_undisturbed_system_is_made_started_and_deleted() {
+fn a_system_is_created_started_and_deleted_without_faults() {
     let mut world = World::new();
     world.calm();
     world.ask(Task::Start);
@@ -425,5 +425,5 @@ fn an_undisturbed_system_is_made_started_and_deleted() {
 tiers!(
     random_event_sequences_are_safe_and_terminate,
     running_systems_restart_with_their_host,
-    a_deleted_declaration_ends_the_system_but_not_its_guest
+    a_system_with_a_deleted_spec_is_removed_once_its_guest_stops
 );

@@ -45,7 +45,7 @@ fn asked() -> impl Iterator<Item = Work> {
 }
 
 #[test]
-fn every_pair_does_what_the_table_says() {
+fn admission_decisions_match_the_golden_table() {
     let mut text = String::from(
         "Rows: the active operation. Columns: the operation that a person requests.\n\
          -       both run\n\
@@ -146,7 +146,7 @@ fn every_wait_has_a_time_limit() {
 
 /// Pairs in which defects were found by operators or tests.
 #[test]
-fn pairs_that_have_met_before() {
+fn admission_handles_known_regression_cases() {
     let wanted = |work| active(work, true, true);
     let cases = [
         ("a snapshot waits until disks are created", Work::Disks, Work::Snapshot, Admission::Wait(Work::Disks)),

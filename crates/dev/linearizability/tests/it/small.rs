@@ -57,7 +57,7 @@ fn config(tier: Tier) -> ProptestConfig {
     ProptestConfig { cases: tier.cases(400, 4_000), failure_persistence: None, ..ProptestConfig::default() }
 }
 
-fn it_says_what_trying_every_order_says(tier: Tier) {
+fn the_checker_agrees_with_exhaustive_search(tier: Tier) {
     proptest!(config(tier), |(history in history())| {
         let is_explained = exhaustive(&history, None);
         let holds = check(&history).is_ok();
@@ -69,4 +69,4 @@ fn it_says_what_trying_every_order_says(tier: Tier) {
     });
 }
 
-tiers!(it_says_what_trying_every_order_says);
+tiers!(the_checker_agrees_with_exhaustive_search);

@@ -11,7 +11,7 @@ const LONG: Size = Size { clients: 64, objects: 8, calls: 20_000, unknown: 2 };
 const CHECK_LIMIT: Duration = Duration::from_secs(20);
 
 #[test]
-fn a_long_linearizable_history_holds_quickly() {
+fn a_long_linearizable_history_is_checked_quickly() {
     let history = linearizable(LONG, &mut Random(1));
     assert!(history.len() >= 10_000, "only {} operations", history.len());
     assert!(history.iter().any(|one| one.ended.is_none()), "nothing is unknown");
@@ -59,7 +59,7 @@ fn make_stale(history: &mut [Operation]) -> Operation {
 }
 
 #[test]
-fn a_recorder_keeps_who_overlapped_whom() {
+fn the_recorder_preserves_the_overlap_of_operations() {
     let recorder = Recorder::default();
     let begun = recorder.now();
     recorder.answered(1, 1, begun, Action::Write(7));

@@ -46,7 +46,7 @@ fn every_invariant_holds_with_every_seed(tier: Tier) {
 }
 
 #[test]
-fn a_seed_runs_the_same_way_again() {
+fn the_same_seed_gives_the_same_run() {
     let described = |seed| format!("{:?}", run(seed, Mistake::Nothing).expect("every invariant holds"));
     assert_eq!(described(7), described(7));
     assert_ne!(described(7), described(8));

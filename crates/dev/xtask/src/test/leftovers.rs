@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_no_lab() {
+    fn take_down_ignores_a_path_that_is_not_a_lab() {
         take_down(&std::env::current_exe().unwrap()).unwrap();
     }
 

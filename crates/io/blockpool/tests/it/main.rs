@@ -71,7 +71,7 @@ fn no_change_of_concurrent_nodes_is_lost() -> io::Result<()> {
 
 #[test]
 #[ignore = "needs root and QEMU; run `cargo xtask test`"]
-fn a_layer_grows_ahead_of_its_guest_and_after_the_target_of_its_migration() -> io::Result<()> {
+fn a_layer_grows_ahead_of_guest_writes_and_first_on_the_migration_target() -> io::Result<()> {
     let rig = Rig::new();
     let [source, target] = rig.nodes();
     let (inode, device) = source.start_guest()?;
@@ -95,7 +95,7 @@ fn a_layer_grows_ahead_of_its_guest_and_after_the_target_of_its_migration() -> i
 
 #[test]
 #[ignore = "needs root and QEMU; run `cargo xtask test`"]
-fn a_disk_moves_only_from_a_silent_node_and_that_node_cannot_write() -> io::Result<()> {
+fn a_disk_is_taken_over_only_from_a_silent_node_which_is_then_fenced() -> io::Result<()> {
     let rig = Rig::new();
     let [old, new] = rig.nodes();
     let (inode, device) = old.start_guest()?;

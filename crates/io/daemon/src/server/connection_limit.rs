@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_user_and_no_strangers_together_lock_the_others_out() {
+    fn unprivileged_users_cannot_exhaust_the_connection_limit() {
         let places = ConnectionLimit::default();
         let mut held = Vec::new();
         let mut fill = |uid, is_ours| loop {

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_refusals_is_a_few_lines_and_a_count() {
+    fn rejection_logs_are_rate_limited_with_a_suppressed_count() {
         let refusals = Refusals::default();
         let now = Instant::now();
         let said = (0..1_000).filter(|_| refusals.admit_at(now) == Some(0)).count();

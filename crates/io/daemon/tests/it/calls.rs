@@ -187,7 +187,7 @@ async fn a_bad_call_gets_a_precise_error_and_the_next_one_is_answered() {
 }
 
 #[tokio::test]
-async fn what_is_no_message_is_answered_and_the_connection_closed() {
+async fn a_malformed_message_gets_an_error_and_closes_the_connection() {
     let daemon = start();
     for garbage in [&b"no json\0"[..], b"[1,2]\0", b"{\"method\":5}\0", b"\xff\xfe\0", b"{}\0"] {
         let replies = daemon.send(garbage, usize::MAX).await;
@@ -215,7 +215,7 @@ async fn introspection_answers_every_interface() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_with_its_last_reply_and_its_handler_with_its_caller() {
+async fn a_stream_ends_after_its_last_reply_and_disconnect_cancels_its_handler() {
     let daemon = start();
     let client = daemon.context.client.service("sample");
     let request = |cursor: &str, forever| WatchRequest {
@@ -268,7 +268,7 @@ async fn descriptors_pass_both_ways() {
 }
 
 #[tokio::test]
-async fn an_upgraded_connection_carries_raw_bytes_and_those_sent_early() {
+async fn an_upgraded_connection_carries_raw_bytes_including_early_data() {
     let daemon = start();
     let request = AttachConsoleRequest::default();
     let client = daemon.context.client.service("sample");
@@ -290,7 +290,7 @@ async fn an_upgraded_connection_carries_raw_bytes_and_those_sent_early() {
 }
 
 #[tokio::test]
-async fn what_takes_long_to_be_made_ready_ends_with_whoever_has_asked_for_it() {
+async fn a_pending_upgrade_is_cancelled_when_the_caller_disconnects() {
     let daemon = start();
     let client = daemon.context.client.service("sample").deadline(Duration::from_secs(600));
     let request = AttachConsoleRequest { backlog_bytes: Some(0), ..AttachConsoleRequest::default() };
@@ -313,7 +313,7 @@ async fn a_call_ends_at_its_deadline() {
 }
 
 #[tokio::test]
-async fn idle_and_deaf_callers_hurt_nobody() {
+async fn idle_and_non_reading_clients_do_not_block_others() {
     let daemon = start();
     let idle: Vec<UnixStream> =
         (0..400).map(|_| UnixStream::connect(daemon.socket()).expect("the daemon listens")).collect();
@@ -329,7 +329,7 @@ async fn idle_and_deaf_callers_hurt_nobody() {
 }
 
 #[tokio::test]
-async fn a_drain_ends_everything() {
+async fn drain_ends_all_streams_and_tasks() {
     let daemon = start();
     let request =
         WatchRequest { kinds: vec![], cursor: None, without_stats: true, local: None, on_node: false, uids: false };

@@ -111,7 +111,7 @@ async fn rest(mut stream: UnixStream) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn half_messages_cost_those_who_hold_the_most() {
+async fn partial_messages_evict_the_connections_that_use_the_most_memory() {
     let daemon = start();
     let mut modest = daemon.connect().await;
     let call = message(&json!({"method": "acp.daemon.GetHealth", "parameters": {}}));
@@ -145,7 +145,7 @@ async fn half_messages_cost_those_who_hold_the_most() {
 }
 
 #[tokio::test]
-async fn an_id_that_would_fill_logs_is_refused() {
+async fn an_oversized_request_id_is_rejected() {
     let daemon = start();
     let mut stream = daemon.connect().await;
     let call = json!({"method": "acp.daemon.GetHealth", "acp.ctx": {"id": "x".repeat(257)}});
@@ -156,7 +156,7 @@ async fn an_id_that_would_fill_logs_is_refused() {
 }
 
 #[tokio::test]
-async fn watchers_that_never_read_hold_a_bounded_amount() {
+async fn watchers_that_never_read_use_bounded_memory() {
     let daemon = start();
     let mut deaf = Vec::new();
     for _ in 0..200 {
@@ -230,7 +230,7 @@ async fn send_calls_ahead() -> u32 {
 }
 
 #[tokio::test]
-async fn calls_sent_ahead_are_all_taken() {
+async fn pipelined_calls_are_all_handled() {
     send_calls_ahead().await;
 }
 

@@ -81,7 +81,7 @@ async fn wait_slots(published: &PublishLog, wanted: &[(u128, u64)]) {
 }
 
 #[tokio::test]
-async fn everything_is_said_again_after_the_cluster_service_restarts() {
+async fn all_slots_are_republished_after_the_cluster_service_restarts() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (cluster, published) = start_cluster(directory.path());
     let reporter = Reporter::new(Client::new(directory.path()), 5);
@@ -110,7 +110,7 @@ async fn everything_is_said_again_after_the_cluster_service_restarts() {
 }
 
 #[tokio::test]
-async fn a_lost_watch_comes_back_with_the_state() {
+async fn a_lost_watch_reconnects_and_resyncs() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (cluster, _published) = start_cluster(directory.path());
     let mut objects = Mirror::new(Client::new(directory.path()), vec![Kind::Pool]);

@@ -54,7 +54,7 @@ fn refused(opener: &Opener) -> Vec<(Refusal, u64)> {
 }
 
 #[test]
-fn what_a_member_seals_opens_once_and_says_whose_it_is_and_for_whom() {
+fn a_sealed_datagram_opens_once_and_identifies_sender_channel_and_path() {
     let (mut sealer, mut opener) = (sealer(1), opener());
     for (path, channel) in [(Path::Multicast, Channel::Swim), (Path::Unicast, Channel::SelfTest)] {
         let mut datagram = Vec::new();
@@ -70,7 +70,7 @@ fn what_a_member_seals_opens_once_and_says_whose_it_is_and_for_whom() {
 
 /// Checks each reason with a matching datagram.
 #[test]
-fn everything_else_is_refused_with_its_reason_and_leaves_no_trace() {
+fn invalid_datagrams_are_rejected_with_a_reason_and_leave_no_state() {
     let mut peer = sealer(1);
     let good = sealed(&mut peer, b"slots");
     let edited = |edit: &dyn Fn(&mut Vec<u8>)| {
@@ -103,7 +103,7 @@ fn everything_else_is_refused_with_its_reason_and_leaves_no_trace() {
 }
 
 #[test]
-fn no_bit_of_a_datagram_may_change() {
+fn any_flipped_bit_is_rejected() {
     let (mut peer, mut opener) = (sealer(1), opener());
     assert!(open(&mut opener, &sealed(&mut peer, b"first")).is_ok());
     let good = sealed(&mut peer, b"second");
@@ -117,7 +117,7 @@ fn no_bit_of_a_datagram_may_change() {
 
 /// A sealer that knows the IDs of the cluster and of a node, but not the group key.
 #[test]
-fn nobody_without_the_key_can_speak_for_a_member() {
+fn a_sender_without_the_key_cannot_impersonate_a_member() {
     let (mut peer, mut opener) = (sealer(1), opener());
     assert!(open(&mut opener, &sealed(&mut peer, b"real")).is_ok());
     let mut stranger = Sealer::of_life(
@@ -133,7 +133,7 @@ fn nobody_without_the_key_can_speak_for_a_member() {
 }
 
 #[test]
-fn reordered_within_the_window_opens_and_behind_it_is_late() {
+fn reordered_datagrams_are_accepted_only_within_the_window() {
     let (mut peer, mut opener) = (sealer(1), opener());
     let count = WINDOW_COUNTERS + 1;
     let datagrams: Vec<_> = (0..count).map(|number| sealed(&mut peer, &number.to_be_bytes())).collect();
@@ -144,7 +144,7 @@ fn reordered_within_the_window_opens_and_behind_it_is_late() {
 }
 
 #[test]
-fn a_full_queue_of_the_group_is_not_late_beside_an_empty_one() {
+fn unicast_traffic_does_not_make_queued_multicast_late() {
     let (mut peer, mut opener) = (sealer(1), opener());
     let queued = sealed(&mut peer, b"queued");
     for _ in 0..2 * WINDOW_COUNTERS {

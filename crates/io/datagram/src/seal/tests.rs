@@ -12,7 +12,7 @@ fn ring() -> KeyRing {
 }
 
 #[test]
-fn a_full_datagram_is_as_large_as_any_may_be_and_one_byte_more_is_refused() {
+fn the_maximum_payload_fills_the_mtu_and_one_more_byte_is_rejected() {
     let mut sealer = Sealer::new(IDENTITY, 1, &ring()).expect("a sealer");
     let mut datagram = Vec::new();
     sealer.seal(Path::Unicast, Channel::Sync, &[7; PAYLOAD_BYTES_MAX], &mut datagram).expect("sealed");
@@ -26,7 +26,7 @@ fn a_full_datagram_is_as_large_as_any_may_be_and_one_byte_more_is_refused() {
 }
 
 #[test]
-fn a_counter_that_is_used_up_refuses_for_good_and_a_new_life_goes_on() {
+fn an_exhausted_counter_fails_until_a_new_run_begins() {
     let (ring, mut datagram) = (ring(), Vec::new());
     let mut sealer = Sealer::new(IDENTITY, 1, &ring).expect("a sealer");
     sealer.counter = COUNTER_MAX - 1;
@@ -42,7 +42,7 @@ fn a_counter_that_is_used_up_refuses_for_good_and_a_new_life_goes_on() {
 }
 
 #[test]
-fn what_is_shown_of_a_sealer_holds_no_key() {
+fn debug_output_contains_no_key_material() {
     let shown = format!("{:?}", Sealer::new(IDENTITY, 1, &ring()).expect("a sealer"));
     assert!(shown.starts_with("Sealer { process: Process {") && shown.ends_with("key: 1, counter: 0, .. }"), "{shown}");
 }

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loss_is_what_is_missing_among_the_last() {
+    fn loss_is_measured_over_the_most_recent_sequence_numbers() {
         let mut arrivals = Arrivals::default();
         assert_eq!(arrivals.loss_permille(), None);
         [7, 8, 10].into_iter().for_each(|sequence| arrivals.push(sequence));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shortest_of_the_last_trips_tells_the_clock() {
+    fn clock_offset_comes_from_the_shortest_recent_round_trip() {
         let mut trips = Trips::default();
         assert_eq!((trips.smoothed(), trips.offset_millis()), (None, None));
         trips.push(Duration::from_millis(1), 40);

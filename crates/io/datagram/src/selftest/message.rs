@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_survive_their_bytes_with_or_without_more_behind_them_and_are_never_read_from_less() {
+    fn messages_round_trip_ignore_trailing_bytes_and_reject_truncation() {
         for message in samples() {
             let mut bytes = message.to_bytes();
             for shorter in 0..bytes.len() {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bit_is_a_member_and_what_is_not_there_is_not_heard() {
+    fn the_probe_bitmap_has_one_bit_per_member_and_defaults_to_unset() {
         let Message::Probe(probe) = &samples()[1] else { panic!("it is a probe") };
         let heard: Vec<usize> = (0..100).filter(|place| probe.hears(*place)).collect();
         assert_eq!(heard, [0, 2, 15]);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_makes_the_decoder_panic_or_take_memory() {
+    fn decoding_never_panics_and_output_is_bounded_by_input() {
         acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "selftest", |bytes| {
             if let Some(message) = Message::read(bytes) {
                 let again = message.to_bytes();

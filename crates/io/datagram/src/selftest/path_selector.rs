@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fall_doubles_the_hold_and_a_long_good_time_forgives() {
+    fn each_fallback_doubles_the_hold_time_and_a_stable_period_resets_it() {
         let (mut sending, mut now) = (PathSelector::new(BootInstant::from_millis(0)), 10);
         let mut holds = Vec::new();
         for _ in 0..7 {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn one_break_begins_the_hold_anew() {
+    fn an_interruption_restarts_the_hold_time() {
         let at = BootInstant::from_millis;
         let mut sending = PathSelector::new(at(0));
         assert_eq!(sending.on_report(at(0), true), None);

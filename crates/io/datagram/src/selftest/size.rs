@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_narrow_way_is_found_within_seconds_and_a_wide_one_again() {
+    fn path_mtu_decreases_and_increases_are_detected_within_seconds() {
         let mut sizes = Sizes::default();
         let known = seconds(&mut sizes, 1, 20, 1_272, u64::MAX);
         assert_eq!(known.iter().position(|known| *known == Some(1_232)), Some(5), "{known:?}");
@@ -105,14 +105,14 @@ mod tests {
     }
 
     #[test]
-    fn loss_is_no_narrow_way() {
+    fn packet_loss_is_not_mistaken_for_a_small_mtu() {
         let mut sizes = Sizes::default();
         let known = seconds(&mut sizes, 1, 300, 9_000, 2);
         assert!(known.iter().all(|known| known.is_none_or(|known| known == MTU_BYTES)), "{known:?}");
     }
 
     #[test]
-    fn a_way_that_carries_nothing_has_no_size() {
+    fn a_dead_path_has_no_mtu() {
         let mut sizes = Sizes::default();
         assert_eq!(seconds(&mut sizes, 1, 60, 0, u64::MAX), [None; 60]);
     }

@@ -72,7 +72,7 @@ impl Tester {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn three_nodes_find_that_multicast_works_and_how_far_they_are_apart() {
+fn three_nodes_confirm_multicast_and_measure_round_trip_times() {
     in_namespace(&["10.77.0.1/24", "10.77.0.2/24", "10.77.0.3/24"], || async {
         let nodes = [1, 2, 3].map(|number| Node::of(CLUSTER, number, &format!("10.77.0.{number}")));
         let members: BTreeMap<_, _> = nodes.iter().map(|node| (node.uid, node.endpoint.address())).collect();

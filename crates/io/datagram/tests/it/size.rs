@@ -64,7 +64,7 @@ async fn near(set: mpsc::Sender<&'static str>) {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_link_that_drops_large_packets_silently_is_found_and_told_apart_from_loss() {
+fn an_mtu_black_hole_is_detected_and_distinguished_from_loss() {
     let (number, numbered) = mpsc::channel();
     let (set, asked) = mpsc::channel::<&'static str>();
     let (linked, stop) = (Arc::new(Barrier::new(2)), Arc::new(AtomicBool::new(false)));

@@ -42,7 +42,7 @@ fn over_ipv6() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn strangers_and_what_is_no_datagram_are_counted_and_the_next_one_is_heard() {
+fn foreign_and_malformed_datagrams_are_counted_and_do_not_block_valid_ones() {
     in_namespace(V4, || async {
         let [mut one, mut two, _] = three(V4);
         // This node is in another cluster, whose multicast group no node here has joined. So it sends unicast.
@@ -68,7 +68,7 @@ fn strangers_and_what_is_no_datagram_are_counted_and_the_next_one_is_heard() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn more_than_a_batch_holds_comes_in_order() {
+fn datagrams_beyond_one_batch_arrive_in_order() {
     in_namespace(V4, || async {
         let [mut one, mut two, _] = three(V4);
         let texts: Vec<String> = (0..150).map(|number| format!("number {number}")).collect();
@@ -80,7 +80,7 @@ fn more_than_a_batch_holds_comes_in_order() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn nobody_listening_and_no_way_end_nothing() {
+fn unreachable_ports_and_hosts_do_not_break_the_endpoint() {
     in_namespace(V4, || async {
         let [mut one, mut two, _] = three(V4);
         for _ in 0..20 {
@@ -97,7 +97,7 @@ fn nobody_listening_and_no_way_end_nothing() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn an_endpoint_without_group_has_unicast_and_says_what_is_missing() {
+fn an_endpoint_binds_without_a_group_and_reports_setup_errors() {
     in_namespace(V4, || async {
         let endpoint = Endpoint::bind("10.77.0.1:4711".parse().expect("an address")).expect("bound");
         assert!(matches!(endpoint.multicast(b"x"), Err(SendError::NotJoined)));
@@ -117,7 +117,7 @@ fn an_endpoint_without_group_has_unicast_and_says_what_is_missing() {
 /// Uses two hosts with two links between them. Multicast on one link must not arrive on the other one.
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn multicast_leaves_by_the_nodes_own_link_and_is_heard_there_alone() {
+fn multicast_is_sent_and_received_only_on_the_interface_of_the_node() {
     in_namespace(&[], || async {
         let here = std::fs::File::open("/proc/thread-self/ns/net").expect("a namespace");
         unshare(CloneFlags::CLONE_NEWNET).expect("root may");

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn file_cache_is_no_memory_that_others_lack() {
+    fn file_cache_is_parsed_from_v1_and_v2_memory_stats() {
         let v2 = "anon 500\nfile 300\nshmem 100\ninactive_anon 600\ninactive_file 150\nactive_file 50\n";
         assert_eq!(file_cache(v2), 200, "what is shared memory stays");
         let v1 = "inactive_file 1\nactive_file 2\ntotal_inactive_file 30\ntotal_active_file 40\n";
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_written_as_each_version_wants_them() {
+    fn limits_map_to_v1_and_v2_control_files() {
         let limits =
             Limits { memory_bytes: Some(1 << 20), cpu_percent: Some(150), cpu_weight: Some(50), tasks: Some(10) };
         let all = ["memory", "cpu", "cpuacct", "pids"];

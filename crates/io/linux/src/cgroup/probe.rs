@@ -113,7 +113,7 @@ mod tests {
     const UNIFIED: &str = "35 24 0:31 / /sys/fs/cgroup/unified rw,relatime - cgroup2 cgroup2 rw\n";
 
     #[test]
-    fn v1_hybrid_v2_and_nothing_are_told_apart() {
+    fn detects_v1_hybrid_v2_and_no_cgroups() {
         let none = |_mount: &str| String::new();
         let v1 = Layout::parse(V1, none);
         assert_eq!(v1.version(), Version::V1);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn any_mountinfo_gives_a_layout_without_doubles() {
+    fn arbitrary_mountinfo_yields_no_duplicate_hierarchies() {
         acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "mountinfo", |bytes| {
             let layout = Layout::parse(&String::from_utf8_lossy(bytes), |_mount| "cpu memory pids".to_owned());
             for (position, hierarchy) in layout.hierarchies.iter().enumerate() {

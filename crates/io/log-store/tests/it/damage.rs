@@ -75,7 +75,7 @@ fn open_with(intact: &Path, bytes: &[u8], witnessed: bool) -> (tempfile::TempDir
 }
 
 #[tokio::test]
-async fn a_flipped_bit_anywhere_in_the_log_is_never_silently_less() {
+async fn a_flipped_bit_in_the_log_never_causes_silent_data_loss() {
     let (intact, last) = crashed().await;
     let bytes = used(intact.path());
     for at in (0..56).chain((56..bytes.len()).step_by(STEP)) {
@@ -110,7 +110,7 @@ async fn damage_before_the_last_commits_is_found_without_a_witness() {
 }
 
 #[tokio::test]
-async fn a_log_that_is_cut_off_or_missing_is_refused() {
+async fn a_truncated_or_missing_log_is_rejected() {
     let (intact, last) = crashed().await;
     let bytes = used(intact.path());
     for length in (0..bytes.len() - FRAME).step_by(STEP * 17) {
@@ -124,7 +124,7 @@ async fn a_log_that_is_cut_off_or_missing_is_refused() {
 }
 
 #[tokio::test]
-async fn an_older_database_is_taken_only_on_purpose() {
+async fn an_older_database_opens_only_after_the_witness_is_removed() {
     let directory = scratch();
     let older = scratch();
     let (store, recovered) = Store::open(directory.path(), chain).expect("a new store");

@@ -152,7 +152,7 @@ fn run(vfs: &Vfs, seed: u64) {
 /// Two commits fail during their sync, and the second one is shorter. Frames of both remain after the next commit. If
 /// this counted as damage, a healthy database could no longer be opened.
 #[tokio::test]
-async fn what_failed_commits_leave_is_not_taken_for_damage() {
+async fn leftovers_of_failed_commits_are_not_treated_as_corruption() {
     let vfs = Vfs::register("leftovers");
     let directory = scratch();
     *vfs.disk() = Disk::new(1);
@@ -179,7 +179,7 @@ async fn what_failed_commits_leave_is_not_taken_for_damage() {
 /// A process dies between writing and syncing an entry. The next process finds the entry and uses it. After that, a
 /// power failure must not remove it.
 #[tokio::test]
-async fn what_an_open_hands_out_is_on_stable_storage() {
+async fn entries_recovered_on_open_are_durable() {
     let vfs = Vfs::register("handed-out");
     for seed in 0..16 {
         let directory = scratch();
@@ -203,7 +203,7 @@ async fn what_an_open_hands_out_is_on_stable_storage() {
     }
 }
 
-fn what_was_acknowledged_outlives_every_fault(tier: Tier) {
+fn acknowledged_entries_survive_every_fault(tier: Tier) {
     // A name is registered only once in a process.
     let vfs = Vfs::register(if tier == Tier::Gate { "faults" } else { "many-faults" });
     for seed in tier.seeds(6, 120) {
@@ -212,4 +212,4 @@ fn what_was_acknowledged_outlives_every_fault(tier: Tier) {
     }
 }
 
-tiers!(what_was_acknowledged_outlives_every_fault);
+tiers!(acknowledged_entries_survive_every_fault);

@@ -16,7 +16,7 @@ async fn keeps_its_word(store: &Store, last: acp_io_log_store::Anchor) {
 }
 
 #[test]
-fn any_database_is_refused_or_read_as_it_is() {
+fn an_arbitrary_database_is_rejected_or_read_consistently() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     // Use one directory for all files. The next file replaces the remains of a rejected database.
     let directory = RefCell::new(scratch());
@@ -34,7 +34,7 @@ const CORPUS: [(&str, u64); 3] = [("empty", 0), ("few", 3), ("snapshot", 12)];
 
 /// Set `ACP_BLESS` to create the corpus again after a change of the schema.
 #[tokio::test]
-async fn the_corpus_is_of_the_layout_that_is_written() {
+async fn the_corpus_matches_the_current_schema() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/database");
     for (name, count) in CORPUS {
         if std::env::var_os("ACP_BLESS").is_some() {

@@ -94,7 +94,7 @@ fn database(directory: &Path) -> PathBuf {
 }
 
 #[tokio::test]
-async fn what_was_appended_is_there_after_a_crash() {
+async fn appended_entries_survive_a_crash() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, recovered) = open(directory.path());
     assert_eq!(recovered, RecoveredState::default());
@@ -111,7 +111,7 @@ async fn what_was_appended_is_there_after_a_crash() {
 }
 
 #[tokio::test]
-async fn a_batch_that_does_not_follow_is_refused() {
+async fn a_batch_with_a_gap_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, recovered) = open(directory.path());
     let mut gap = rows(recovered.last, 3);
@@ -123,7 +123,7 @@ async fn a_batch_that_does_not_follow_is_refused() {
 }
 
 #[tokio::test]
-async fn pages_follow_each_other_and_refusals_are_kept() {
+async fn paged_reads_are_contiguous_and_rejection_reasons_are_stored() {
     let directory = tempfile::tempdir().expect("a directory");
     filled(directory.path(), 1_200).await;
     let (store, _recovered) = open(directory.path());
@@ -139,7 +139,7 @@ async fn pages_follow_each_other_and_refusals_are_kept() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_is_found_and_its_entry_named() {
+async fn a_flipped_bit_is_detected_with_its_entry_index() {
     let directory = tempfile::tempdir().expect("a directory");
     filled(directory.path(), 20).await;
     let path = database(directory.path());
@@ -152,7 +152,7 @@ async fn a_flipped_bit_is_found_and_its_entry_named() {
 }
 
 #[tokio::test]
-async fn damage_behind_the_snapshot_is_found_by_a_verification() {
+async fn verify_detects_corruption_before_the_snapshot() {
     let directory = tempfile::tempdir().expect("a directory");
     let last = filled(directory.path(), 20).await;
     {
@@ -196,7 +196,7 @@ async fn a_damaged_snapshot_or_file_is_refused() {
 }
 
 #[tokio::test]
-async fn a_database_of_a_newer_version_or_another_program_is_left_alone() {
+async fn a_database_of_a_newer_version_or_another_program_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     filled(directory.path(), 1).await;
     let path = database(directory.path());
@@ -248,7 +248,7 @@ async fn retention_removes_only_what_the_snapshot_covers() {
 }
 
 #[tokio::test]
-async fn the_anchor_stays_until_another_takes_its_place() {
+async fn the_anchor_snapshot_is_kept_until_replaced() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, recovered) = open(directory.path());
     let batch = rows(recovered.last, 100);
@@ -280,7 +280,7 @@ async fn the_anchor_stays_until_another_takes_its_place() {
 }
 
 #[tokio::test]
-async fn a_snapshot_takes_the_place_of_everything() {
+async fn reset_replaces_the_whole_log_with_a_snapshot() {
     let directory = tempfile::tempdir().expect("a directory");
     filled(directory.path(), 100).await;
     let (store, recovered) = open(directory.path());

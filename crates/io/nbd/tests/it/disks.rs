@@ -39,7 +39,7 @@ fn serve(directory: &Path, options: &[&str]) -> (Server, Client) {
 
 #[test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-fn what_is_written_can_be_read() {
+fn written_data_can_be_read_back() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (_server, disk) = serve(directory.path(), &[]);
     assert_eq!(disk.size_bytes(), DISK);
@@ -68,7 +68,7 @@ fn an_error_of_the_disk_leaves_the_connection_usable() {
 
 #[test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-fn nothing_is_read_after_the_server_has_gone() {
+fn reads_fail_after_the_server_exits() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (server, disk) = serve(directory.path(), &[]);
     drop(server);
@@ -78,7 +78,7 @@ fn nothing_is_read_after_the_server_has_gone() {
 }
 
 #[test]
-fn a_silent_server_is_given_up() {
+fn a_silent_server_times_out() {
     let (near, _far) = UnixStream::pair().expect("a pair");
     let silent = Client::new(near.into(), Duration::from_millis(10)).expect_err("it says nothing");
     assert!(matches!(silent, NbdError::Connection(_)), "{silent}");

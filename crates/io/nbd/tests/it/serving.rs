@@ -36,7 +36,7 @@ impl ServedDisk for StripedDisk {
 
 #[test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-fn qemu_reads_data_sees_holes_and_survives_damage() {
+fn qemu_reads_data_sees_holes_and_continues_after_a_read_error() {
     let directory = tempfile::tempdir().expect("a directory");
     let socket = directory.path().join("disk");
     let listener = UnixListener::bind(&socket).expect("our own directory");

@@ -12,7 +12,7 @@ const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_bridge_lives_through_every_change() {
+fn a_bridge_can_be_created_configured_and_deleted() {
     in_namespace(|netlink| async move {
         netlink.create_bridge("br0", MAC).await.expect("a bridge");
         let bridge = link(&netlink, "br0").await.expect("it is listed");
@@ -36,7 +36,7 @@ fn a_bridge_lives_through_every_change() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn refusals_say_what_the_kernel_said() {
+fn errors_carry_the_kernel_errno() {
     in_namespace(|netlink| async move {
         netlink.create_bridge("br0", MAC).await.expect("a bridge");
         let taken = netlink.create_bridge("br0", MAC).await.expect_err("the name is taken");
@@ -52,7 +52,7 @@ fn refusals_say_what_the_kernel_said() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn the_loopback_link_is_physical_and_foreign_kinds_keep_their_word() {
+fn loopback_is_physical_and_unknown_link_kinds_keep_their_name() {
     in_namespace(|netlink| async move {
         assert_eq!(link(&netlink, "lo").await.expect("it is listed").kind, Kind::Physical);
         let status =
@@ -86,7 +86,7 @@ fn the_monitor_wakes_for_links_and_addresses() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn without_its_driver_a_connection_is_closed() {
+fn requests_fail_after_the_driver_is_dropped() {
     in_namespace(|outer| async move {
         let (netlink, driver) = acp_io_netlink::Netlink::open().expect("a netlink socket");
         drop(driver);

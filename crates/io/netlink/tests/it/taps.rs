@@ -7,7 +7,7 @@ use crate::namespace::{in_namespace, link, wait_link};
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
-fn a_tap_lives_as_long_as_its_descriptor() {
+fn a_tap_is_removed_when_its_descriptor_is_closed() {
     in_namespace(|netlink| async move {
         let tap = open_tap("acpt00000000070").expect("a tap");
         let flags = rustix::fs::fcntl_getfl(&tap).expect("flags");

@@ -32,7 +32,7 @@ async fn exchange(
 }
 
 #[tokio::test]
-async fn a_bulk_stream_is_raw_after_its_opening() {
+async fn a_bulk_stream_carries_raw_bytes_after_the_handshake() {
     let (given, taken, bytes) = exchange(Ok(())).await;
     given.expect("agreed");
     assert_eq!(taken.expect("agreed"), to("disk"));
@@ -40,7 +40,7 @@ async fn a_bulk_stream_is_raw_after_its_opening() {
 }
 
 #[tokio::test]
-async fn a_bulk_stream_that_is_turned_away_says_why() {
+async fn a_rejected_bulk_stream_reports_the_reason() {
     let (given, taken, bytes) = exchange(Err(Failure::precondition("the disk is in use"))).await;
     let failure = given.expect_err("denied").failure("n1");
     assert_eq!((failure.code, failure.message.as_str()), (Code::FailedPrecondition, "the disk is in use"));

@@ -16,7 +16,7 @@ use crate::world::{Cluster, LIMIT, Service, link, to};
 const NOW: Duration = limits::OPEN_LIMIT;
 
 #[tokio::test]
-async fn bytes_go_there_and_back_and_both_directions_end_together() {
+async fn a_conversation_is_full_duplex_and_closes_in_both_directions() {
     let cluster = Cluster::new(1);
     let (caller, service) = (cluster.node(2).await, Arc::new(Service::default()));
     let (open, _doors) = cluster.node(1).await.open_door(service.clone());
@@ -51,7 +51,7 @@ async fn bytes_go_there_and_back_and_both_directions_end_together() {
 }
 
 #[tokio::test]
-async fn what_is_cut_off_is_told_from_what_has_ended() {
+async fn a_reset_is_distinguished_from_a_clean_close() {
     let cluster = Cluster::new(1);
     let (caller, service) = (cluster.node(2).await, Arc::new(Service::default()));
     let (open, _doors) = cluster.node(1).await.open_door(service.clone());
@@ -79,7 +79,7 @@ async fn what_is_cut_off_is_told_from_what_has_ended() {
 }
 
 #[tokio::test]
-async fn a_conversation_that_is_turned_away_says_why() {
+async fn a_rejected_conversation_reports_the_reason() {
     let cluster = Cluster::new(1);
     let caller = cluster.node(2).await;
     let (open, _doors) = cluster.node(1).await.open_door(Arc::default());
@@ -94,7 +94,7 @@ async fn a_conversation_that_is_turned_away_says_why() {
 }
 
 #[tokio::test]
-async fn a_full_link_says_so_and_has_room_again() {
+async fn a_full_link_rejects_conversations_until_one_closes() {
     let cluster = Cluster::new(1);
     let (caller, service) = (cluster.node(2).await, Arc::new(Service::default()));
     let (open, _doors) = cluster.node(1).await.open_door(service.clone());
@@ -111,7 +111,7 @@ async fn a_full_link_says_so_and_has_room_again() {
 
 /// Conversations whose peers do not read fill their windows. Others on the same link continue.
 #[tokio::test]
-async fn a_peer_that_stops_reading_stops_only_itself() {
+async fn a_stalled_reader_does_not_block_other_conversations() {
     const STUCK: usize = 32;
     let cluster = Cluster::new(1);
     let caller = cluster.node(2).await;
@@ -143,7 +143,7 @@ async fn fill(stuck: &mut acp_io_node_link::Conversation) -> usize {
 }
 
 #[tokio::test]
-async fn who_was_dialled_opens_conversations_on_a_reverse_link() {
+async fn the_accepting_side_opens_conversations_on_a_reverse_link() {
     let cluster = Cluster::new(1);
     let (hub, hidden) = (cluster.node(1).await, cluster.node(2).await);
     let dialing = async {
@@ -163,7 +163,7 @@ async fn who_was_dialled_opens_conversations_on_a_reverse_link() {
 }
 
 #[tokio::test]
-async fn a_drain_lets_conversations_end_and_begins_no_others() {
+async fn drain_lets_open_conversations_finish_and_rejects_new_ones() {
     let cluster = Cluster::new(1);
     let caller = cluster.node(2).await;
     let (open, _doors) = cluster.node(1).await.open_door(Arc::default());

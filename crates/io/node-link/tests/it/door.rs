@@ -24,7 +24,7 @@ async fn node_and_door(cluster: &Cluster) -> (Node, Open, Receiver<Result<Class,
 }
 
 #[tokio::test]
-async fn strangers_are_refused_with_the_reason_on_both_sides() {
+async fn foreign_nodes_are_rejected_with_the_reason_on_both_sides() {
     let (ours, theirs) = (Cluster::new(1), Cluster::new(9));
     let (caller, open, mut doors) = node_and_door(&ours).await;
     // This node is in another cluster, and its own side rejects us first.
@@ -52,7 +52,7 @@ async fn strangers_are_refused_with_the_reason_on_both_sides() {
 /// In TLS 1.3, the handshake of the caller succeeds before its certificate was verified. It learns of the rejection
 /// when it uses the link.
 #[tokio::test]
-async fn a_caller_that_is_turned_away_is_told_why() {
+async fn a_rejected_caller_receives_the_reason() {
     let cluster = Cluster::new(1);
     let (caller, node) = (cluster.node(2).await, cluster.node(1).await);
     let trust = node.trust.clone();
@@ -74,7 +74,7 @@ async fn a_caller_that_is_turned_away_is_told_why() {
 }
 
 #[tokio::test]
-async fn newcomers_come_in_for_joining_alone() {
+async fn new_nodes_are_admitted_only_for_joining() {
     let cluster = Cluster::new(1);
     let (_caller, open, mut doors) = node_and_door(&cluster).await;
     dial_to_join(open.address, cluster.authority.fingerprint()).await.expect("admitted");
@@ -87,7 +87,7 @@ async fn newcomers_come_in_for_joining_alone() {
 }
 
 #[tokio::test]
-async fn garbage_and_other_protocols_are_turned_away() {
+async fn garbage_and_other_protocols_are_rejected() {
     let cluster = Cluster::new(1);
     let (_caller, open, mut doors) = node_and_door(&cluster).await;
     // The start of a TLS 1.2 hello without extensions, a plain HTTP request, and no data at all.
@@ -110,7 +110,7 @@ async fn garbage_and_other_protocols_are_turned_away() {
 
 /// More clients than the limit connect without sending anything, from many loopback addresses.
 #[tokio::test]
-async fn those_who_only_knock_keep_nobody_out() {
+async fn idle_handshakes_do_not_lock_out_other_clients() {
     let cluster = Cluster::new(1);
     let (caller, open, mut doors) = node_and_door(&cluster).await;
     let mut silent = Vec::new();
@@ -138,7 +138,7 @@ async fn those_who_only_knock_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn one_address_has_a_share_of_the_door() {
+async fn pending_handshakes_are_limited_per_address() {
     let cluster = Cluster::new(1);
     let (_caller, open, mut doors) = node_and_door(&cluster).await;
     let mut silent = Vec::new();
@@ -150,7 +150,7 @@ async fn one_address_has_a_share_of_the_door() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_handshake_ends() {
+async fn a_slow_handshake_times_out() {
     let cluster = Cluster::new(1);
     let (_caller, open, mut doors) = node_and_door(&cluster).await;
     let started = tokio::time::Instant::now();

@@ -11,7 +11,7 @@ use crate::world::now;
 const CLUSTER: Uid = Uid::from_u128(0xc1);
 
 #[test]
-fn an_authority_stays_the_same_and_its_key_is_secret() {
+fn an_authority_is_persistent_and_its_key_must_be_private() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = Authority::ensure(dir.path(), CLUSTER, now()).expect("made").fingerprint();
     let again = Authority::ensure(dir.path(), CLUSTER, now()).expect("read").fingerprint();
@@ -24,7 +24,7 @@ fn an_authority_stays_the_same_and_its_key_is_secret() {
 }
 
 #[test]
-fn damaged_and_foreign_files_are_refused_and_kept() {
+fn corrupt_and_foreign_files_are_rejected_and_not_overwritten() {
     let dir = tempfile::tempdir().expect("a directory");
     Authority::ensure(dir.path(), CLUSTER, now()).expect("made");
     let error = Authority::ensure(dir.path(), Uid::from_u128(0xc2), now()).expect_err("another cluster's");
@@ -42,7 +42,7 @@ fn damaged_and_foreign_files_are_refused_and_kept() {
 }
 
 #[test]
-fn a_request_cannot_ask_for_anything() {
+fn a_signing_request_cannot_choose_its_identity_or_become_a_ca() {
     let dir = tempfile::tempdir().expect("a directory");
     let authority = Authority::ensure(dir.path(), CLUSTER, now()).expect("made");
     let mut params = CertificateParams::default();

@@ -28,7 +28,7 @@ fn validity(from: i64, hours: i64) -> Validity {
 }
 
 #[tokio::test]
-async fn members_know_each_other() {
+async fn members_authenticate_each_other() {
     let cluster = Cluster::new(OURS);
     let (a, b) = (cluster.node(1), cluster.node(2));
     let met = peers_meet(&a, &b).await;
@@ -65,7 +65,7 @@ async fn each_kind_of_bad_certificate_is_refused_by_both_sides_with_its_reason()
 }
 
 #[tokio::test]
-async fn our_own_authority_vouches_for_our_cluster_only() {
+async fn a_certificate_for_another_cluster_is_rejected_despite_a_trusted_authority() {
     // The same key signs for two clusters, which only differ by the name in the certificate.
     let dir = tempfile::tempdir().expect("a directory");
     let ours = acp_io_pki::Authority::ensure(dir.path(), Uid::from_u128(OURS), now()).expect("made");
@@ -83,7 +83,7 @@ async fn our_own_authority_vouches_for_our_cluster_only() {
 }
 
 #[tokio::test]
-async fn a_member_in_anothers_place_is_not_taken_for_it() {
+async fn a_member_other_than_the_expected_node_is_rejected() {
     let cluster = Cluster::new(OURS);
     let (a, b) = (cluster.node(1), cluster.node(2));
     let met = meet(a.peers().server, b.peers().client, Uid::from_u128(9)).await;
@@ -91,7 +91,7 @@ async fn a_member_in_anothers_place_is_not_taken_for_it() {
 }
 
 #[tokio::test]
-async fn nobody_gets_in_without_a_certificate_or_with_a_foreign_one() {
+async fn a_client_without_a_certificate_is_rejected() {
     let cluster = Cluster::new(OURS);
     let good = cluster.node(1);
     let stranger = joining(cluster.authority.fingerprint(), PROTOCOL).expect("configured");
@@ -121,7 +121,7 @@ async fn a_self_signed_certificate_is_refused() {
 }
 
 #[tokio::test]
-async fn an_expired_certificate_renews_and_does_nothing_else() {
+async fn an_expired_certificate_is_accepted_only_for_renewal() {
     let cluster = Cluster::new(OURS);
     let signer = cluster.node(1);
     let expired = cluster.node_at(2, validity(-100 * HOUR, 48));
@@ -146,7 +146,7 @@ async fn an_expired_certificate_renews_and_does_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_newcomer_finds_the_cluster_of_its_token_and_no_other() {
+async fn a_joining_node_accepts_only_the_cluster_of_its_token() {
     let (ours, theirs) = (Cluster::new(OURS), Cluster::new(0xc2));
     let member = ours.node(1);
     let server = newcomers(&member.held, PROTOCOL).expect("configured");
@@ -171,7 +171,7 @@ async fn a_newcomer_finds_the_cluster_of_its_token_and_no_other() {
 }
 
 #[tokio::test]
-async fn a_renewed_certificate_is_shown_from_the_next_handshake_on() {
+async fn a_renewed_certificate_is_used_from_the_next_handshake() {
     let cluster = Cluster::new(OURS);
     let (a, b) = (cluster.node(1), cluster.node_at(2, validity(-40 * HOUR, 48)));
     let (server, client) = (a.peers().server, b.peers().client);
@@ -185,7 +185,7 @@ async fn a_renewed_certificate_is_shown_from_the_next_handshake_on() {
 }
 
 #[test]
-fn a_certificate_is_due_at_half_of_its_life_however_short_that_is() {
+fn renewal_is_due_at_half_of_the_certificate_lifetime() {
     let cluster = Cluster::new(OURS);
     let (a, signed) = (cluster.node(1), now());
     for life in [10, 60, 48 * 3_600] {

@@ -51,7 +51,7 @@ async fn session() -> (Server, Client, Events, JoinHandle<CloseReason>) {
 }
 
 #[tokio::test]
-async fn answers_find_their_commands_in_any_order() {
+async fn replies_are_matched_to_commands_in_any_order() {
     let (mut server, client, _events, _driver) = session().await;
     let script = async {
         let first = server.hear().await;
@@ -75,7 +75,7 @@ async fn answers_find_their_commands_in_any_order() {
 }
 
 #[tokio::test]
-async fn events_arrive_and_a_slow_listener_is_told_what_it_missed() {
+async fn events_are_delivered_and_a_slow_listener_gets_the_missed_count() {
     let (mut server, client, mut events, _driver) = session().await;
     server.say("{\"event\": \"SOMETHING_NEW\", \"data\": {\"x\": 1}, \"extra\": []}\n").await;
     let Some(Occurrence::Event(event)) = events.next().await else { panic!("an event was sent") };
@@ -94,7 +94,7 @@ async fn events_arrive_and_a_slow_listener_is_told_what_it_missed() {
 }
 
 #[tokio::test]
-async fn a_silent_server_costs_the_time_allowed_and_holds_its_place() {
+async fn commands_to_a_silent_server_time_out() {
     let (_server, client, _events, _driver) = session().await;
     let client = client.timeout(SHORT);
     for _ in 0..20 {
@@ -104,7 +104,7 @@ async fn a_silent_server_costs_the_time_allowed_and_holds_its_place() {
 }
 
 #[tokio::test]
-async fn the_end_of_the_connection_fails_what_waits_and_ends_the_events() {
+async fn disconnect_fails_pending_commands_and_ends_the_event_stream() {
     let (mut server, client, mut events, driver) = session().await;
     let end = async {
         server.hear().await;
@@ -118,14 +118,14 @@ async fn the_end_of_the_connection_fails_what_waits_and_ends_the_events() {
 }
 
 #[tokio::test]
-async fn nonsense_ends_the_connection() {
+async fn invalid_json_closes_the_connection() {
     let (mut server, _client, _events, driver) = session().await;
     server.say("this is no JSON\n").await;
     assert!(matches!(driver.await.expect("the driver ends"), CloseReason::Decode(_)));
 }
 
 #[tokio::test]
-async fn dropping_the_last_client_closes() {
+async fn dropping_the_last_client_closes_the_connection() {
     let (mut server, client, _events, driver) = session().await;
     drop(client);
     assert!(matches!(driver.await.expect("the driver ends"), CloseReason::ByUs));
@@ -134,7 +134,7 @@ async fn dropping_the_last_client_closes() {
 }
 
 #[tokio::test]
-async fn a_handshake_that_goes_wrong_says_how() {
+async fn a_failed_handshake_reports_the_reason() {
     for (script, expected) in [
         ("hello\n", "the peer does not speak QMP"),
         ("{\"return\": {}}\n", "the peer is not a QMP server: it did not send a greeting"),

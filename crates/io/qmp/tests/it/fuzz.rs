@@ -20,7 +20,7 @@ fn messages<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Message>, Option
 }
 
 #[test]
-fn messages_do_not_depend_on_how_they_arrive() {
+fn decoding_is_independent_of_chunk_boundaries() {
     check(env!("CARGO_MANIFEST_DIR"), "qmp", |bytes| {
         let (whole, peak) = peak_bytes(|| messages(std::iter::once(bytes)));
         assert!(peak <= (64 << 10) + 100 * bytes.len(), "{peak} bytes for {}", bytes.len());

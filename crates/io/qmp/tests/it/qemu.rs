@@ -31,7 +31,7 @@ async fn open(socket: &Path) -> Session {
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
 #[expect(clippy::disallowed_methods, reason = "a test joins its tasks itself")]
-async fn a_session_with_everything() {
+async fn full_session_with_real_qemu() {
     let folder = tempfile::tempdir().expect("a folder");
     let socket = folder.path().join("qmp.sock");
     let mut qemu = start(&socket);

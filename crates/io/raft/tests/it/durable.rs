@@ -57,7 +57,7 @@ async fn holds(group: &Group, node: u64, index: u64) {
 }
 
 #[tokio::test]
-async fn what_a_leaders_own_disk_does_not_hold_is_sent_and_nothing_more() {
+async fn an_entry_is_replicated_but_not_committed_before_the_leader_persists_it() {
     let vfs = Vfs::register("raft-slow-leader");
     let group = Group::on(BTreeMap::from([(1, vfs)]), 60, 3, patient).await;
     group.write("before").await;
@@ -82,7 +82,7 @@ async fn what_a_leaders_own_disk_does_not_hold_is_sent_and_nothing_more() {
 }
 
 #[tokio::test]
-async fn a_follower_confirms_what_its_disk_holds() {
+async fn a_follower_acknowledges_only_persisted_entries() {
     let (two, three) = (Vfs::register("raft-slow-two"), Vfs::register("raft-slow-three"));
     let group = Group::on(BTreeMap::from([(2, two), (3, three)]), 61, 3, patient).await;
     group.write("before").await;
@@ -103,7 +103,7 @@ async fn a_follower_confirms_what_its_disk_holds() {
 
 /// Without followers, only the leader's own disk can confirm the entry.
 #[tokio::test]
-async fn a_lone_voter_acknowledges_what_its_disk_holds_and_its_learner_hears_no_sooner() {
+async fn a_single_voter_and_its_learner_apply_only_persisted_entries() {
     let vfs = Vfs::register("raft-slow-lone");
     let mut group = Group::on(BTreeMap::from([(1, vfs)]), 62, 1, patient).await;
     group.start(2).await;
@@ -123,7 +123,7 @@ async fn a_lone_voter_acknowledges_what_its_disk_holds_and_its_learner_hears_no_
 /// The next membership change depends on the previous one. If a power failure could revert it, two majorities without a
 /// common voter would be possible.
 #[tokio::test]
-async fn a_change_of_members_is_on_the_leaders_disk_before_it_is_sent() {
+async fn the_leader_persists_a_membership_change_before_replicating_it() {
     let vfs = Vfs::register("raft-slow-change");
     let mut group = Group::on(BTreeMap::from([(1, vfs)]), 63, 3, patient).await;
     group.start(4).await;
@@ -151,7 +151,7 @@ fn image(group: &Group, node: u64) -> BTreeMap<OsString, Vec<u8>> {
 /// Otherwise, the entry that the leader has sent and then lost could conflict with a new entry that has the same term
 /// and index.
 #[tokio::test]
-async fn a_leader_that_lost_what_it_had_sent_does_not_lead_on() {
+async fn a_leader_that_lost_a_replicated_entry_does_not_resume_its_term() {
     let vfs = Vfs::register("raft-lost");
     let mut group = Group::on(BTreeMap::from([(1, vfs)]), 64, 3, plain).await;
     group.write("before").await;
@@ -188,7 +188,7 @@ async fn a_leader_that_lost_what_it_had_sent_does_not_lead_on() {
 }
 
 #[tokio::test]
-async fn a_leader_whose_disk_hangs_gives_way() {
+async fn a_leader_with_a_hung_disk_is_replaced() {
     let vfs = Vfs::register("raft-hangs");
     let group = Group::on(BTreeMap::from([(1, vfs)]), 65, 3, plain).await;
     group.write("before").await;
@@ -204,7 +204,7 @@ async fn a_leader_whose_disk_hangs_gives_way() {
 
 /// No node confirms the entry, so nothing is applied, and openraft does not access the log.
 #[tokio::test]
-async fn a_leader_whose_disk_fails_says_so_though_nobody_answers() {
+async fn an_isolated_leader_reports_its_disk_failure() {
     let vfs = Vfs::register("raft-fails");
     let group = Group::on(BTreeMap::from([(1, vfs)]), 66, 3, plain).await;
     group.write("before").await;

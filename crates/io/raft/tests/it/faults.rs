@@ -57,7 +57,7 @@ async fn a_lone_voter_survives_a_full_disk_without_a_restart() {
 }
 
 #[tokio::test]
-async fn a_group_goes_on_while_disks_fail_at_random() {
+async fn a_group_makes_progress_under_random_disk_faults() {
     let vfs = Vfs::register("raft-random");
     for seed in 50..52 {
         let mut group = Group::of(seed, 3, snapshots).await;

@@ -25,7 +25,7 @@ async fn tapped(group: &Group, name: &str) -> Vec<SentMessage> {
 }
 
 #[tokio::test]
-async fn nobody_speaks_for_another_and_no_bit_of_a_frame_helps() {
+async fn spoofed_and_corrupted_frames_have_no_effect() {
     let group = Group::of(60, 3, plain).await;
     let heard = tapped(&group, "before").await;
     let leader = group.leader(&[1, 2, 3]).await;
@@ -54,7 +54,7 @@ async fn nobody_speaks_for_another_and_no_bit_of_a_frame_helps() {
 
 /// A recorded request of a former leader to start an election is sent again.
 #[tokio::test]
-async fn an_order_to_stand_counts_from_the_leader_alone() {
+async fn a_leadership_transfer_is_accepted_only_from_the_leader() {
     let group = Group::of(64, 3, plain).await;
     let heard = tapped(&group, "before").await;
     let order = heard.iter().rfind(|sent| String::from_utf8_lossy(&sent.frame).ends_with("Stand"));
@@ -96,7 +96,7 @@ async fn frames_of_another_group_are_refused() {
 /// Recorded messages are sent again in reverse order and twice, with their original sender, while the group is working
 /// and has a new leader.
 #[tokio::test]
-async fn frames_that_come_again_in_another_order_change_nothing() {
+async fn replayed_and_reordered_frames_have_no_effect() {
     let group = Group::of(63, 3, plain).await;
     let heard = tapped(&group, "first").await;
     let leader = group.leader(&[1, 2, 3]).await;

@@ -14,7 +14,7 @@ fn plain(options: Options) -> Options {
 }
 
 #[tokio::test]
-async fn a_node_alone_is_a_group_and_stays_one() {
+async fn a_single_node_group_survives_a_restart() {
     let mut group = Group::of(20, 1, plain).await;
     assert!(matches!(group.node(1).found(None).await, Err(BootstrapError::Founded(_))));
     assert_eq!(group.node(1).propose(b"one".to_vec()).await.expect("written"), 1);
@@ -31,7 +31,7 @@ async fn a_node_alone_is_a_group_and_stays_one() {
 
 /// The leader loses its new majority before the others know that they vote.
 #[tokio::test]
-async fn new_voters_that_do_not_know_it_yet_let_their_leader_continue() {
+async fn a_group_recovers_from_a_partition_while_adding_voters() {
     let mut group = Group::of(29, 1, plain).await;
     for node in [2, 3] {
         group.start(node).await;
@@ -72,7 +72,7 @@ async fn the_only_voter_is_replaced_over_a_slow_network() {
 }
 
 #[tokio::test]
-async fn a_group_can_begin_with_an_image_after_the_old_one_is_forgotten() {
+async fn a_new_group_can_be_founded_from_a_snapshot_after_forgetting_the_old_one() {
     let group = Group::of(21, 3, plain).await;
     group.write("old").await;
     let old = group.status(1).group;
@@ -123,7 +123,7 @@ async fn voters_grow_to_five_and_one_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_voter_that_lost_its_log_is_none_until_it_was_removed_and_added_again() {
+async fn a_voter_that_lost_its_log_must_be_removed_and_added_again() {
     let mut group = Group::of(23, 3, plain).await;
     group.write("before").await;
     group.stop(3).await;
@@ -142,7 +142,7 @@ async fn a_voter_that_lost_its_log_is_none_until_it_was_removed_and_added_again(
 }
 
 #[tokio::test]
-async fn leadership_goes_to_whom_it_is_given() {
+async fn leadership_transfers_to_the_requested_voter() {
     let group = Group::of(24, 3, plain).await;
     let writer = group.writer(1);
     let mut leader = group.leader(&[1, 2, 3]).await;
@@ -167,7 +167,7 @@ async fn leadership_goes_to_whom_it_is_given() {
 }
 
 #[tokio::test]
-async fn a_log_that_is_not_what_was_written_is_refused_with_a_sentence() {
+async fn a_corrupt_log_is_rejected_with_a_descriptive_error() {
     let group = Group::of(25, 1, plain).await;
     for number in 0..5 {
         group.write(&format!("entry {number}")).await;
@@ -200,7 +200,7 @@ async fn a_log_that_is_not_what_was_written_is_refused_with_a_sentence() {
 }
 
 #[tokio::test]
-async fn a_learner_hears_how_the_majority_is() {
+async fn a_learner_receives_the_quorum_status() {
     let mut group = Group::of(26, 3, plain).await;
     group.start(4).await;
     group.node(1).add_learner(uid(4)).await.expect("a learner");
@@ -220,7 +220,7 @@ async fn a_learner_hears_how_the_majority_is() {
 /// The first node has lost its log and receives it again, from the time when it was the only voter. It must not act as
 /// the only voter because of these old entries.
 #[tokio::test]
-async fn a_founder_that_lost_its_log_does_not_lead_by_what_it_is_given() {
+async fn a_founder_that_lost_its_log_does_not_campaign_while_catching_up() {
     let mut group = Group::of(65, 3, plain).await;
     for number in 0..40 {
         group.write(&format!("{number}")).await;

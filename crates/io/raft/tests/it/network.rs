@@ -22,7 +22,7 @@ fn many_snapshots(options: Options) -> Options {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_cut_off_is_replaced_and_acknowledges_nothing() {
+async fn a_partitioned_leader_is_replaced_and_acknowledges_nothing() {
     let group = Group::of(1, 3, plain).await;
     group.write("before").await;
     group.isolate(1, &[2, 3], true);
@@ -49,7 +49,7 @@ async fn a_leader_that_is_cut_off_is_replaced_and_acknowledges_nothing() {
 }
 
 #[tokio::test]
-async fn what_is_committed_is_said_with_the_next_entries_and_at_once_to_whoever_waits() {
+async fn the_commit_index_is_piggybacked_and_sent_immediately_to_waiters() {
     let (group, writes) = (Group::of(9, 3, plain).await, 300);
     group.tap();
     let began = Instant::now();
@@ -75,7 +75,7 @@ async fn what_is_committed_is_said_with_the_next_entries_and_at_once_to_whoever_
 }
 
 #[tokio::test]
-async fn a_leader_that_hears_nothing_gives_way() {
+async fn a_leader_that_receives_nothing_is_replaced() {
     let group = Group::of(2, 3, plain).await;
     group.cut(2, 1, true);
     group.cut(3, 1, true);
@@ -86,7 +86,7 @@ async fn a_leader_that_hears_nothing_gives_way() {
 }
 
 #[tokio::test]
-async fn a_voter_that_comes_back_unseats_nobody() {
+async fn a_returning_voter_does_not_disrupt_the_leader() {
     let group = Group::of(3, 3, plain).await;
     let term = group.status(1).term;
     for _time in 0..3 {
@@ -114,7 +114,7 @@ async fn a_voter_that_comes_back_unseats_nobody() {
 /// Simulates overloaded hosts: every answer takes longer than the interval between two heartbeats. In addition, the
 /// leader fails.
 #[tokio::test]
-async fn voters_who_answer_late_have_a_leader_that_lasts() {
+async fn slow_voters_elect_a_stable_leader() {
     let group = Group::of(10, 5, plain).await;
     {
         let mut weather = group.weather();
@@ -164,7 +164,7 @@ async fn storm(seed: u64, nodes: u64, steps: u32) {
 }
 
 #[tokio::test]
-async fn five_voters_survive_a_storm() {
+async fn five_voters_survive_random_faults() {
     storm(200, 5, 16).await;
 }
 
@@ -185,7 +185,7 @@ async fn a_follower_far_behind_is_sent_a_snapshot() {
 }
 
 #[tokio::test]
-async fn everything_off_and_on_again() {
+async fn a_group_survives_a_restart_of_all_nodes() {
     let mut group = Group::of(6, 3, plain).await;
     for number in 0..50 {
         group.write(&number.to_string()).await;
@@ -208,7 +208,7 @@ async fn everything_off_and_on_again() {
 }
 
 #[tokio::test]
-async fn a_voter_hears_its_own_group_alone() {
+async fn a_voter_ignores_other_groups() {
     let group = Group::of(7, 1, plain).await;
     let mut other = Group::of(8, 1, plain).await;
     let foreign = other.node(1);

@@ -44,7 +44,7 @@ fn named(kind: Kind, name: &str) -> GetRequest {
 }
 
 #[tokio::test]
-async fn what_is_missing_here_is_asked_for_with_all_that_was_acknowledged() {
+async fn a_local_miss_is_retried_with_a_quorum_read() {
     let mut nodes = Nodes::start();
     let asked = add(&mut nodes);
     let cluster = client(&nodes).service("cluster");
@@ -57,7 +57,7 @@ async fn what_is_missing_here_is_asked_for_with_all_that_was_acknowledged() {
 }
 
 #[tokio::test]
-async fn nothing_is_said_not_to_exist_while_nobody_knows() {
+async fn a_failed_quorum_read_returns_unavailable_instead_of_not_found() {
     let mut nodes = Nodes::start();
     add(&mut nodes);
     let failure = find_declared(&client(&nodes).service("cluster"), named(Kind::System, "apart")).await;
@@ -67,7 +67,7 @@ async fn nothing_is_said_not_to_exist_while_nobody_knows() {
 }
 
 #[tokio::test]
-async fn what_no_log_holds_is_asked_for_once() {
+async fn reported_kinds_are_not_retried_with_a_quorum_read() {
     let mut nodes = Nodes::start();
     let asked = add(&mut nodes);
     let missing = find_declared(&client(&nodes).service("cluster"), named(Kind::Volume, "new")).await;

@@ -27,7 +27,7 @@ use serde_json::json;
 use crate::{client, hypervisor};
 
 #[tokio::test]
-async fn an_agent_that_went_away_between_calls_goes_unnoticed() {
+async fn a_disconnect_between_calls_is_handled_transparently() {
     let mut nodes = Nodes::start();
     let deleted = hypervisor::add(&mut nodes, "n2");
     let service = client(&nodes).on(Some(&name("n2"))).service("hypervisor");
@@ -40,7 +40,7 @@ async fn an_agent_that_went_away_between_calls_goes_unnoticed() {
 }
 
 #[tokio::test]
-async fn a_call_that_was_cut_off_is_not_sent_again_and_says_so() {
+async fn an_interrupted_write_is_not_retried_and_reports_an_unknown_outcome() {
     let mut nodes = Nodes::start();
     let deleted = hypervisor::add(&mut nodes, "n2");
     let service = client(&nodes).on(Some(&name("n2"))).service("hypervisor");
@@ -58,7 +58,7 @@ async fn a_call_that_was_cut_off_is_not_sent_again_and_says_so() {
 }
 
 #[tokio::test]
-async fn a_question_that_was_cut_off_is_asked_again() {
+async fn an_interrupted_read_is_retried() {
     let mut nodes = Nodes::start();
     let asked = hypervisor::add(&mut nodes, "n2");
     let service = client(&nodes).on(Some(&name("n2"))).service("hypervisor");
@@ -75,7 +75,7 @@ async fn a_question_that_was_cut_off_is_asked_again() {
 }
 
 #[tokio::test]
-async fn an_agent_that_finds_no_way_yet_is_asked_again() {
+async fn a_call_is_retried_while_the_agent_has_no_route() {
     let mut nodes = Nodes::start();
     nodes.add("n2", "network", Vec::new(), Router::new());
     let refusals = [Failure::unavailable("n2 is not connected"), Failure::unavailable("n2 is not connected")];
@@ -86,7 +86,7 @@ async fn an_agent_that_finds_no_way_yet_is_asked_again() {
 }
 
 #[tokio::test]
-async fn a_way_that_is_never_found_costs_the_deadline_and_says_why() {
+async fn a_missing_route_fails_at_the_deadline_with_the_reason() {
     let nodes = Nodes::start();
     let service = client(&nodes).on(Some(&name("n2"))).service("hypervisor").deadline(Duration::from_millis(600));
     let started = Instant::now();
@@ -108,7 +108,7 @@ async fn a_refusal_is_final() {
 }
 
 #[tokio::test]
-async fn a_service_that_does_not_answer_costs_the_deadline() {
+async fn an_unresponsive_service_fails_at_the_deadline() {
     let mut nodes = Nodes::start();
     hypervisor::add(&mut nodes, "n2");
     let service = client(&nodes).on(Some(&name("n2"))).service("hypervisor").deadline(Duration::from_millis(200));
@@ -120,7 +120,7 @@ async fn a_service_that_does_not_answer_costs_the_deadline() {
 
 /// The remote end has closed its direction of the connection, but ours is still open, so sending does not fail.
 #[tokio::test]
-async fn a_conversation_that_is_half_over_is_not_used_again() {
+async fn a_half_closed_connection_is_not_reused() {
     let folder = tempfile::tempdir().expect("a folder");
     let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("bound");
     let (answered, is_answered) = std::sync::mpsc::channel();
@@ -149,7 +149,7 @@ async fn a_conversation_that_is_half_over_is_not_used_again() {
 
 /// The service disconnects after it has read a question. The client asks again, but only before the first reply.
 #[tokio::test]
-async fn a_stream_of_answers_is_asked_for_again_before_the_first_and_not_after_it() {
+async fn a_stream_is_retried_only_before_its_first_reply() {
     let folder = tempfile::tempdir().expect("a folder");
     let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("bound");
     let agent = std::thread::spawn(move || {
@@ -177,7 +177,7 @@ async fn a_stream_of_answers_is_asked_for_again_before_the_first_and_not_after_i
 
 /// The service disconnects without reading. A call that was never sent is sent again, whatever its kind.
 #[tokio::test]
-async fn a_stream_and_an_upgrade_that_were_not_sent_are_begun_again() {
+async fn unsent_streams_and_upgrades_are_retried() {
     let folder = tempfile::tempdir().expect("a folder");
     let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("bound");
     let agent = std::thread::spawn(move || {

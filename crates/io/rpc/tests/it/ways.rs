@@ -35,7 +35,7 @@ use crate::{client, hypervisor};
 const SECRET: &str = "acpk.5eed";
 
 #[tokio::test]
-async fn calls_to_another_node_share_a_conversation() {
+async fn calls_to_another_node_share_a_connection() {
     let mut nodes = Nodes::start();
     nodes.add("n2", "network", Vec::new(), Router::new());
     let client = client(&nodes).on(Some(&name("n2"))).with_key(SECRET);
@@ -50,7 +50,7 @@ async fn calls_to_another_node_share_a_conversation() {
 }
 
 #[tokio::test]
-async fn what_is_asked_with_another_key_has_a_conversation_of_its_own() {
+async fn calls_with_different_keys_use_separate_connections() {
     let mut nodes = Nodes::start();
     nodes.add("n2", "network", Vec::new(), Router::new());
     let client = client(&nodes).on(Some(&name("n2")));
@@ -64,7 +64,7 @@ async fn what_is_asked_with_another_key_has_a_conversation_of_its_own() {
 }
 
 #[tokio::test]
-async fn this_node_is_asked_for_once_and_then_known() {
+async fn the_local_node_name_is_resolved_once_and_cached() {
     let mut nodes = Nodes::start();
     for noun in ["network", "storage"] {
         nodes.add("n1", noun, Vec::new(), Router::new());
@@ -86,7 +86,7 @@ fn put_root_key(nodes: &Nodes) -> String {
 }
 
 #[tokio::test]
-async fn roots_key_is_shown_to_other_nodes_alone() {
+async fn the_root_key_is_sent_only_to_other_nodes() {
     let mut nodes = Nodes::start();
     let secret = put_root_key(&nodes);
     for node in ["n1", "n2"] {
@@ -103,7 +103,7 @@ async fn roots_key_is_shown_to_other_nodes_alone() {
 }
 
 #[tokio::test]
-async fn without_roots_key_the_node_calls() {
+async fn a_missing_root_key_is_omitted_and_a_corrupt_one_fails() {
     let mut nodes = Nodes::start();
     nodes.add("n2", "network", Vec::new(), Router::new());
     let service = client(&nodes).with_root_key().on(Some(&name("n2"))).service("network");
@@ -116,7 +116,7 @@ async fn without_roots_key_the_node_calls() {
 }
 
 #[tokio::test]
-async fn the_hub_is_asked_for_wherever_it_is() {
+async fn hub_calls_are_routed_to_the_current_hub() {
     let mut nodes = Nodes::start();
     let secret = put_root_key(&nodes);
     for node in ["n1", "n2"] {
@@ -135,7 +135,7 @@ async fn the_hub_is_asked_for_wherever_it_is() {
 }
 
 #[tokio::test]
-async fn a_hub_that_was_dismissed_is_left_for_the_one_that_has_the_log() {
+async fn calls_switch_from_a_dismissed_hub_to_the_current_one() {
     let mut nodes = Nodes::start();
     let is_dismissed = Arc::new(AtomicBool::new(false));
     for (node, index) in [("n1", 1), ("n2", 2)] {
@@ -160,7 +160,7 @@ async fn a_hub_that_was_dismissed_is_left_for_the_one_that_has_the_log() {
 }
 
 #[tokio::test]
-async fn a_console_on_another_node_is_a_stream_of_bytes() {
+async fn a_remote_console_is_a_raw_byte_stream() {
     let mut nodes = Nodes::start();
     let mut router = Router::new();
     router.upgrade::<AttachConsole, _, _, _, _>(|_call| {
@@ -184,7 +184,7 @@ async fn a_console_on_another_node_is_a_stream_of_bytes() {
 /// A service at its connection limit sends an error before it has read the call. This error arrives together with the
 /// agent's reply.
 #[tokio::test]
-async fn what_came_with_the_agents_answer_is_not_lost() {
+async fn data_received_with_the_agent_reply_is_not_lost() {
     let folder = tempfile::tempdir().expect("a folder");
     let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("bound");
     let agent = std::thread::spawn(move || {
@@ -206,7 +206,7 @@ async fn what_came_with_the_agents_answer_is_not_lost() {
 }
 
 #[tokio::test]
-async fn a_descriptor_is_not_sent_where_it_cannot_arrive() {
+async fn descriptors_cannot_be_sent_to_another_node() {
     let mut nodes = Nodes::start();
     nodes.add("n2", "storage", Vec::new(), Router::new());
     let request = ImportImageRequest {
@@ -226,7 +226,7 @@ async fn a_descriptor_is_not_sent_where_it_cannot_arrive() {
 }
 
 #[tokio::test]
-async fn what_no_other_node_offers_is_refused_without_asking() {
+async fn remote_calls_to_local_only_services_fail_without_connecting() {
     let nodes = Nodes::start();
     let service = client(&nodes).on(Some(&name("n2"))).instance("storage-worker", "p");
     let failure = service.call::<GetHealth>(Empty {}).await.expect_err("refused");
@@ -234,7 +234,7 @@ async fn what_no_other_node_offers_is_refused_without_asking() {
 }
 
 #[tokio::test]
-async fn a_trace_names_every_hop_and_who_answered() {
+async fn a_trace_lists_every_hop_and_the_responder() {
     let mut nodes = Nodes::start();
     nodes.add("n1", "network", Vec::new(), Router::new());
     hypervisor::add(&mut nodes, "n2");

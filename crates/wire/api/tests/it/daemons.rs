@@ -6,7 +6,7 @@ use acp_wire_api::daemons::{DAEMONS, find};
 use acp_wire_model::Kind;
 
 #[test]
-fn each_daemon_stands_below_what_it_starts_after_and_has_a_number_of_its_own() {
+fn daemons_are_listed_after_their_dependencies_and_have_unique_user_ids() {
     let (mut nouns, mut users) = (BTreeSet::new(), BTreeSet::from([1, 6, 7, 14]));
     for daemon in DAEMONS {
         let needs = daemon.requires.iter().chain(daemon.after);
@@ -17,7 +17,7 @@ fn each_daemon_stands_below_what_it_starts_after_and_has_a_number_of_its_own() {
 }
 
 #[test]
-fn whose_status_counts_owns_objects() {
+fn every_daemon_that_owns_a_kind_may_report_objects() {
     for owner in Kind::ALL.iter().filter_map(|kind| kind.owner()) {
         assert!(find(owner).is_none_or(|daemon| daemon.has_objects), "{owner} owns a kind and may not report it");
     }

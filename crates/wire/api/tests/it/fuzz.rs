@@ -5,7 +5,7 @@ use serde_json::Value;
 
 /// An input is an error's name, a line end, and its parameters.
 #[test]
-fn failures_survive_being_told() {
+fn arbitrary_failures_round_trip() {
     acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "failure", |bytes| {
         let text = String::from_utf8_lossy(bytes);
         let (name, rest) = text.split_once('\n').unwrap_or((&text, ""));
@@ -19,7 +19,7 @@ fn failures_survive_being_told() {
 const UNKNOWN: &str = "no_request_has_this";
 
 #[test]
-fn any_request_is_read_or_refused_and_unknown_keys_are_never_taken() {
+fn request_parsing_never_panics_and_rejects_unknown_keys() {
     let methods: Vec<_> = acp_wire_api::all().into_iter().flat_map(|interface| interface.methods).collect();
     let taken = std::cell::RefCell::new(std::collections::BTreeSet::new());
     acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "requests", |bytes| {

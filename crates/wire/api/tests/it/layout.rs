@@ -3,7 +3,7 @@
 use acp_wire_api::lay_out;
 
 #[test]
-fn each_commented_field_has_its_line() {
+fn each_commented_field_is_on_its_own_line() {
     let given = "# Moves it.\nmethod Move(#  The system, (or)\n#  its name.\nname: string, #  How.\nhow: (\n\t#  Live.\n\tlive,\n\
                  \t#  Off.\n\toff\n)) -> (ok: bool, node: string)\n\nmethod Get() -> ()\n";
     let expected = "# Moves it.\nmethod Move(\n\t# The system, (or)\n\t# its name.\n\tname: string,\n\t# How.\n\thow: (\n\t\t# Live.\n\

@@ -23,7 +23,7 @@ fn seen(number: u128, online: bool) -> (Uid, NodePresence) {
 }
 
 #[test]
-fn each_difference_is_told_and_nothing_else() {
+fn only_real_changes_produce_node_events() {
     let before = BTreeMap::from([seen(1, true), seen(2, true), seen(3, false), seen(4, true)]);
     let mut now = BTreeMap::from([seen(1, true), seen(3, true), seen(4, false), seen(5, false)]);
     now.entry(Uid::from_u128(1)).and_modify(|node| node.for_ms = Some(99));

@@ -3,7 +3,7 @@
 use acp_wire_api::cluster::FollowRequest;
 
 #[test]
-fn to_follow_ones_own_cluster_is_asked_as_the_first_version_did() {
+fn follow_request_is_compatible_with_the_first_version() {
     let first = include_str!("../../corpus/requests/follow");
     let request: FollowRequest = serde_json::from_str(first).expect("what the first version wrote");
     assert_eq!(serde_json::to_string(&request).expect("plain"), first);

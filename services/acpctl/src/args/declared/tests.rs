@@ -58,7 +58,7 @@ fn flags_become_the_fields_of_a_spec() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_what_would_be_right() {
+fn invalid_flag_errors_list_the_valid_values() {
     let cases = [
         ("ingress create web", "--host <HOST>"),
         ("pool create fast --driver tape", "use one of directory, btrfs, nfs, zfs"),

@@ -78,7 +78,7 @@ struct Advice {
 }
 
 #[test]
-fn every_command_that_people_are_told_to_type_is_understood() {
+fn every_suggested_command_parses() {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut all = of_help();
     for place in PLACES {

@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_type_of_a_field_decides_what_a_text_means() {
+    fn scalars_are_parsed_according_to_the_field_type() {
         let text = "kind: system\nname: 7\nuid: x\nspec:\n  cpus: 2\n  memory_bytes: 1GiB\n  autostart: yes\n  cd:\n  \
                     nics: {lan: }\n  notes: {tags: {prod: , rack: 010, eu: no}}\n";
         let notes = json!({"tags": {"prod": "", "rack": "010", "eu": "no"}});

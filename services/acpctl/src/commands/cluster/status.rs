@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_its_age() {
+    fn problems_are_reported_with_their_age() {
         let well = status(Some(1_900), 40 * 3_600_000);
         assert_eq!(found(&well, Some(&hub(3, 3))), Vec::<String>::new());
         assert_eq!(found(&well, Some(&hub(3, 1))), ["2 of 3 nodes are offline; see: acpctl node list"]);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn links_are_counted_by_what_they_are_for() {
+    fn links_are_counted_by_class() {
         let link = |name: &str, class: &str| LinkStatus {
             node: Uid::from_u128(1),
             name: name.into(),
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn degraded_is_said_by_the_hub_and_by_the_database() {
+    fn degraded_hub_and_database_are_reported() {
         let well = status(Some(1_900), 40 * 3_600_000);
         let hub = hub(3, 3).map(|hub| HubStatus { degraded: "1 of 3 voters answers".into(), ..hub });
         let late = cluster::Status {
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_on_its_own_has_no_problem() {
+    fn standalone_node_reports_no_problems() {
         let alone =
             AgentStatus { cluster: None, hub_contact_age_ms: None, certificate_until_ms: None, ..status(None, 0) };
         assert_eq!(found(&alone, None), Vec::<String>::new());
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_level_is_told_with_what_to_type() {
+    fn newer_feature_level_is_reported_with_the_upgrade_command() {
         let alone = AgentStatus { cluster: None, ..status(None, 0) };
         let told = |obstacles: &[&str]| {
             let obstacles = obstacles.iter().map(|obstacle| (*obstacle).to_owned()).collect();

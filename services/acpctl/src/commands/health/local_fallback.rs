@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_known_without_a_monitor_says_how_old_it_is() {
+    fn local_fallback_shows_the_age_of_each_problem() {
         let slot = |node: &str, age_ms: u64, reason: &str| json!({"reporter": format!("storage@{node}"), "facet": "status", "incarnation": 1, "sequence": 1, "age_ms": age_ms, "data": {"reason": reason}});
         let slots = [slot("n1", 60_000, "it is full"), slot("n2", 2_000, "")];
         let pool = json!({"kind": "pool", "name": "default", "uid": acp_base::Uid::from_u128(1), "version": 1, "slots": slots});

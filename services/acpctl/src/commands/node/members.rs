@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_down_while_there_is_no_leader_that_can_tell() {
+    fn offline_member_is_shown_as_unknown_without_a_leader_verdict() {
         let member = json!({
             "uid": acp_base::Uid::from_u128(2), "name": "n2", "address": "", "fingerprint": "", "controller": true, "joined_ms": 0,
         });

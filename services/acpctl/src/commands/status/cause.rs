@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_is_one_sentence_with_what_helps() {
+    fn each_cause_is_one_sentence_with_a_remedy() {
         let silent = || Failure::unavailable("no socket");
         let copy = Failure::precondition("this host has a copy of node n1: stop ACP, move /var/lib/acp away");
         let well = || NOUNS.map(|_| health(""));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_on_which_nobody_answers_is_told_of_once() {
+    fn failure_of_all_daemons_is_reported_as_one_error() {
         let all = |code| NOUNS.map(|noun| Err(Failure::new(code, format!("{noun}: no"))));
         let said = |healths: &[_], is_elsewhere| of_silence(healths, is_elsewhere).map(|failure| failure.message);
         let start = "ACP does not run on this node; start it: systemctl start acp";

@@ -12,7 +12,7 @@ use super::{
 use crate::node::{LIMIT, member};
 
 #[tokio::test]
-async fn voters_are_shown_with_how_far_each_is() {
+async fn voters_are_shown_with_their_lag() {
     let bench = Bench::new(Cluster::Here, true);
     let shown = bench.run("hub status").await.success();
     assert!(
@@ -48,7 +48,7 @@ async fn voters_are_shown_with_how_far_each_is() {
 }
 
 #[tokio::test]
-async fn the_level_is_raised_when_nobody_is_older_and_somebody_agrees() {
+async fn upgrade_finish_requires_upgraded_nodes_and_confirmation() {
     let bench = Bench::new(Cluster::Here, true);
     let refused = bench.run("upgrade finish --yes").await;
     assert_eq!((refused.status, refused.err.as_str()), (Some(4), "error: node n2 runs hub with level 1\n"));
@@ -68,7 +68,7 @@ async fn the_level_is_raised_when_nobody_is_older_and_somebody_agrees() {
 }
 
 #[tokio::test]
-async fn recovery_says_what_is_lost_and_is_asked_about() {
+async fn recovery_reports_data_loss_and_requires_confirmation() {
     let bench = Bench::new(Cluster::Lost, true);
     let plan = bench.run("hub recover --plan").await.success();
     for part in ["entries up to 99 of epoch 2-0a", "what n2 had acknowledged is lost", "do this only if"] {
@@ -89,7 +89,7 @@ async fn recovery_says_what_is_lost_and_is_asked_about() {
 }
 
 #[tokio::test]
-async fn a_backup_is_private_whole_and_replaces_nothing_unasked() {
+async fn backup_file_is_private_complete_and_not_overwritten_without_force() {
     let bench = Bench::new(Cluster::Here, true);
     let file = bench.node.folder().join("lab.backup");
     let make = format!("cluster backup {}", file.display());
@@ -124,7 +124,7 @@ async fn a_backup_is_private_whole_and_replaces_nothing_unasked() {
 
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
-async fn a_node_that_was_restored_is_a_member_of_the_backups_cluster() {
+async fn restored_node_becomes_a_member_of_the_backed_up_cluster() {
     let bench = Bench::new(Cluster::None, true);
     let file = bench.node.folder().join("lab.backup");
     std::fs::write(&file, serde_json::to_vec(&backup()).expect("JSON")).expect("written");
@@ -143,7 +143,7 @@ async fn a_node_that_was_restored_is_a_member_of_the_backups_cluster() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_token_asks_and_every_answer_has_its_status() {
+async fn join_without_a_token_has_an_exit_status_for_each_outcome() {
     let bench = Bench::new(Cluster::None, true);
     for (member, status, said) in [
         ("10.0.0.1", 0, "is a member of cluster lab"),
@@ -169,7 +169,7 @@ async fn a_node_without_a_token_asks_and_every_answer_has_its_status() {
 }
 
 #[tokio::test]
-async fn requests_are_answered_by_a_part_of_their_id() {
+async fn join_requests_are_approved_and_rejected_by_partial_id() {
     let bench = Bench::new(Cluster::Here, true);
     let table = bench.run("node requests").await.success();
     let rows: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().take(3).collect()).collect();
@@ -194,7 +194,7 @@ async fn requests_are_answered_by_a_part_of_their_id() {
 }
 
 #[tokio::test]
-async fn members_are_renamed_moved_and_set_aside() {
+async fn members_are_renamed_readdressed_and_parked() {
     let bench = Bench::new(Cluster::Here, true);
     for (line, said) in [
         ("node rename n2 b2", "node n2 is renamed to b2\n"),
@@ -243,7 +243,7 @@ async fn tags_of_nodes_come_from_the_database() {
 }
 
 #[tokio::test]
-async fn filters_are_asked_of_the_control_plane_alone() {
+async fn node_filters_require_the_control_plane() {
     let bench = Bench::new(Cluster::Here, true);
     bench.run("node list --online --parked=no --controller=yes --role edge --service api").await.success();
     let filter = json!({ "online": true, "parked": false, "controller": true, "role": "edge", "service": "api" });
@@ -253,7 +253,7 @@ async fn filters_are_asked_of_the_control_plane_alone() {
 }
 
 #[tokio::test]
-async fn nodes_are_followed_past_the_end_of_a_controller_and_nothing_is_told_twice() {
+async fn node_watch_survives_a_controller_shutdown_without_duplicates() {
     let bench = Bench::new(Cluster::Here, true);
     let mut command = bench.node.command("node list --follow");
     let child = command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped()).spawn();
@@ -277,7 +277,7 @@ async fn nodes_are_followed_past_the_end_of_a_controller_and_nothing_is_told_twi
 }
 
 #[tokio::test]
-async fn a_node_comes_back_with_a_token_although_it_takes_itself_for_a_member() {
+async fn node_that_still_has_a_membership_can_rejoin_with_a_token() {
     let bench = Bench::new(Cluster::Here, true);
     let run = bench.run_fed("node rejoin 10.0.0.2 --token-file -", &format!("{TOKEN}\n")).await;
     assert_eq!(

@@ -4,7 +4,7 @@ use acp_api::parts::read_body;
 use serde_json::{Value, json};
 
 #[test]
-fn a_body_is_one_object_behind_a_byte_order_mark_or_without() {
+fn body_is_one_json_object_with_an_optional_byte_order_mark() {
     let read = |text: &str| read_body::<Value>(text.as_bytes()).map_err(|failure| failure.message);
     assert_eq!(read("\u{feff}{\"cpus\": 2.0}"), Ok(json!({ "cpus": 2 })));
     assert_eq!(read(""), Ok(json!({})));

@@ -3,7 +3,7 @@
 use acp_api::Config;
 
 #[test]
-fn only_loopback_addresses_are_taken() {
+fn only_loopback_listen_addresses_are_accepted() {
     assert_eq!(Config::default().check(), Ok(()));
     for (address, is_taken) in [
         ("127.0.0.2:80", true),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use acp_api::parts::{Connection, OpenConnections};
 
 #[test]
-fn who_only_connects_gives_way_and_who_works_does_not() {
+fn idle_connections_are_evicted_and_busy_ones_are_kept() {
     let mut open = OpenConnections::new(2);
     let (one, two, three) = (Arc::default(), Arc::default(), Arc::default());
     let working = Connection::work(&one);

@@ -36,7 +36,7 @@ fn only_loopback_names_and_addresses_are_served() {
 }
 
 #[test]
-fn a_foreign_page_is_not_our_origin() {
+fn foreign_origins_are_rejected() {
     assert!(is_our_origin("http://localhost:9933"));
     for origin in ["null", "http://example.org", "http://localhost.example.org", ""] {
         assert!(!is_our_origin(origin), "{origin}");

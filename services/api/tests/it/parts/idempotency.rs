@@ -24,7 +24,7 @@ fn fingerprint(body: &str) -> Fingerprint {
 const OWNER: Uid = Uid::from_u128(7);
 
 #[tokio::test]
-async fn a_request_is_begun_once_also_across_lives() {
+async fn request_is_started_only_once_across_restarts() {
     let folder = tempfile::tempdir().expect("a folder");
     let open = || IdempotencyStore::open(folder.path().join("answers")).expect("readable");
     let (answers, ticket) = (open(), Ticket::new(OWNER, "a"));
@@ -46,7 +46,7 @@ async fn a_request_is_begun_once_also_across_lives() {
 }
 
 #[tokio::test]
-async fn what_changed_nothing_may_be_sent_again() {
+async fn forgotten_request_can_be_retried() {
     let folder = tempfile::tempdir().expect("a folder");
     let answers = IdempotencyStore::open(folder.path().join("answers")).expect("readable");
     let ticket = Ticket::new(OWNER, "a");
@@ -58,7 +58,7 @@ async fn what_changed_nothing_may_be_sent_again() {
 }
 
 #[tokio::test]
-async fn answers_are_bounded_and_end() {
+async fn stored_responses_are_limited_per_key_and_expire() {
     let folder = tempfile::tempdir().expect("a folder");
     let directory = folder.path().join("answers");
     let answers = IdempotencyStore::open(directory.clone()).expect("readable");
@@ -78,7 +78,7 @@ async fn answers_are_bounded_and_end() {
 }
 
 #[tokio::test]
-async fn a_secret_and_a_large_answer_leave_no_body() {
+async fn response_stored_without_a_body_is_not_replayed() {
     let folder = tempfile::tempdir().expect("a folder");
     let answers = IdempotencyStore::open(folder.path().join("answers")).expect("readable");
     let ticket = Ticket::new(OWNER, "a");

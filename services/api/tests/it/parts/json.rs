@@ -3,7 +3,7 @@
 use acp_api::parts::Strict;
 
 #[test]
-fn numbers_are_read_in_one_way_and_keys_once() {
+fn numbers_are_normalized_and_duplicate_keys_are_rejected() {
     let read = |text: &str| {
         let value = serde_json::from_str::<Strict>(text).map(|Strict(value)| value.to_string());
         value.unwrap_or_else(|error| error.to_string())

@@ -4,7 +4,7 @@ use acp_api::parts::read_messages as read;
 use serde_json::{Value, json};
 
 #[test]
-fn messages_come_alone_or_in_lists_as_json_or_packed() {
+fn single_messages_and_lists_are_parsed_from_json_and_messagepack() {
     let message = json!({"type": "m", "source": "s", "sequence": 1, "time": 5, "body": {"a": [1, 2.5, null]}});
     let packed = |value: &Value| rmp_serde::to_vec(value).expect("packed");
     for value in [message.clone(), json!([message, message])] {

@@ -4,7 +4,7 @@ use acp_api::parts::{AGE_MAX_MS, Lines, SCORE};
 use serde_json::{Value, json};
 
 #[test]
-fn numbers_of_objects_and_links_are_lines_and_what_is_old_is_none() {
+fn object_and_link_stats_become_metrics_and_stale_values_are_omitted() {
     let slot = |facet: &str, age_ms: u64, data: Value| json!({"reporter": "network@n1", "facet": facet, "incarnation": 1, "sequence": 1, "age_ms": age_ms, "data": data});
     let object = json!({
         "kind": "system", "name": "web", "uid": "00000000-0000-0000-0000-000000000001", "version": 1,

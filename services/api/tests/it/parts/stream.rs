@@ -9,7 +9,7 @@ use tokio::{
 };
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_read_is_cut_and_who_reads_slowly_is_not() {
+async fn write_times_out_for_a_stalled_reader_but_not_for_a_slow_one() {
     let (ours, mut theirs) = tokio::io::duplex(16);
     let mut ours = WriteTimeoutStream::new(ours, Duration::from_secs(30));
     let slowly = async {
@@ -28,7 +28,7 @@ async fn who_does_not_read_is_cut_and_who_reads_slowly_is_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_takes_what_is_in_flight_and_no_more() {
+async fn shutdown_drains_incoming_data_with_a_time_limit() {
     let (ours, mut theirs) = tokio::io::duplex(16);
     let mut ours = WriteTimeoutStream::new(ours, Duration::from_secs(30));
     let begun = Instant::now();

@@ -3,7 +3,7 @@
 use acp_api::parts::moment;
 
 #[test]
-fn a_time_is_one_or_lies_before_now() {
+fn absolute_and_relative_times_are_parsed() {
     let now = 10 * 86_400_000;
     let table = [("5", Some(5)), ("-1d", Some(9 * 86_400_000)), ("-99d", Some(0)), ("-90s", Some(now - 90_000))];
     for (text, expected) in table {

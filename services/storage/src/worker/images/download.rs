@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_answer_counts() {
+    fn content_length_is_taken_from_the_last_response() {
         let redirect = "HTTP/1.1 302 Found\r\nContent-Length: 5\r\n\r\n";
         assert_eq!(content_length(redirect), Some(5));
         assert_eq!(content_length(&format!("{redirect}HTTP/2 200\r\ncontent-length: 77\r\n\r\n")), Some(77));

@@ -24,7 +24,7 @@ fn holding(term: u64) -> Claims {
 }
 
 #[test]
-fn a_lease_counts_from_when_its_request_was_sent() {
+fn lease_deadlines_start_when_the_request_was_sent() {
     let mut claims = holding(3);
     assert_eq!(claims.deadlines(DB, at(2_999)), Some(deadlines(3, 0)));
     assert_eq!(claims.deadlines(DB, at(3_000)), None, "nothing is started at the pause");
@@ -35,7 +35,7 @@ fn a_lease_counts_from_when_its_request_was_sent() {
 }
 
 #[test]
-fn a_late_reply_gives_nothing_and_one_to_an_earlier_request_neither() {
+fn late_and_unsolicited_replies_are_ignored() {
     let mut claims = Claims::default();
     assert!(claims.want(DB));
     claims.request(1, at(0));
@@ -45,7 +45,7 @@ fn a_late_reply_gives_nothing_and_one_to_an_earlier_request_neither() {
 }
 
 #[test]
-fn a_refusal_pauses_at_once_and_leaves_the_kill_where_it_was() {
+fn a_rejected_renewal_pauses_immediately_and_keeps_the_kill_deadline() {
     let mut claims = holding(3);
     claims.request(1, at(1_000));
     let news = claims.answered(&reply(None), at(1_100)).expect("in order");
@@ -59,7 +59,7 @@ fn a_refusal_pauses_at_once_and_leaves_the_kill_where_it_was() {
 }
 
 #[test]
-fn what_nobody_extends_is_lost_at_the_kill_and_wanted_again() {
+fn an_unrenewed_lease_is_lost_at_the_kill_deadline_and_requested_again() {
     let mut claims = holding(3);
     assert_eq!(claims.due(at(4_499)), []);
     assert_eq!(claims.next_deadline(at(4_499)), Some(std::time::Duration::from_millis(1)));
@@ -72,7 +72,7 @@ fn what_nobody_extends_is_lost_at_the_kill_and_wanted_again() {
 }
 
 #[test]
-fn a_release_is_said_until_it_was_heard() {
+fn a_release_is_resent_until_acknowledged() {
     let mut claims = holding(3);
     claims.release(DB);
     assert_eq!(claims.deadlines(DB, at(100)), None);
@@ -84,7 +84,7 @@ fn a_release_is_said_until_it_was_heard() {
 }
 
 #[test]
-fn what_was_released_is_had_again_under_another_term_only() {
+fn a_released_lease_is_reacquired_only_with_a_new_term() {
     let mut claims = holding(3);
     claims.release(DB);
     assert!(claims.want(DB));
@@ -95,7 +95,7 @@ fn what_was_released_is_had_again_under_another_term_only() {
 }
 
 #[test]
-fn a_grant_that_comes_after_the_release_is_given_back() {
+fn a_grant_received_after_the_release_is_released() {
     let mut claims = Claims::default();
     assert!(claims.want(DB));
     claims.request(1, at(0));
@@ -106,7 +106,7 @@ fn a_grant_that_comes_after_the_release_is_given_back() {
 }
 
 #[test]
-fn numbers_that_cannot_be_are_as_no_answer() {
+fn a_reply_with_invalid_timing_does_not_extend_the_lease() {
     let mut claims = holding(3);
     claims.request(1, at(2_000));
     let wild = RenewSessionReply { kill_ms: 60_000, ..reply(Some(3)) };

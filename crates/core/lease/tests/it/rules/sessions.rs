@@ -56,7 +56,7 @@ fn answer(renewal: &Renewal, fact: Option<Fact>) -> LeaseAnswer {
 }
 
 #[test]
-fn what_the_node_has_is_renewed_without_an_entry() {
+fn a_held_lease_is_renewed_without_a_log_entry() {
     let mut table = table();
     let renewal = renew(&mut table, &held(3), at(101_000), of(N1, 3));
     assert!(renewal.acts().is_empty());
@@ -64,7 +64,7 @@ fn what_the_node_has_is_renewed_without_an_entry() {
 }
 
 #[test]
-fn what_nobody_has_is_granted_and_answered_once_the_log_says_so() {
+fn a_free_lease_is_granted_once_the_grant_is_committed() {
     let mut table = table();
     for request in [wanted(), held(2)] {
         let renewal = renew(&mut table, &request, at(101_000), free(2));
@@ -76,7 +76,7 @@ fn what_nobody_has_is_granted_and_answered_once_the_log_says_so() {
 }
 
 #[test]
-fn what_another_has_is_refused_with_its_name() {
+fn a_lease_held_by_another_node_is_refused_with_the_holder_name() {
     let mut table = table();
     for request in [wanted(), held(2)] {
         let renewal = renew(&mut table, &request, at(101_000), of(N2, 4));
@@ -89,7 +89,7 @@ fn what_another_has_is_refused_with_its_name() {
 }
 
 #[test]
-fn who_asks_for_what_it_had_gets_a_new_term_and_no_old_one() {
+fn requesting_a_held_lease_again_gets_a_new_term() {
     let mut table = table();
     let renewal = renew(&mut table, &wanted(), at(101_000), of(N1, 3));
     assert_eq!(renewal.acts(), [(DB, LeaseAct::Grant { node: N1 })], "a release of term 3 may be on its way");
@@ -98,7 +98,7 @@ fn who_asks_for_what_it_had_gets_a_new_term_and_no_old_one() {
 }
 
 #[test]
-fn a_release_is_an_entry_and_said_back_while_it_does_not_stand() {
+fn a_release_is_logged_and_the_lease_is_reported_until_it_commits() {
     let mut table = table();
     let renewal = renew(&mut table, &released(3), at(101_000), of(N1, 3));
     assert_eq!(renewal.acts(), [(DB, LeaseAct::Release { node: N1, term: 3 })]);
@@ -109,7 +109,7 @@ fn a_release_is_an_entry_and_said_back_while_it_does_not_stand() {
 }
 
 #[test]
-fn nothing_is_revoked_before_a_full_time_to_live_of_the_leader() {
+fn a_new_leader_revokes_nothing_before_a_full_ttl() {
     let mut table = table();
     assert!(table.expired(at(105_999), [(DB, of(N1, 3).expect("a fact"))]).is_empty());
     let revoked = table.expired(at(106_000), [(DB, of(N1, 3).expect("a fact"))]);
@@ -117,7 +117,7 @@ fn nothing_is_revoked_before_a_full_time_to_live_of_the_leader() {
 }
 
 #[test]
-fn a_lease_ends_a_time_to_live_after_it_was_named_last() {
+fn a_lease_expires_one_ttl_after_its_last_renewal() {
     let mut table = table();
     let fact = of(N1, 3).expect("a fact");
     renew(&mut table, &held(3), at(120_000), of(N1, 3));
@@ -128,7 +128,7 @@ fn a_lease_ends_a_time_to_live_after_it_was_named_last() {
 }
 
 #[test]
-fn what_came_with_its_system_lives_a_full_time_before_its_holder_names_it() {
+fn a_transferred_lease_gets_a_full_ttl_before_its_first_renewal() {
     let mut table = table();
     renew(&mut table, &held(3), at(120_000), of(N1, 3));
     assert!(table.expired(at(120_100), [(DB, of(N1, 3).expect("a fact"))]).is_empty());
@@ -140,7 +140,7 @@ fn what_came_with_its_system_lives_a_full_time_before_its_holder_names_it() {
 }
 
 #[test]
-fn what_is_being_revoked_is_not_renewed() {
+fn a_lease_being_revoked_is_not_renewed() {
     let mut table = table();
     let fact = of(N1, 3).expect("a fact");
     assert_eq!(table.expired(at(110_000), [(DB, fact)]).len(), 1);
@@ -156,7 +156,7 @@ fn what_is_being_revoked_is_not_renewed() {
 }
 
 #[test]
-fn what_a_majority_confirms_late_counts_from_when_it_came_and_shortens_nothing() {
+fn an_out_of_order_renewal_does_not_shorten_the_lease() {
     let mut table = table();
     renew(&mut table, &held(3), at(121_000), of(N1, 3));
     renew(&mut table, &held(3), at(120_000), of(N1, 3));
@@ -166,7 +166,7 @@ fn what_a_majority_confirms_late_counts_from_when_it_came_and_shortens_nothing()
 }
 
 #[test]
-fn an_earlier_life_is_refused_after_a_later_one() {
+fn a_stale_incarnation_is_rejected() {
     let mut table = table();
     let later = RenewSessionRequest { incarnation: 2, ..nothing() };
     assert!(table.renew(N1, &later, BEGAN, |_system| None).is_ok());
@@ -175,7 +175,7 @@ fn an_earlier_life_is_refused_after_a_later_one() {
 }
 
 #[test]
-fn after_a_recovery_nothing_is_granted_to_who_did_not_have_it() {
+fn after_recovery_only_previous_holders_get_leases_for_one_ttl() {
     let mut table = table().withholding();
     let renewal = renew(&mut table, &wanted(), at(105_999), free(2));
     assert!(renewal.acts().is_empty());
@@ -185,14 +185,14 @@ fn after_a_recovery_nothing_is_granted_to_who_did_not_have_it() {
 }
 
 #[test]
-fn a_request_that_names_too_much_is_refused() {
+fn a_request_with_too_many_leases_is_rejected() {
     let many = RenewSessionRequest { wanted: vec![DB; LEASES_MAX + 1], ..nothing() };
     let refused = table().renew(N1, &many, BEGAN, |_system| None).expect_err("too many");
     assert_eq!(Failure::from(refused).code, Code::InvalidArgument);
 }
 
 #[test]
-fn what_was_had_while_timers_rested_is_taken_back_only_once_its_holder_counts_again() {
+fn a_lease_held_during_a_failover_pause_expires_only_after_a_new_grant() {
     let (mut table, later) = (table(), BEGAN + Duration::from_secs(60));
     let fact = |term| Fact { holder: Some(N1), term };
     table.set_failover_pause(FailoverPause { is_on: true, floor: 0 });
@@ -212,7 +212,7 @@ fn what_was_had_while_timers_rested_is_taken_back_only_once_its_holder_counts_ag
 }
 
 #[test]
-fn what_a_later_life_asks_for_is_not_taken_back_before_it_has_heard_that_it_has_it() {
+fn a_lease_regranted_after_a_failover_pause_expires_only_once_confirmed() {
     let (mut table, later) = (table(), BEGAN + Duration::from_secs(60));
     let fact = |term| Fact { holder: Some(N1), term };
     table.set_failover_pause(FailoverPause { is_on: false, floor: 3 });

@@ -14,17 +14,17 @@ fn noticed(mistake: Mistake, seeds: u64) -> bool {
 }
 
 #[test]
-fn a_leader_that_grants_after_one_second_is_noticed() {
+fn detects_a_leader_that_grants_after_one_second() {
     assert!(noticed(Mistake::GrantsAfterOneSecond, 60));
 }
 
 #[test]
-fn a_node_that_counts_from_the_reply_is_noticed() {
+fn detects_a_node_that_measures_the_ttl_from_the_reply() {
     assert!(noticed(Mistake::CountsFromReply, 60));
 }
 
 #[test]
-fn a_new_leader_that_extends_nothing_is_noticed() {
+fn detects_a_new_leader_that_does_not_extend_leases() {
     assert!(noticed(Mistake::NewLeaderExtendsNothing, 50));
 }
 

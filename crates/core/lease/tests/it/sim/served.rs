@@ -4,7 +4,7 @@ use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::world::{Mistake, World};
 
-fn systems_run_end_and_move(tier: Tier) {
+fn systems_are_started_killed_and_moved(tier: Tier) {
     let (mut starts, mut kills, mut moves) = (0, 0, 0);
     for seed in tier.seeds(5, 20) {
         let mut world = World::new(seed, Mistake::Nothing);
@@ -22,4 +22,4 @@ fn systems_run_end_and_move(tier: Tier) {
     );
 }
 
-tiers!(systems_run_end_and_move);
+tiers!(systems_are_started_killed_and_moved);

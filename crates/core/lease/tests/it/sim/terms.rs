@@ -7,7 +7,7 @@ use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::world::{Mistake, World};
 
-fn terms_grow_and_belong_to_one_node(tier: Tier) {
+fn terms_increase_and_belong_to_one_node(tier: Tier) {
     for seed in tier.seeds(3, 50) {
         let mut newest: BTreeMap<Uid, u64> = BTreeMap::new();
         let mut owners: BTreeMap<(Uid, u64), Uid> = BTreeMap::new();
@@ -28,4 +28,4 @@ fn terms_grow_and_belong_to_one_node(tier: Tier) {
     }
 }
 
-tiers!(terms_grow_and_belong_to_one_node);
+tiers!(terms_increase_and_belong_to_one_node);

@@ -88,7 +88,7 @@ fn plans_converge(tier: Tier) {
     });
 }
 
-fn foreign_links_stay_as_they_are(tier: Tier) {
+fn foreign_links_are_never_modified(tier: Tier) {
     proptest!(config(tier), |(networks in networks(), systems in systems(), mut observed in observed())| {
         let desired = desired(&networks, &systems);
         let foreign: Vec<_> = observed.links.iter().filter(|link| is_foreign(link)).cloned().collect();
@@ -122,4 +122,4 @@ fn every_network_is_up_or_has_a_problem(tier: Tier) {
     });
 }
 
-tiers!(plans_converge, foreign_links_stay_as_they_are, every_network_is_up_or_has_a_problem);
+tiers!(plans_converge, foreign_links_are_never_modified, every_network_is_up_or_has_a_problem);

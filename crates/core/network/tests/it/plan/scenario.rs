@@ -36,7 +36,7 @@ fn change(observed: &mut ObservedState, name: &str, change: impl FnOnce(&mut Obs
 }
 
 #[test]
-fn a_network_is_built_from_nothing_and_then_left_alone() {
+fn a_network_is_created_from_scratch_and_the_next_plan_is_empty() {
     let mut observed = fresh();
     let first = reconcile(&one_network(), &mut observed);
     assert_eq!(
@@ -55,7 +55,7 @@ fn a_network_is_built_from_nothing_and_then_left_alone() {
 }
 
 #[test]
-fn a_node_that_routes_ipv6_goes_on_to_follow_the_sites_router() {
+fn enabling_ipv6_forwarding_keeps_accepting_router_advertisements() {
     let mut lan = network(1, "10.77.0.1/24");
     lan.spec.address6 = Some("fd00:77::1/64".to_owned());
     let (wanted, plain) = (desired(&[lan], &[]), desired(&[network(1, "10.77.0.1/24")], &[]));
@@ -79,7 +79,7 @@ fn a_node_that_routes_ipv6_goes_on_to_follow_the_sites_router() {
 }
 
 #[test]
-fn a_bridge_deleted_behind_our_back_comes_back_with_its_taps() {
+fn an_externally_deleted_bridge_is_recreated_with_its_taps() {
     let mut observed = built();
     observed.links.push(tap(9, TAP, 7));
     assert_eq!(
@@ -93,7 +93,7 @@ fn a_bridge_deleted_behind_our_back_comes_back_with_its_taps() {
 }
 
 #[test]
-fn each_deviation_has_its_one_step() {
+fn each_drift_is_repaired_with_minimal_steps() {
     type Deviation = (fn(&mut ObservedLink), &'static [&'static str]);
     let deviations: [Deviation; 4] = [
         (|link| link.up = false, &["set acpb0000000001 up"]),
@@ -123,14 +123,14 @@ fn forwarding_is_switched_on_only_where_a_network_needs_it() {
 }
 
 #[test]
-fn a_kernel_without_ipv6_needs_no_switch() {
+fn a_kernel_without_ipv6_needs_no_sysctl() {
     let mut observed = built();
     observed.sysctls.clear();
     assert_eq!(plan(&one_network(), &observed), Plan::default());
 }
 
 #[test]
-fn the_bridge_of_an_ended_network_goes_when_its_last_port_has_gone() {
+fn the_bridge_of_a_deleted_network_is_removed_after_its_last_port() {
     let mut observed = built();
     observed.links.push(tap(9, TAP, 7));
     reconcile(&one_network(), &mut observed);
@@ -144,7 +144,7 @@ fn the_bridge_of_an_ended_network_goes_when_its_last_port_has_gone() {
 }
 
 #[test]
-fn the_bridge_of_a_spec_that_cannot_be_built_stays() {
+fn the_bridge_of_an_invalid_spec_is_kept() {
     let observed = built();
     let plan = plan(&desired(&[network(1, "10.77.0.0/24")], &[]), &observed);
     assert!(plan.steps.is_empty());
@@ -152,7 +152,7 @@ fn the_bridge_of_a_spec_that_cannot_be_built_stays() {
 }
 
 #[test]
-fn a_foreign_link_of_our_name_is_reported_and_left_alone() {
+fn a_foreign_link_with_a_conflicting_name_is_reported_and_not_modified() {
     let uid = Uid::from_u128(1);
     let bridge = ObservedLink { kind: LinkKind::Bridge, ..link(5, BRIDGE) };
     let cases = [
@@ -180,7 +180,7 @@ fn a_foreign_link_of_our_name_is_reported_and_left_alone() {
 }
 
 #[test]
-fn a_bridge_made_a_moment_ago_is_finished() {
+fn a_partially_created_bridge_is_completed() {
     let mut observed = fresh();
     let newborn = ObservedLink { kind: LinkKind::Bridge, mac: Some(bridge_mac(Uid::from_u128(1))), ..link(5, BRIDGE) };
     observed.links.push(newborn);
@@ -191,7 +191,7 @@ fn a_bridge_made_a_moment_ago_is_finished() {
 
 /// The node failed after creating a bridge and before marking it, and the network was deleted in the meantime.
 #[test]
-fn a_bridge_made_a_moment_ago_for_nobody_goes() {
+fn a_partially_created_bridge_without_a_network_is_deleted() {
     let mut observed = fresh();
     let newborn = ObservedLink { kind: LinkKind::Bridge, mac: Some(bridge_mac(Uid::from_u128(1))), ..link(5, BRIDGE) };
     observed.links.push(ObservedLink { alias: Some("mine".to_owned()), ..newborn.clone() });
@@ -204,7 +204,7 @@ fn a_bridge_made_a_moment_ago_for_nobody_goes() {
 }
 
 #[test]
-fn marks_alone_do_not_make_a_link_ours() {
+fn an_alias_or_name_alone_does_not_make_a_link_managed() {
     let uid = Uid::from_u128(3);
     let alias = Some(Alias(uid).to_string());
     let mut observed = fresh();
@@ -215,7 +215,7 @@ fn marks_alone_do_not_make_a_link_ours() {
 }
 
 #[test]
-fn overlapping_foreign_subnets_are_found_and_our_own_are_not() {
+fn overlap_detection_finds_foreign_subnets_and_ignores_managed_ones() {
     let mut observed = built();
     let cidr = "10.77.0.1/16".parse().expect("a good address");
     assert_eq!(observed.overlapping(&cidr), None);
@@ -224,7 +224,7 @@ fn overlapping_foreign_subnets_are_found_and_our_own_are_not() {
 }
 
 #[test]
-fn what_spoils_a_network_is_told_and_it_stands_all_the_same() {
+fn non_blocking_problems_are_reported_and_the_network_is_still_created() {
     let mut observed = fresh();
     let uplink = link(5, "eth0");
     let route = |destination: Cidr, metric| ObservedRoute { destination, link: uplink.index, metric };
@@ -268,7 +268,7 @@ fn lead(wanted: &mut DesiredState, names: [&str; 2], ways: &PeerAddresses, obser
 }
 
 #[test]
-fn an_overlay_leads_to_the_other_nodes_and_is_then_left_alone() {
+fn an_overlay_connects_to_the_other_nodes_and_the_next_plan_is_empty() {
     let mut span = network(1, "10.64.0.1/18");
     (span.spec.vni, span.spec.encrypt) = (BoundedU32::new(7), false);
     span.spec.nodes = Some(vec![name("n1"), name("n2")]);
@@ -301,7 +301,7 @@ fn an_overlay_leads_to_the_other_nodes_and_is_then_left_alone() {
 
 /// After a restart, the service does not know the addresses of the other nodes yet.
 #[test]
-fn an_overlay_stands_while_nobody_says_where_nodes_are_but_not_in_the_clear() {
+fn an_overlay_is_kept_while_peers_are_unknown_unless_it_needs_encryption() {
     let mut span = network(1, "10.64.0.1/18");
     (span.spec.vni, span.spec.encrypt) = (BoundedU32::new(7), false);
     let (mut wanted, mut observed) = (desired(&[span], &[]), fresh());
@@ -316,7 +316,7 @@ fn an_overlay_stands_while_nobody_says_where_nodes_are_but_not_in_the_clear() {
 }
 
 #[test]
-fn what_is_to_be_encrypted_leaves_by_a_tunnel_or_not_at_all() {
+fn an_encrypted_overlay_is_not_created_without_a_tunnel() {
     let mut span = network(1, "10.64.0.1/18");
     span.spec.vni = BoundedU32::new(7);
     let mut wanted = desired(&[span], &[]);
@@ -346,7 +346,7 @@ fn a_vlan_is_a_port_on_the_bridge_of_its_trunk() {
 }
 
 #[test]
-fn the_nodes_addresses_outlive_the_link_that_they_came_from() {
+fn node_addresses_are_kept_after_their_original_link_is_gone() {
     let mut wire = network(1, "10.77.0.1/24");
     (wire.spec.address, wire.spec.uplink) = (None, Some("eth2".to_owned()));
     let (mut wanted, mut observed) = (desired(&[wire], &[]), built());
@@ -360,7 +360,7 @@ fn the_nodes_addresses_outlive_the_link_that_they_came_from() {
 }
 
 #[test]
-fn packets_are_as_large_as_asked_for_or_it_is_said_what_is_narrower() {
+fn the_requested_mtu_is_applied_and_a_smaller_port_mtu_is_reported() {
     let mut wire = network(1, "10.77.0.1/24");
     (wire.spec.address, wire.spec.uplink, wire.spec.mtu) = (None, Some("eth1".to_owned()), BoundedU32::new(9000));
     let (wanted, mut observed) = (desired(&[wire], &[system(7, &[1])]), fresh());

@@ -22,7 +22,7 @@ fn digest(newest: u64) -> Digest {
 }
 
 #[test]
-fn each_way_carries_what_is_its_own() {
+fn messages_on_the_wrong_path_are_rejected() {
     let mut here = here();
     let own = message(Body::Delta(delta(5, 1, 1, vec![item(1, 1, "a")])));
     let mut relayed = delta(5, 1, 1, vec![item(1, 1, "a")]);
@@ -42,7 +42,7 @@ fn each_way_carries_what_is_its_own() {
 }
 
 #[test]
-fn a_link_is_told_state_and_a_question_answered_with_state() {
+fn links_and_nack_replies_carry_status_but_not_stats() {
     let (mut here, link) = (here(), LinkId(1));
     for slot in 0..3 {
         here.publish(at(1), &key(slot), (*b"state").into()).expect("fine");
@@ -75,7 +75,7 @@ fn a_link_is_told_state_and_a_question_answered_with_state() {
 }
 
 #[test]
-fn only_so_many_links_are_told() {
+fn link_count_is_limited() {
     let mut here = here();
     let opened = (0..100).take_while(|number| here.open_link(LinkId(*number), &[])).count();
     assert_eq!(opened, acp_core_status_sync::limits::LINKS_MAX);
@@ -84,7 +84,7 @@ fn only_so_many_links_are_told() {
 }
 
 #[test]
-fn the_first_relay_hands_on_at_once_and_the_second_what_the_first_did_not() {
+fn the_primary_relay_forwards_immediately_and_the_secondary_only_as_fallback() {
     let relayed = |sequence| {
         let mut delta = delta(5, sequence, sequence, vec![item(sequence, sequence, "a")]);
         delta.relayed = true;
@@ -121,7 +121,7 @@ fn the_first_relay_hands_on_at_once_and_the_second_what_the_first_did_not() {
 }
 
 #[test]
-fn who_lacks_something_of_another_domain_asks_its_relay_or_over_its_link() {
+fn gaps_from_another_domain_are_requested_from_the_relay_or_over_the_link() {
     let relay = Uid::from_u128(77);
     let said = message(Body::Digests(vec![digest(3)]));
     let mut member = here();

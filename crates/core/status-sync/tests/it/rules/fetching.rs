@@ -21,7 +21,7 @@ fn value(node: &Sync, now: BootInstant, of: Uid) -> Option<Arc<[u8]>> {
 }
 
 #[test]
-fn large_values_come_whole_at_every_size() {
+fn large_values_of_every_size_are_reassembled() {
     for bytes in [INLINE_BYTES_MAX, INLINE_BYTES_MAX + 1, 1_040 * 3, 1_040 * 3 + 1, VALUE_BYTES_MAX] {
         let mut nodes = [sync(HERE), sync(THERE)];
         nodes[1].publish(at(0), &key(1), large(bytes, 0)).expect("room");
@@ -36,7 +36,7 @@ fn large_values_come_whole_at_every_size() {
 }
 
 #[test]
-fn lost_parts_are_asked_for_again_and_no_others() {
+fn only_lost_parts_are_requested_again() {
     let mut nodes = [sync(HERE), sync(THERE)];
     nodes[1].publish(at(0), &key(1), large(20_000, 0)).expect("room");
     let mut parts = 0;
@@ -50,7 +50,7 @@ fn lost_parts_are_asked_for_again_and_no_others() {
 }
 
 #[test]
-fn a_part_of_something_else_is_counted_and_not_shown() {
+fn invalid_parts_are_counted_and_discarded() {
     let mut nodes = [sync(HERE), sync(THERE)];
     nodes[1].publish(at(0), &key(1), large(2_000, 0)).expect("room");
     let mut hash = None;
@@ -72,7 +72,7 @@ fn a_part_of_something_else_is_counted_and_not_shown() {
 }
 
 #[test]
-fn a_large_value_of_a_dead_node_comes_from_another() {
+fn a_large_value_of_a_dead_node_is_fetched_from_a_peer() {
     let mut nodes = vec![sync(HERE), sync(THERE)];
     nodes[1].publish(at(0), &key(1), large(5_000, 0)).expect("room");
     carry(&mut nodes, 0, 100, |_| false);
@@ -93,7 +93,7 @@ fn a_large_value_of_a_dead_node_comes_from_another() {
 }
 
 #[test]
-fn nobody_is_asked_for_what_has_been_replaced() {
+fn a_replaced_value_is_no_longer_fetched() {
     let mut nodes = [sync(HERE), sync(THERE)];
     nodes[1].publish(at(0), &key(1), large(5_000, 0)).expect("room");
     carry(&mut nodes, 0, 50, |body| matches!(body, Body::Fetch(_)));

@@ -66,7 +66,7 @@ fn longest() -> Vec<Body> {
 }
 
 #[test]
-fn the_longest_messages_fit_and_are_read_back() {
+fn the_longest_messages_fit_the_mtu_and_round_trip() {
     for body in longest() {
         let header = Header { level: FEATURE_LEVEL, epoch: EpochId { number: u64::MAX, id: MAX } };
         let bytes = encode(&Message { header, body: body.clone() });
@@ -76,7 +76,7 @@ fn the_longest_messages_fit_and_are_read_back() {
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn inconsistent_messages_are_rejected() {
     let fine = delta(1, 3, 5, vec![item(3, 1, "a"), gone(5, 2)]);
     assert!(decode(&message(Body::Delta(fine.clone()))).is_ok());
     let broken: [fn(&mut Delta); 9] = [
@@ -124,7 +124,7 @@ fn newer<T: Serialize>(level: u16, body: T) -> Vec<u8> {
 }
 
 #[test]
-fn new_fields_are_passed_over_and_a_new_level_is_refused_as_such() {
+fn unknown_fields_are_ignored_and_a_newer_feature_level_is_rejected() {
     let body = Body::Delta(delta(1, 1, 1, vec![item(1, 1, "a")]));
     assert_eq!(decode(&newer(FEATURE_LEVEL, &body)).map(|message| message.body), Ok(body.clone()));
     assert_eq!(decode(&newer(FEATURE_LEVEL + 1, &body)), Err(DecodeError::Level(FEATURE_LEVEL + 1)));
@@ -134,7 +134,7 @@ fn new_fields_are_passed_over_and_a_new_level_is_refused_as_such() {
 }
 
 #[test]
-fn a_list_that_claims_to_be_long_takes_no_memory() {
+fn a_forged_list_length_causes_no_large_allocation() {
     // A NACK whose list claims to have 2^32 - 1 ranges.
     let mut bytes = message(Body::Nack(Nack { origin: Origin { node: THERE, incarnation: 1 }, ranges: Vec::new() }));
     assert_eq!(bytes.pop(), Some(0x90));
@@ -145,7 +145,7 @@ fn a_list_that_claims_to_be_long_takes_no_memory() {
 }
 
 #[test]
-fn whatever_comes_in_is_bounded_and_breaks_nothing() {
+fn arbitrary_input_uses_bounded_memory_and_never_panics() {
     check(env!("CARGO_MANIFEST_DIR"), "message", |bytes| {
         let (read, peak) = peak_bytes(|| decode(bytes));
         assert!(peak <= 4_096 + 12 * bytes.len(), "{peak} bytes of memory for {}", bytes.len());
@@ -169,7 +169,7 @@ fn whatever_comes_in_is_bounded_and_breaks_nothing() {
 /// Compares the corpus with the current format. To write it again after a change of the format, set
 /// `ACP_BLESS=1`.
 #[test]
-fn the_corpus_is_what_is_sent_today() {
+fn the_corpus_matches_the_current_wire_format() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/message");
     let writes = std::env::var_os("ACP_BLESS").is_some();
     let names = ["delta", "digest", "nack", "summary", "fetch", "part", "digest-with-state", "digests"];

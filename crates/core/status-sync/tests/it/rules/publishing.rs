@@ -15,7 +15,7 @@ fn nack(incarnation: u64, ranges: Vec<Range>) -> Vec<u8> {
 }
 
 #[test]
-fn changes_of_a_slot_coalesce_and_leave_within_milliseconds_in_one_datagram() {
+fn slot_changes_are_coalesced_into_one_datagram_within_milliseconds() {
     let mut node = sync(HERE);
     // After a pause, the first change is sent immediately, and later ones are collected.
     node.publish(at(0), &key(9), b"first"[..].into()).expect("room");
@@ -38,7 +38,7 @@ fn changes_of_a_slot_coalesce_and_leave_within_milliseconds_in_one_datagram() {
 }
 
 #[test]
-fn a_repeat_says_what_is_newest_and_never_what_was() {
+fn a_retransmission_contains_only_current_values() {
     let mut node = sync(HERE);
     for value in 0..6_u8 {
         node.publish(at(10 * u64::from(value)), &key(u64::from(value % 2)), vec![value].into()).expect("room");
@@ -56,7 +56,7 @@ fn a_repeat_says_what_is_newest_and_never_what_was() {
 }
 
 #[test]
-fn who_lacks_much_or_is_not_reached_gets_its_own_answer() {
+fn large_gaps_and_unicast_peers_get_unicast_retransmissions() {
     let mut node = sync(HERE);
     for slot in 0..GROUP_REPEAT_MAX + 10 {
         node.publish(at(0), &key(slot), b"v"[..].into()).expect("room");
@@ -71,7 +71,7 @@ fn who_lacks_much_or_is_not_reached_gets_its_own_answer() {
 }
 
 #[test]
-fn peers_that_multicast_does_not_reach_get_copies_of_all_that_is_for_all() {
+fn peers_without_multicast_get_unicast_copies() {
     let mut node = sync(HERE);
     node.set_mode(THERE, Mode::Unicast);
     node.publish(at(0), &key(1), b"v"[..].into()).expect("room");
@@ -84,7 +84,7 @@ fn peers_that_multicast_does_not_reach_get_copies_of_all_that_is_for_all() {
 }
 
 #[test]
-fn a_lane_over_its_budget_waits_and_holds_up_no_other() {
+fn a_lane_over_its_budget_is_throttled_without_blocking_others() {
     let budget = Budget { bytes_per_second: 10_000, burst_bytes: 2_000 };
     let mut node = with_config(HERE, Config { stats: budget, ..Config::default() });
     for slot in 0..200 {
@@ -106,7 +106,7 @@ fn a_lane_over_its_budget_waits_and_holds_up_no_other() {
 }
 
 #[test]
-fn a_tombstone_is_repeated_until_it_is_old_and_then_raises_the_horizon() {
+fn a_tombstone_is_retransmitted_until_it_expires_and_raises_the_horizon() {
     let mut node = sync(HERE);
     node.publish(at(0), &key(1), b"v"[..].into()).expect("room");
     run(&mut node, at(10));
@@ -123,7 +123,7 @@ fn a_tombstone_is_repeated_until_it_is_old_and_then_raises_the_horizon() {
 }
 
 #[test]
-fn a_digest_is_as_long_for_many_slots_as_for_few_and_comes_in_time() {
+fn digests_are_periodic_and_their_size_is_independent_of_the_slot_count() {
     let longest = |slots: u64| {
         let mut node = sync(HERE);
         (0..slots).for_each(|slot| assert!(node.publish(at(0), &key(slot), b"v"[..].into()).is_ok()));
@@ -136,7 +136,7 @@ fn a_digest_is_as_long_for_many_slots_as_for_few_and_comes_in_time() {
 }
 
 #[test]
-fn bounds_are_refused_and_change_nothing() {
+fn publishing_beyond_the_limits_fails_without_changes() {
     let mut node = with_config(HERE, Config { own_slots_max: 2, own_bytes_max: 100, ..Config::default() });
     let named = |name: String| SlotKey { reporter: name.into(), ..key(1) };
     let put = |node: &mut acp_core_status_sync::Sync, key: &SlotKey, bytes: usize| {
@@ -161,7 +161,7 @@ fn bounds_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn who_has_lived_before_goes_on_above_that_life() {
+fn a_node_raises_its_incarnation_above_one_known_to_peers() {
     let ways: [(&str, Vec<u8>); 3] = [
         ("told", nack(8, Vec::new())),
         ("compared", {
@@ -204,7 +204,7 @@ fn who_has_lived_before_goes_on_above_that_life() {
 }
 
 #[test]
-fn every_datagram_of_a_burst_fits_and_bursts_are_paced() {
+fn bursts_are_paced_and_every_datagram_fits_the_mtu() {
     let mut node = sync(HERE);
     for slot in 0..3_000 {
         node.publish(at(0), &key(slot), vec![1; usize::try_from(slot % 900).expect("small")].into()).expect("room");

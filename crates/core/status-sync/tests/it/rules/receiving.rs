@@ -35,7 +35,7 @@ fn the_higher_incarnation_then_the_higher_sequence_wins() {
 }
 
 #[test]
-fn a_higher_incarnation_replaces_all_of_the_lower() {
+fn a_higher_incarnation_replaces_all_slots_of_the_lower() {
     let mut node = sync(HERE);
     give(&mut node, delta(5, 1, 2, vec![item(1, 1, "a"), item(2, 2, "b")]));
     drop(node.effects());
@@ -53,7 +53,7 @@ fn a_higher_incarnation_replaces_all_of_the_lower() {
 }
 
 #[test]
-fn who_speaks_under_an_old_incarnation_is_told() {
+fn a_sender_with_a_stale_incarnation_is_notified() {
     let mut node = sync(HERE);
     give(&mut node, delta(5, 1, 1, vec![item(1, 1, "a")]));
     give(&mut node, delta(4, 1, 1, vec![item(1, 1, "old")]));
@@ -75,7 +75,7 @@ fn who_speaks_under_an_old_incarnation_is_told() {
 }
 
 #[test]
-fn what_was_deleted_does_not_come_back_with_a_late_datagram() {
+fn a_late_datagram_does_not_resurrect_a_deleted_slot() {
     let mut node = sync(HERE);
     let first = delta(5, 1, 1, vec![item(1, 1, "a")]);
     give(&mut node, delta(5, 2, 2, vec![gone(2, 1)]));
@@ -89,7 +89,7 @@ fn what_was_deleted_does_not_come_back_with_a_late_datagram() {
 }
 
 #[test]
-fn messages_are_refused_with_their_reason_and_counted() {
+fn rejected_messages_are_counted_by_reason() {
     let mut node = sync(HERE);
     let body = || Body::Delta(delta(5, 1, 1, vec![item(1, 1, "a")]));
     let with = |level, epoch| encode(&Message { header: Header { level, epoch }, body: body() });
@@ -117,7 +117,7 @@ fn messages_are_refused_with_their_reason_and_counted() {
 }
 
 #[test]
-fn forgetting_a_node_tells_of_each_slot() {
+fn forgetting_a_node_emits_a_removal_for_each_slot() {
     let mut node = sync(HERE);
     give(&mut node, delta(5, 1, 3, vec![item(1, 1, "a"), gone(2, 2), item(3, 3, "b")]));
     drop(node.effects());
@@ -130,7 +130,7 @@ fn forgetting_a_node_tells_of_each_slot() {
 }
 
 #[test]
-fn a_silent_origin_keeps_its_slots_and_they_grow_old() {
+fn slots_of_a_silent_origin_are_kept_and_age() {
     let mut node = sync(HERE);
     let mut said = item(1, 1, "a");
     said.age_ms = 700;
@@ -143,14 +143,14 @@ fn a_silent_origin_keeps_its_slots_and_they_grow_old() {
 }
 
 #[test]
-fn ages_out_of_this_world_do_no_harm() {
+fn extreme_ages_do_not_overflow() {
     let mut node = sync(HERE);
     give(&mut node, delta(5, 1, 1, vec![Item { age_ms: u64::MAX, ..item(1, 1, "a") }]));
     assert!(node.get(at(5), THERE, &key(1)).is_some_and(|slot| slot.age > Duration::from_secs(1 << 40)));
 }
 
 #[test]
-fn a_digest_that_agrees_says_whose_states_stand() {
+fn only_a_matching_digest_delivers_reporter_heartbeats() {
     let (mut here, mut there) = (sync(HERE), sync(THERE));
     there.publish(at(0), &key(1), b"v"[..].into()).expect("room");
     there.confirm(at(40), "hypervisor");
@@ -179,7 +179,7 @@ fn a_digest_that_agrees_says_whose_states_stand() {
 }
 
 #[test]
-fn room_is_shared_and_kept_count_of() {
+fn slot_and_byte_limits_are_enforced_and_usage_is_tracked() {
     let config = Config { slots_max: 3, bytes_max: 10, ..Config::default() };
     let mut node = with_config(HERE, config);
     give(&mut node, delta(5, 1, 2, vec![item(1, 1, "12345"), item(2, 2, "123456")]));

@@ -30,7 +30,7 @@ fn gap() -> Sync {
 }
 
 #[test]
-fn a_gap_is_asked_for_once_it_is_no_reordering() {
+fn a_gap_is_requested_after_the_reordering_delay() {
     let latest = at(0) + NACK_DELAY + NACK_JITTER;
     let mut node = gap();
     assert_eq!(nacks(&run(&mut node, at(4))), []);
@@ -44,7 +44,7 @@ fn a_gap_is_asked_for_once_it_is_no_reordering() {
 }
 
 #[test]
-fn who_hears_another_ask_for_the_same_waits() {
+fn a_nack_is_suppressed_if_a_peer_requested_the_same_range() {
     let heard = |ranges: Vec<Range>| {
         let mut node = gap();
         let nack = Nack { origin: Origin { node: THERE, incarnation: 5 }, ranges };
@@ -58,7 +58,7 @@ fn who_hears_another_ask_for_the_same_waits() {
 }
 
 #[test]
-fn asking_backs_off_and_ends_when_the_origin_falls_silent() {
+fn nacks_back_off_and_stop_when_the_origin_is_silent() {
     let mut node = gap();
     let effects = run(&mut node, at(0) + SILENT_AFTER * 4);
     let asked: Vec<BootInstant> =
@@ -70,7 +70,7 @@ fn asking_backs_off_and_ends_when_the_origin_falls_silent() {
 }
 
 #[test]
-fn a_lost_last_datagram_is_noticed_by_the_digest() {
+fn a_digest_reveals_a_lost_final_datagram() {
     let (mut here, mut there) = (sync(HERE), sync(THERE));
     there.publish(at(0), &key(1), b"v"[..].into()).expect("room");
     for (_, effect) in run(&mut there, at(100)) {
@@ -84,7 +84,7 @@ fn a_lost_last_datagram_is_noticed_by_the_digest() {
 }
 
 #[test]
-fn a_gap_below_the_horizon_is_swept_and_takes_what_is_gone_with_it() {
+fn a_gap_below_the_horizon_triggers_a_sweep_that_removes_deleted_slots() {
     let mut node = sync(HERE);
     give(&mut node, at(0), delta(5, 1, 3, vec![item(1, 1, "a"), item(2, 2, "b"), item(3, 3, "c")]));
     // Sequence 4 deleted slot 2 and was lost. Its tombstone no longer exists.
@@ -102,7 +102,7 @@ fn a_gap_below_the_horizon_is_swept_and_takes_what_is_gone_with_it() {
 }
 
 #[test]
-fn a_replica_that_differs_though_it_lacks_nothing_goes_through_everything() {
+fn a_diverged_replica_without_gaps_resyncs_fully() {
     let (mut here, mut there) = (sync(HERE), sync(THERE));
     for slot in 0..4 {
         there.publish(at(0), &key(slot), b"v"[..].into()).expect("room");
@@ -138,7 +138,7 @@ fn answers(node: &mut Sync, now: BootInstant, joining: bool) -> Vec<(Recipient, 
 }
 
 #[test]
-fn the_slots_of_a_dead_node_are_told_by_another_with_their_age() {
+fn slots_of_a_dead_node_are_relayed_by_a_peer_with_their_age() {
     let mut node = sync(HERE);
     give(&mut node, at(0), delta(5, 1, 3, vec![item(1, 1, "a"), item(2, 2, "b"), gone(3, 3)]));
     assert_eq!(answers(&mut node, at(1_000), true), [], "the joiner will hear it itself");
@@ -155,7 +155,7 @@ fn the_slots_of_a_dead_node_are_told_by_another_with_their_age() {
 }
 
 #[test]
-fn what_is_relayed_gives_way_to_what_is_newer_alone() {
+fn relayed_values_replace_only_older_ones() {
     let mut node = sync(HERE);
     give(&mut node, at(0), delta(5, 1, 2, vec![item(1, 1, "a"), item(2, 2, "newest")]));
     let relayed = |incarnation, items| Delta { relayed: true, ..delta(incarnation, 1, 2, items) };
@@ -169,7 +169,7 @@ fn what_is_relayed_gives_way_to_what_is_newer_alone() {
 }
 
 #[test]
-fn too_many_gaps_wait_to_be_repeated() {
+fn deltas_beyond_the_gap_limit_are_deferred() {
     let mut node = sync(HERE);
     for number in 0..80 {
         give(&mut node, at(0), delta(5, 2 * number + 2, 2 * number + 2, vec![]));

@@ -41,7 +41,7 @@ fn expect_settled(mut nodes: [Sync; 2], expected: &[u64]) {
 }
 
 #[test]
-fn a_value_whose_successor_reached_nobody_stands() {
+fn a_value_is_kept_if_its_replacement_reached_no_node() {
     // Sequence 1 was repeated as void, because 3 had replaced it. Sequence 3 was lost with its origin.
     let repeated = Delta { newest: 3, ..delta(5, 1, 2, vec![item(2, 2, "b")]) };
     let named = delta(5, 1, 2, vec![item(1, 1, "a"), item(2, 2, "b")]);
@@ -53,7 +53,7 @@ fn a_value_whose_successor_reached_nobody_stands() {
 }
 
 #[test]
-fn a_later_life_of_which_only_its_beginning_was_heard_ends_the_earlier_one() {
+fn a_new_incarnation_known_only_from_a_digest_supersedes_the_old_one() {
     let said = vec![delta(5, 1, 1, vec![item(1, 1, "a")])];
     let mut nodes = survivors(said.clone(), said);
     let origin = Origin { node: THERE, incarnation: 6 };
@@ -67,7 +67,7 @@ fn a_later_life_of_which_only_its_beginning_was_heard_ends_the_earlier_one() {
 }
 
 #[test]
-fn as_many_sequences_are_not_the_same_sequences() {
+fn replicas_with_equal_counts_but_different_sequences_converge() {
     let single = |sequence: u64, slot| delta(5, sequence, sequence, vec![item(sequence, slot, "v")]);
     let here = vec![single(1, 1), single(3, 3), single(6, 6)];
     let other = vec![single(1, 1), single(4, 4), single(6, 6)];
@@ -75,7 +75,7 @@ fn as_many_sequences_are_not_the_same_sequences() {
 }
 
 #[test]
-fn a_newer_value_whose_datagram_is_lost_on_the_way_comes_with_the_next_comparison() {
+fn a_lost_newer_value_is_repaired_by_the_next_comparison() {
     // Here, sequence 5 has replaced 1, and 4 is missing. Relayed deltas below the gap contain 1 as void, which refers
     // to the value above the gap.
     let here = vec![delta(5, 1, 3, vec![item(1, 1, "a"), item(2, 2, "b"), item(3, 3, "c")])];
@@ -96,7 +96,7 @@ fn a_newer_value_whose_datagram_is_lost_on_the_way_comes_with_the_next_compariso
 }
 
 #[test]
-fn what_was_deleted_so_long_ago_that_nobody_knows_does_not_come_back() {
+fn a_deleted_slot_is_not_resurrected_after_its_tombstone_is_evicted() {
     let mut node = sync(HERE);
     give(&mut node, delta(5, 1, 2, vec![item(1, 1, "a"), gone(2, 1)]));
     let ends: Vec<Item> = (0..TOMBSTONES_HELD_MAX as u64).map(|number| gone(3 + number, 3 + number)).collect();
@@ -109,7 +109,7 @@ fn what_was_deleted_so_long_ago_that_nobody_knows_does_not_come_back() {
 }
 
 #[test]
-fn what_is_void_below_the_horizon_ends_and_does_not_return() {
+fn a_void_sequence_below_the_horizon_is_deleted_permanently() {
     // Sequence 1 is void, either because of 6, which nobody has received, or because the slot was deleted. This can no
     // longer be determined.
     let joined = Delta { newest: 6, horizon: 3, ..delta(5, 1, 5, vec![item(5, 5, "e")]) };

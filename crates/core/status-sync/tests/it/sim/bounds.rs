@@ -28,7 +28,7 @@ fn check(world: &World) {
 }
 
 #[test]
-fn bounds_hold_and_room_is_used_again() {
+fn limits_are_enforced_and_freed_capacity_is_reused() {
     let mut world = World::new(1, 4, TIGHT);
     world.network.loss = Loss::Percent(5);
     for slot in 0..200 {
@@ -69,7 +69,7 @@ pub(crate) fn no_datagram_is_longer_than_fits(all: &Simulations) {
 }
 
 #[test]
-fn a_flood_delays_its_own_lane_alone() {
+fn a_flood_delays_only_its_own_lane() {
     let mut world = World::new(3, 3, TIGHT);
     world.run_for(3_000);
     // Slots with multiples of 6 are measurements of the hypervisor; slot 1 is a status slot of the network service.

@@ -26,7 +26,7 @@ fn say(world: &mut World, slot: u64) {
 }
 
 #[test]
-fn a_change_crosses_at_once() {
+fn a_change_reaches_other_domains_immediately() {
     for domains in [2, 3] {
         let mut world = settled(4 * domains, domains);
         say(&mut world, 0);
@@ -37,7 +37,7 @@ fn a_change_crosses_at_once() {
 }
 
 #[test]
-fn the_other_relay_goes_on_at_once() {
+fn the_secondary_relay_takes_over_immediately() {
     let mut world = settled(8, 2);
     let first = world.candidates(0)[0];
     world.crash(first);

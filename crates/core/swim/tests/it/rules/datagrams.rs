@@ -31,7 +31,7 @@ fn call(from: u128) -> Vec<u8> {
 }
 
 #[test]
-fn a_call_is_answered_once() {
+fn a_duplicate_datagram_is_answered_once() {
     let (mut ring, mut out) = (ring(1), Vec::new());
     assert_eq!(ring.receive(NOW, node(2), &call(2), &mut out), Ok(()));
     assert!(matches!(&out[..], [Output::Send { to, .. }, Output::Up { node: up, .. }] if *to == node(2) && up == to));
@@ -41,7 +41,7 @@ fn a_call_is_answered_once() {
 }
 
 #[test]
-fn whoever_is_no_member_is_refused() {
+fn non_members_and_invalid_datagrams_are_rejected() {
     let (mut ring, mut out) = (ring(1), Vec::new());
     assert_eq!(ring.receive(NOW, node(3), &call(2), &mut out), Err(RefusedError::Sender));
     let mut stranger = Ring::new(NOW, node(3), 1, 7);
@@ -58,7 +58,7 @@ fn whoever_is_no_member_is_refused() {
 }
 
 #[test]
-fn a_set_has_this_node_and_not_too_many() {
+fn the_member_set_must_include_this_node_and_is_limited() {
     let (mut ring, mut out) = (ring(1), Vec::new());
     let many: BTreeSet<Uid> = (0..65).map(node).collect();
     assert_eq!(ring.set_members(NOW, &many, &mut out), Err(MembersError::TooMany(65)));
@@ -68,7 +68,7 @@ fn a_set_has_this_node_and_not_too_many() {
 
 proptest! {
     #[test]
-    fn no_bytes_harm_a_ring(edits in proptest::collection::vec((any::<usize>(), any::<u8>()), 0..8),
+    fn corrupt_datagrams_do_not_break_a_ring(edits in proptest::collection::vec((any::<usize>(), any::<u8>()), 0..8),
         cut in any::<usize>(), tail in proptest::collection::vec(any::<u8>(), 0..200)) {
         let mut bytes = call(2);
         for (at, byte) in edits {

@@ -67,14 +67,14 @@ fn each_combination_has_one_verdict() {
 }
 
 #[test]
-fn nobody_is_down_without_a_failed_confirmation_or_while_heard() {
+fn down_requires_quorum_a_failed_confirmation_and_no_live_session() {
     for facts in facts().into_iter().filter(|facts| judge(facts) == Verdict::Down) {
         assert!(facts.quorum && facts.session != Session::Up && facts.confirmation == Confirmation::Failed);
     }
 }
 
 #[test]
-fn the_evidence_is_a_sentence() {
+fn evidence_is_formatted_as_a_sentence() {
     let accusers: Vec<Uid> = (1..=5).map(Uid::from_u128).collect();
     let facts = Facts {
         session: Session::Mute,

@@ -81,7 +81,7 @@ fn asked(effects: &[Effect]) -> Vec<Uid> {
 }
 
 #[test]
-fn a_death_with_the_session_is_asked_about_and_told_once() {
+fn a_failure_with_a_closed_session_is_confirmed_and_reported_once() {
     let mut hub = Hub::of(3);
     hub.says(0, 2, State::Alive);
     assert_eq!(told(&hub.session(2, false)), [(node(2), Verdict::Unmanaged)]);
@@ -101,7 +101,7 @@ fn a_death_with_the_session_is_asked_about_and_told_once() {
 }
 
 #[test]
-fn where_nobody_of_the_ring_is_heard_it_is_unknown() {
+fn the_verdict_is_unknown_without_reports_from_the_ring() {
     let mut hub = Hub::of(3);
     let unknown = hub.session(2, false);
     assert!(matches!(&told(&unknown)[..], [(_, Verdict::Unknown { .. })]), "{unknown:?}");
@@ -110,7 +110,7 @@ fn where_nobody_of_the_ring_is_heard_it_is_unknown() {
 }
 
 #[test]
-fn a_session_that_is_only_silent_dies_when_it_is_mute() {
+fn a_node_with_a_silent_session_is_down_after_the_mute_timeout() {
     let mut hub = Hub::of(3);
     let begin = hub.now;
     assert_eq!(asked(&hub.says(0, 2, State::Down)), [node(2)]);
@@ -120,7 +120,7 @@ fn a_session_that_is_only_silent_dies_when_it_is_mute() {
 }
 
 #[test]
-fn who_answers_is_isolated_and_asked_again_later() {
+fn a_suspect_that_responds_is_isolated_and_probed_again() {
     let mut hub = Hub::of(3);
     hub.says(0, 2, State::Down);
     assert_eq!(told(&hub.answers(2, true)), [(node(2), Verdict::Isolated)]);
@@ -133,7 +133,7 @@ fn who_answers_is_isolated_and_asked_again_later() {
 }
 
 #[test]
-fn one_accuser_among_many_is_not_the_ring() {
+fn a_single_accuser_in_a_large_ring_is_not_enough() {
     let mut hub = Hub::of(5);
     for by in [0, 1, 2] {
         hub.says(by, 4, State::Alive);
@@ -151,7 +151,7 @@ fn one_accuser_among_many_is_not_the_ring() {
 }
 
 #[test]
-fn alone_in_its_ring_the_question_decides() {
+fn the_probe_decides_for_a_node_alone_in_its_ring() {
     let mut hub = Hub::of(1);
     assert_eq!(asked(&hub.session(0, false)), [node(0)]);
     assert_eq!(told(&hub.answers(0, false)), [(node(0), Verdict::Down)]);
@@ -160,7 +160,7 @@ fn alone_in_its_ring_the_question_decides() {
 }
 
 #[test]
-fn without_quorum_everything_is_old() {
+fn all_verdicts_are_unknown_without_quorum() {
     let mut hub = Hub::of(2);
     hub.verdicts.quorum(hub.now, false, &mut hub.effects);
     let effects = std::mem::take(&mut hub.effects);
@@ -175,7 +175,7 @@ fn without_quorum_everything_is_old() {
 }
 
 #[test]
-fn questions_are_bounded_and_everybody_has_a_turn() {
+fn concurrent_probes_are_limited_and_every_suspect_is_probed() {
     let mut hub = Hub::of(64);
     let mut questions = Vec::new();
     for about in 1..64 {
@@ -192,7 +192,7 @@ fn questions_are_bounded_and_everybody_has_a_turn() {
 }
 
 #[test]
-fn a_session_that_never_kept_alive_is_never_mute() {
+fn a_session_that_never_sent_a_keepalive_never_times_out() {
     let mut hub = Hub::of(3);
     hub.session(2, false);
     hub.session(2, true);
@@ -211,7 +211,7 @@ fn a_session_that_never_kept_alive_is_never_mute() {
 }
 
 #[test]
-fn what_was_heard_before_the_question_does_not_answer_it() {
+fn a_message_older_than_the_probe_does_not_answer_it() {
     let mut hub = Hub::of(3);
     let before = hub.now;
     hub.now = hub.now + 2 * MUTE;
@@ -226,7 +226,7 @@ fn what_was_heard_before_the_question_does_not_answer_it() {
 }
 
 #[test]
-fn a_report_replaces_the_one_before() {
+fn a_report_replaces_the_previous_one() {
     let mut hub = Hub::of(3);
     let says = |hub: &mut Hub, states: &[(Uid, State)]| {
         hub.verdicts.reported(hub.now, node(0), states, &mut hub.effects);

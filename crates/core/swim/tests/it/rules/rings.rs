@@ -28,7 +28,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn each_node_is_in_one_ring_that_is_neither_too_large_nor_too_small(nodes in nodes()) {
+    fn each_node_is_in_exactly_one_ring_of_bounded_size(nodes in nodes()) {
         let rings = rings(&nodes);
         let members: Vec<Uid> = rings.iter().flat_map(|ring| ring.members.clone()).collect();
         prop_assert_eq!(members.len(), nodes.len());
@@ -47,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn who_joins_moves_at_most_one_ring(nodes in proptest::collection::btree_set(any::<u128>().prop_map(Uid::from_u128), 1..300),
+    fn a_join_reassigns_at_most_one_ring(nodes in proptest::collection::btree_set(any::<u128>().prop_map(Uid::from_u128), 1..300),
         new in any::<u128>()) {
         let before = ring_of(&rings(&nodes));
         let mut more = nodes.clone();
@@ -59,7 +59,7 @@ proptest! {
 }
 
 #[test]
-fn in_a_cluster_that_grows_few_nodes_move() {
+fn few_nodes_change_rings_as_the_cluster_grows() {
     let mut state = 1_u128;
     let mut nodes = BTreeSet::new();
     let (mut before, mut moves, mut quiet) = (BTreeMap::new(), 0, 0);
@@ -76,7 +76,7 @@ fn in_a_cluster_that_grows_few_nodes_move() {
 }
 
 #[test]
-fn another_domain_cuts_otherwise() {
+fn ring_assignment_depends_on_the_domain() {
     let nodes: Vec<Uid> = (0..200).map(Uid::from_u128).collect();
     assert_ne!(assign("berlin", &nodes), assign("prague", &nodes));
     assert_eq!(assign("berlin", &[]), []);

@@ -17,16 +17,20 @@ fn live(seed: u64, count: usize, loss_percent: u64, seconds: u64) {
     assert!(innocent.is_empty(), "seed {seed}: {innocent:?}");
 }
 
-fn without_other_loss(tier: Tier) {
+fn burst_loss_causes_no_false_failures(tier: Tier) {
     tier.seeds(2, 12).for_each(|seed| live(seed, 5, 0, 120));
 }
 
-fn with_other_loss(tier: Tier) {
+fn burst_loss_with_background_loss_causes_no_false_failures(tier: Tier) {
     tier.seeds(2, 12).for_each(|seed| live(seed, 5, 10, 120));
 }
 
-fn among_many(tier: Tier) {
+fn burst_loss_in_a_large_ring_causes_no_false_failures(tier: Tier) {
     tier.seeds(1, 4).for_each(|seed| live(seed, 30, 0, 60));
 }
 
-tiers!(without_other_loss, with_other_loss, among_many);
+tiers!(
+    burst_loss_causes_no_false_failures,
+    burst_loss_with_background_loss_causes_no_false_failures,
+    burst_loss_in_a_large_ring_causes_no_false_failures
+);

@@ -24,15 +24,15 @@ fn worst_of(count: usize, loss_percent: u64, seeds: Range<u64>) {
     eprintln!("{count} nodes, {loss_percent} % loss: whole again after at most {} ms", worst.unwrap_or(0) / 1_000);
 }
 
-fn few_nodes(tier: Tier) {
+fn a_small_ring_heals_after_a_partition(tier: Tier) {
     for count in [2, 3, 5] {
         worst_of(count, 0, tier.seeds(2, 10));
         worst_of(count, 10, tier.seeds(2, 10));
     }
 }
 
-fn a_full_ring(tier: Tier) {
+fn a_full_ring_heals_after_a_partition(tier: Tier) {
     worst_of(64, 0, tier.seeds(1, 2));
 }
 
-tiers!(few_nodes, a_full_ring);
+tiers!(a_small_ring_heals_after_a_partition, a_full_ring_heals_after_a_partition);

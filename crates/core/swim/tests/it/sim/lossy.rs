@@ -21,7 +21,7 @@ fn lossy() -> Network {
     Network { loss_percent: 30, ..Network::default() }
 }
 
-fn copies_keep_rings_from_error(tier: Tier) {
+fn redundant_copies_prevent_false_failures(tier: Tier) {
     let (mut once, mut copied) = (0, 0);
     for seed in tier.seeds(3, 12) {
         once += live(seed, true).suspicions.len();
@@ -34,7 +34,7 @@ fn copies_keep_rings_from_error(tier: Tier) {
     assert!(copied * 4 < once, "{once} suspicions with one copy, {copied} as asked for");
 }
 
-fn a_ring_that_errs_is_not_believed(tier: Tier) {
+fn the_hub_ignores_false_failure_reports_of_a_ring(tier: Tier) {
     for seed in tier.seeds(1, 6) {
         let mut world = World::new(seed, 5, Network { loss_percent: 10, ..Network::default() });
         world.run_for(10 * SECOND_US);
@@ -46,4 +46,4 @@ fn a_ring_that_errs_is_not_believed(tier: Tier) {
     }
 }
 
-tiers!(copies_keep_rings_from_error, a_ring_that_errs_is_not_believed);
+tiers!(redundant_copies_prevent_false_failures, the_hub_ignores_false_failure_reports_of_a_ring);

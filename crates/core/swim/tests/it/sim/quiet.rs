@@ -16,13 +16,13 @@ fn lives_quietly(seed: u64, count: usize, seconds: u64) {
     assert!(world.run_until(5 * SECOND_US, World::is_whole).is_some(), "seed {seed}");
 }
 
-fn five_nodes_for_five_minutes(tier: Tier) {
+fn five_nodes_have_no_false_failures_for_five_minutes(tier: Tier) {
     tier.seeds(1, 8).for_each(|seed| lives_quietly(seed, 5, 300));
 }
 
-fn a_full_ring(tier: Tier) {
+fn a_full_ring_has_no_false_failures(tier: Tier) {
     let seconds = if tier == Tier::Gate { 10 } else { 300 };
     tier.seeds(1, 1).for_each(|seed| lives_quietly(seed, 64, seconds));
 }
 
-tiers!(five_nodes_for_five_minutes, a_full_ring);
+tiers!(five_nodes_have_no_false_failures_for_five_minutes, a_full_ring_has_no_false_failures);

@@ -24,17 +24,21 @@ fn restart(seed: u64, away_ms: u64, incarnations: (u64, u64)) {
     assert!(world.nodes[2].ring.identity().incarnation >= incarnations.1);
 }
 
-fn before_its_death_is_noticed(tier: Tier) {
+fn a_node_rejoins_before_its_failure_is_detected(tier: Tier) {
     tier.seeds(2, 10).for_each(|seed| restart(seed, 200, (10, 11)));
 }
 
-fn after_its_death_was_noticed(tier: Tier) {
+fn a_node_rejoins_after_its_failure_is_detected(tier: Tier) {
     tier.seeds(2, 10).for_each(|seed| restart(seed, 10_000, (10, 11)));
 }
 
-fn with_a_clock_that_went_back(tier: Tier) {
+fn a_node_rejoins_after_its_clock_went_back(tier: Tier) {
     tier.seeds(2, 10).for_each(|seed| restart(seed, 200, (10, 5)));
     tier.seeds(2, 10).for_each(|seed| restart(seed, 10_000, (10, 5)));
 }
 
-tiers!(before_its_death_is_noticed, after_its_death_was_noticed, with_a_clock_that_went_back);
+tiers!(
+    a_node_rejoins_before_its_failure_is_detected,
+    a_node_rejoins_after_its_failure_is_detected,
+    a_node_rejoins_after_its_clock_went_back
+);

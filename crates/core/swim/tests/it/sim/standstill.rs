@@ -25,18 +25,18 @@ fn live(seed: u64, length_ms: u64) -> World {
     world
 }
 
-fn short_ones_pass(tier: Tier) {
+fn a_short_stall_does_not_mark_the_node_down(tier: Tier) {
     for seed in tier.seeds(2, 12) {
         let world = live(seed, 1_900);
         assert_eq!(world.hub.downs(), 0, "seed {seed}: {:?}", world.hub.said);
     }
 }
 
-fn long_ones_accuse_nobody(tier: Tier) {
+fn a_long_stall_causes_no_false_suspicions(tier: Tier) {
     for seed in tier.seeds(2, 12) {
         let mut world = live(seed, 5_000);
         assert!(world.run_until(5 * SECOND_US, World::is_whole).is_some(), "seed {seed}");
     }
 }
 
-tiers!(short_ones_pass, long_ones_accuse_nobody);
+tiers!(a_short_stall_does_not_mark_the_node_down, a_long_stall_causes_no_false_suspicions);

@@ -12,7 +12,7 @@ fn is_unknown(world: &World, members: usize, stranger: usize) -> bool {
     world.nodes[..members].iter().all(|node| node.ring.state(uid(stranger)).is_none())
 }
 
-fn a_node_that_calls_everybody_stays_outside(tier: Tier) {
+fn a_non_member_that_contacts_every_node_is_not_admitted(tier: Tier) {
     for seed in tier.seeds(1, 4) {
         let mut world = World::with_strangers(seed, 5, 1, Network::default());
         world.run_for(30 * SECOND_US);
@@ -21,7 +21,7 @@ fn a_node_that_calls_everybody_stays_outside(tier: Tier) {
     }
 }
 
-fn a_node_that_one_member_knows_stays_outside_for_the_others(tier: Tier) {
+fn a_node_known_to_one_member_is_not_admitted_by_the_others(tier: Tier) {
     for seed in tier.seeds(1, 4) {
         let mut world = World::with_strangers(seed, 5, 1, Network::default());
         world.nodes[0].members.insert(uid(5));
@@ -38,7 +38,7 @@ fn is_unknown_to_others(world: &World) -> bool {
     world.nodes[1..5].iter().all(|node| node.ring.state(uid(5)).is_none())
 }
 
-fn who_is_taken_off_the_set_is_forgotten_and_can_come_back(tier: Tier) {
+fn a_removed_member_is_forgotten_and_can_rejoin(tier: Tier) {
     for seed in tier.seeds(1, 4) {
         let mut world = World::new(seed, 5, Network::default());
         world.run_for(5 * SECOND_US);
@@ -57,7 +57,7 @@ fn who_is_taken_off_the_set_is_forgotten_and_can_come_back(tier: Tier) {
 }
 
 tiers!(
-    a_node_that_calls_everybody_stays_outside,
-    a_node_that_one_member_knows_stays_outside_for_the_others,
-    who_is_taken_off_the_set_is_forgotten_and_can_come_back
+    a_non_member_that_contacts_every_node_is_not_admitted,
+    a_node_known_to_one_member_is_not_admitted_by_the_others,
+    a_removed_member_is_forgotten_and_can_rejoin
 );

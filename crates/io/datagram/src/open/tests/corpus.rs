@@ -14,7 +14,7 @@ fn committed(name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn the_layout_is_what_it_was() {
+fn the_wire_format_matches_the_corpus() {
     let mut peer = sealer(1);
     for (name, payload) in SAMPLES {
         let now = sealed(&mut peer, payload);
@@ -23,7 +23,7 @@ fn the_layout_is_what_it_was() {
 }
 
 #[test]
-fn nothing_that_is_made_of_datagrams_opens_or_panics() {
+fn mutated_datagrams_never_open_or_panic() {
     let originals = SAMPLES.map(|(name, _)| committed(name));
     let mut known = sealer(1);
     (0..10).for_each(|_| drop(sealed(&mut known, b"skipped")));

@@ -4,7 +4,7 @@ use super::*;
 use crate::limits::SENDERS_MAX;
 
 #[test]
-fn a_recorded_earlier_life_neither_opens_nor_pushes_out_the_live_one() {
+fn replays_from_an_earlier_run_are_rejected_and_keep_the_current_run() {
     let (mut earlier, mut live, mut opener) = (sealer(7), sealer(8), opener());
     let recorded: Vec<_> = (0..3).map(|_| sealed(&mut earlier, b"old")).collect();
     assert!(open(&mut opener, &recorded[0]).is_ok(), "it was the live one then");
@@ -18,7 +18,7 @@ fn a_recorded_earlier_life_neither_opens_nor_pushes_out_the_live_one() {
 }
 
 #[test]
-fn of_two_copies_of_a_node_one_is_heard_and_the_other_is_counted() {
+fn only_one_of_two_clones_of_a_node_is_accepted() {
     let identity = Identity { cluster: CLUSTER, node: THERE };
     let mut copies = [3, 4].map(|random| Sealer::of_life(identity, RunId::of(1, random), &ring(1)).expect("a sealer"));
     let mut opener = opener();
@@ -34,7 +34,7 @@ fn of_two_copies_of_a_node_one_is_heard_and_the_other_is_counted() {
 }
 
 #[test]
-fn as_many_senders_as_the_bound_are_remembered_and_the_silent_one_goes() {
+fn the_sender_table_is_bounded_and_evicts_the_least_recent_sender() {
     let mut opener = opener();
     let greeting = |number: usize| sealed(&mut sealer_of(CLUSTER, Uid::from_u128(1_000 + number as u128), 1), b"hi");
     let open_at = |opener: &mut Opener, at: u64, datagram: &[u8]| {

@@ -14,7 +14,7 @@ fn rotated(numbers: impl IntoIterator<Item = u32>) -> KeyRing {
 }
 
 #[test]
-fn a_peer_that_was_away_for_one_rotation_is_heard_and_for_two_is_counted() {
+fn a_peer_is_accepted_one_key_rotation_behind_but_not_two() {
     let (mut peer, mut opener) = (sealer(1), opener());
     assert!(open(&mut opener, &sealed(&mut peer, b"before")).is_ok());
     opener.rekey(&rotated([1, 2]));
@@ -28,7 +28,7 @@ fn a_peer_that_was_away_for_one_rotation_is_heard_and_for_two_is_counted() {
 }
 
 #[test]
-fn a_node_that_was_away_hears_that_it_has_missed_a_key() {
+fn a_missed_rotation_is_reported_as_a_newer_key() {
     let (mut peer, mut opener) = (sealer(1), opener());
     peer.rekey(&rotated([1, 2])).expect("rekeyed");
     assert_eq!(open(&mut opener, &sealed(&mut peer, b"new key")), Err(Refusal::NewerKey));
@@ -37,7 +37,7 @@ fn a_node_that_was_away_hears_that_it_has_missed_a_key() {
 }
 
 #[test]
-fn while_a_key_is_handed_out_everybody_hears_everybody() {
+fn no_datagram_is_rejected_during_key_distribution() {
     let (mut peer, mut opener) = (sealer(1), opener());
     let mut installed = ring(1);
     installed.install(key(2)).expect("newer");
@@ -54,7 +54,7 @@ fn while_a_key_is_handed_out_everybody_hears_everybody() {
 }
 
 #[test]
-fn replays_stay_refused_over_a_rotation() {
+fn replays_are_rejected_across_a_key_rotation() {
     let (mut peer, mut opener) = (sealer(1), opener());
     let recorded = sealed(&mut peer, b"recorded");
     assert!(open(&mut opener, &recorded).is_ok());
@@ -69,7 +69,7 @@ fn replays_stay_refused_over_a_rotation() {
 
 /// The owner of a stolen key can invent a run of a member that is newer than all real ones.
 #[test]
-fn a_life_that_was_invented_with_a_stolen_key_ends_with_that_key() {
+fn a_run_forged_with_a_stolen_key_ends_when_the_key_is_retired() {
     let (mut peer, mut thief, mut opener) = (sealer(1), sealer(u64::MAX), opener());
     assert!(open(&mut opener, &sealed(&mut thief, b"invented")).is_ok());
     assert_eq!(open(&mut opener, &sealed(&mut peer, b"real")), Err(Refusal::Superseded));

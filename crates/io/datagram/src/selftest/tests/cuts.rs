@@ -22,7 +22,7 @@ fn settled(count: usize, seed: u64) -> World {
 }
 
 #[test]
-fn where_all_works_all_is_multicast_within_seconds_and_stays() {
+fn a_healthy_network_switches_to_multicast_and_stays_there() {
     let mut world = settled(5, 1);
     world.run(120_000);
     assert_eq!(world.changes, []);
@@ -42,7 +42,7 @@ const CUTS: [Cut; 5] = [
 ];
 
 #[test]
-fn every_cut_at_any_moment_falls_back_in_time_touches_nobody_else_and_returns() {
+fn every_cut_falls_back_in_time_on_affected_paths_only_and_recovers() {
     for (cut, expected) in CUTS {
         for phase in 0..8 {
             let mut world = settled(3, phase);
@@ -64,7 +64,7 @@ fn every_cut_at_any_moment_falls_back_in_time_touches_nobody_else_and_returns() 
 
 /// Slowest case: the peer first still confirms multicast, and then none of its messages arrive any more.
 #[test]
-fn a_peer_that_goes_silent_just_before_it_would_deny_is_given_up_in_time() {
+fn fallback_is_timely_when_a_peer_goes_silent_after_confirming() {
     for silence in (0..5_000).step_by(100) {
         let mut world = settled(2, silence);
         world.cut.insert((Multicast, 0, 1));
@@ -76,7 +76,7 @@ fn a_peer_that_goes_silent_just_before_it_would_deny_is_given_up_in_time() {
 }
 
 #[test]
-fn multicast_that_comes_and_goes_is_left_alone_and_a_long_cut_never_waits() {
+fn flapping_multicast_is_dampened_and_a_long_cut_always_falls_back() {
     const MINUTES: Millis = 10;
     for period in [300, 700, 1_500, 3_000, 6_000, 12_000, 30_000] {
         let mut world = settled(2, period);
@@ -100,7 +100,7 @@ fn multicast_that_comes_and_goes_is_left_alone_and_a_long_cut_never_waits() {
 }
 
 #[test]
-fn a_node_whose_multicast_leaves_nowhere_falls_back_alone() {
+fn only_the_node_that_cannot_send_multicast_falls_back() {
     let mut world = settled(12, 3);
     world.cut.extend((1..12).map(|to| (Multicast, 0, to)));
     world.run(FALL_BACK_MILLIS);
@@ -112,7 +112,7 @@ fn a_node_whose_multicast_leaves_nowhere_falls_back_alone() {
 }
 
 #[test]
-fn a_switch_without_any_multicast_leaves_unicast_everywhere() {
+fn a_network_without_multicast_stays_on_unicast() {
     let mut world = World::new(6, 4);
     let all = (0..6).flat_map(|from| (0..6).map(move |to| (Multicast, from, to)));
     world.cut.extend(all);
@@ -122,7 +122,7 @@ fn a_switch_without_any_multicast_leaves_unicast_everywhere() {
 }
 
 #[test]
-fn loss_alone_hardly_ever_falls_back() {
+fn packet_loss_alone_rarely_causes_a_fallback() {
     // There are 20 paths in five minutes. At 10 % loss, five successive losses happen about once in ten minutes.
     for (loss_permille, falls_max) in [(10, 0), (100, 3)] {
         let mut world = settled(5, 5);
@@ -134,7 +134,7 @@ fn loss_alone_hardly_ever_falls_back() {
 }
 
 #[test]
-fn a_node_that_stood_still_blames_nobody() {
+fn a_paused_node_does_not_fall_back_after_resuming() {
     let mut world = settled(3, 6);
     world.frozen.insert(0);
     world.run(20_000);
@@ -148,7 +148,7 @@ fn a_node_that_stood_still_blames_nobody() {
 }
 
 #[test]
-fn what_a_probe_says_counts_only_among_those_who_know_the_same_members() {
+fn probes_confirm_only_between_nodes_with_the_same_member_list() {
     let mut world = settled(3, 7);
     // Echoes confirm multicast too. Without them, and with another list of members on node 2, there are no
     // confirmations.
@@ -162,7 +162,7 @@ fn what_a_probe_says_counts_only_among_those_who_know_the_same_members() {
 }
 
 #[test]
-fn other_multicast_of_a_peer_counts_as_heard() {
+fn other_multicast_traffic_counts_as_a_received_probe() {
     let mut world = settled(2, 8);
     world.cut.insert((Multicast, 0, 1));
     for _ in 0..30 {

@@ -13,7 +13,7 @@ use crate::{limits::PAYLOAD_BYTES_MAX, path::Path};
 use acp_base::{BootInstant, WallTime};
 
 #[test]
-fn clocks_that_differ_are_told_apart_to_the_millisecond_or_two() {
+fn clock_offsets_are_measured_to_within_two_milliseconds() {
     let mut world = World::new(3, 1);
     world.offsets_millis = vec![0, 250, -86_400_000];
     world.run(30_000);
@@ -26,7 +26,7 @@ fn clocks_that_differ_are_told_apart_to_the_millisecond_or_two() {
 }
 
 #[test]
-fn loss_is_seen_as_it_is_by_both_ways() {
+fn loss_is_measured_for_multicast_and_unicast() {
     let mut world = World::new(2, 2);
     world.loss_permille = 100;
     world.run(120_000);
@@ -43,7 +43,7 @@ fn loss_is_seen_as_it_is_by_both_ways() {
 }
 
 #[test]
-fn a_direction_is_named_as_what_it_is() {
+fn a_one_way_cut_is_reported_with_its_direction() {
     let mut world = World::new(2, 3);
     world.cut.insert((Path::Multicast, 0, 1));
     world.run(20_000);
@@ -53,7 +53,7 @@ fn a_direction_is_named_as_what_it_is() {
 }
 
 #[test]
-fn a_node_sends_the_same_however_many_there_are() {
+fn multicast_rate_is_constant_and_unicast_rate_is_bounded_per_peer() {
     for count in [5, 40] {
         let mut world = World::new(count, 4);
         world.run(20_000);
@@ -69,7 +69,7 @@ fn a_node_sends_the_same_however_many_there_are() {
 }
 
 #[test]
-fn with_more_members_than_take_part_traffic_and_sizes_keep_their_bounds() {
+fn traffic_and_sizes_stay_bounded_above_the_member_limit() {
     let at = |millis| ClockReading { boot: BootInstant::from_millis(millis), wall: WallTime(millis) };
     let members: Vec<_> = (0..MEMBERS_MAX + 500).map(uid).collect();
     let mut test = SelfTest::new(uid(0), at(0).boot, Duration::ZERO);
@@ -92,7 +92,7 @@ fn with_more_members_than_take_part_traffic_and_sizes_keep_their_bounds() {
 }
 
 #[test]
-fn a_peer_that_asks_too_often_is_answered_now_and_then() {
+fn echo_replies_are_rate_limited() {
     let at = |millis| ClockReading { boot: BootInstant::from_millis(millis), wall: WallTime(millis) };
     let mut test = SelfTest::new(uid(0), at(0).boot, Duration::ZERO);
     let mut out = Vec::new();
@@ -106,7 +106,7 @@ fn a_peer_that_asks_too_often_is_answered_now_and_then() {
 }
 
 #[test]
-fn who_is_a_member_no_more_is_forgotten_and_begins_anew() {
+fn a_removed_member_is_forgotten_and_starts_fresh_when_added_again() {
     let mut world = World::new(3, 5);
     world.run(10_000);
     assert_eq!(world.mode(0, 1), Mode::Multicast);
@@ -118,7 +118,7 @@ fn who_is_a_member_no_more_is_forgotten_and_begins_anew() {
 }
 
 #[test]
-fn who_is_heard_and_does_not_hear_is_asked_first() {
+fn a_peer_with_one_way_multicast_is_probed_first() {
     let at = |millis| ClockReading { boot: BootInstant::from_millis(millis), wall: WallTime(millis) };
     let members: Vec<_> = (0..60).map(uid).collect();
     let mut test = SelfTest::new(uid(0), at(0).boot, Duration::ZERO);
@@ -130,7 +130,7 @@ fn who_is_heard_and_does_not_hear_is_asked_first() {
 }
 
 #[test]
-fn a_narrow_way_is_told_apart_from_loss_and_costs_little() {
+fn a_small_path_mtu_is_distinguished_from_packet_loss() {
     let mut world = World::new(5, 6);
     world.loss_permille = 100;
     world.run(60_000);

@@ -96,7 +96,7 @@ secrets: {password: {environment: FROM_FILE}}
 }
 
 #[test]
-fn conditions_timing_and_unnamed_volumes_are_those_of_docker() {
+fn conditions_health_checks_and_anonymous_volumes_match_docker() {
     let compose = "
 services:
   db: {image: x, volumes: [/var/cache], healthcheck: {test: x, interval: 0s, start_period: 20s, start_interval: 2s, retries: 0}}
@@ -130,7 +130,7 @@ fn local_data_is_copied_only_to_new_disks() {
 }
 
 #[test]
-fn what_cannot_work_is_refused_with_the_alternative() {
+fn unsupported_compose_files_are_rejected_with_a_hint() {
     let holder = json!({"node": "n1", "disks": {"v": {"volume": "shop-v"}}, "notes": {"tags": {"stack": "shop"}}});
     let existing = [(Kind::System, "shop-old", holder), (Kind::System, "shop-mine", json!({"node": "n1"}))];
     for (services, reason) in [
@@ -160,7 +160,7 @@ fn what_cannot_work_is_refused_with_the_alternative() {
 }
 
 #[test]
-fn no_other_service_loses_its_data() {
+fn services_of_unselected_profiles_and_other_projects_are_protected() {
     let system = |notes: Value| [(Kind::System, "shop-db", json!({"node": "n1", "notes": notes}))];
     let file = ("compose.yaml", "services: {web: {image: x}, db: {image: x, profiles: [db]}}");
     let (own, prune) = (system(json!({"tags": {"stack": "shop"}})), Some(Prune::Data));
