@@ -121,7 +121,7 @@ fn moves_at_once(cluster: &Cluster) -> Result<()> {
     count(cluster, NodeId::N1)?;
     let (points, started) = (Failpoints::open(cluster.layout(NodeId::N1))?, "hypervisor.floating.started");
     points.arm(started, Mode::Errors, 1)?;
-    cluster.run(NodeId::N1, &["system", "set", NAME, "--floating"])?;
+    cluster.run(NodeId::N1, &["system", "set", NAME, "--floating", "--no-wait"])?;
     wait_for(started, LIMIT, || if points.has_fired(started) { Ok(()) } else { Err("not yet") })?;
     cluster.run(NodeId::N1, &["system", "move", NAME, "n2"])?;
     wait_for("the guest to count on n2, and the log to know that it runs", LIMIT, || {

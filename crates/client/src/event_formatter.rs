@@ -130,8 +130,8 @@ impl EventFormatter {
                 match (report, intent) {
                     (None, PowerIntent::On) => format!("requested the start of system {system}"),
                     (None, PowerIntent::Off) => format!("requested the stop of system {system}"),
-                    (Some(_), PowerIntent::On) => format!("system {system}: its node keeps it on"),
-                    (Some(_), PowerIntent::Off) => format!("system {system}: its node keeps it off"),
+                    (Some(_), PowerIntent::On) => format!("system {system}: set to run"),
+                    (Some(_), PowerIntent::Off) => format!("system {system}: set to stay off"),
                 }
             }
             Action::Rename { kind, uid, name } => {

@@ -99,6 +99,7 @@ impl<'a> Systems<'a> {
         self,
         name: &Name,
         method: &str,
+        hold: bool,
         within: Duration,
         failure: Failure,
     ) -> Result<(), Failure> {
@@ -109,6 +110,8 @@ impl<'a> Systems<'a> {
             _ => return Err(failure),
         };
         let system = match self.get(name).await {
+            // Only its node changes the hold of a container.
+            Ok(system) if power == PowerIntent::On && system.runtime.hold != hold => return Err(failure),
             Ok(system) if system.spec["floating"] == true => system,
             // Return the original error, not the error of this lookup.
             Ok(_) | Err(_) => return Err(failure),

@@ -23,6 +23,7 @@ use acp_wire_model::{
     message::{EVENT, Message},
     object::Facet,
     pipeline::PipelineState,
+    section::{SECTIONS, section},
 };
 use serde_json::{Value, json};
 use tokio::time::interval;
@@ -202,7 +203,16 @@ async fn to_message(event: &Event, formatter: &mut EventFormatter) -> Message {
             (body["kind"], body["uid"], body["name"]) = (json!(kind), json!(uid), json!(name));
         }
         if let Action::Update { patch, .. } = &entry.action {
-            body["fields"] = patch.as_object().into_iter().flat_map(|fields| fields.keys().cloned()).collect();
+            let keys = |prefix: &str, fields: &Value| -> Vec<String> {
+                fields
+                    .as_object()
+                    .into_iter()
+                    .flat_map(|fields| fields.keys())
+                    .map(|key| format!("{prefix}{key}"))
+                    .collect()
+            };
+            let inner = SECTIONS.into_iter().flat_map(|path| keys(&format!("{path}."), section(patch, path)));
+            body["fields"] = keys("", patch).into_iter().chain(inner).collect();
         }
     }
     if let Some(reason) = &event.refused {

@@ -4,6 +4,7 @@ use acp_wire_model::{
     Kind,
     notes::{NOTES, Notes},
     resource::KindInfo,
+    section::SECTIONS,
 };
 use serde_json::{Value, json};
 use zlink::{idl::Type, introspect::Type as _};
@@ -169,12 +170,17 @@ fn attributes(about: &KindInfo, prefix: &str, ty: &Type<'_>) -> Vec<Attribute> {
     let attributes = fields.map(|field| {
         let (name, path) = (field.name().to_string(), format!("{prefix}{}", field.name()));
         let comments: Vec<&str> = field.comments().map(|comment| comment.text().trim()).collect();
+        let is_section = |set: &str| SECTIONS.contains(&path.as_str()) && set.starts_with(&format!("{path}."));
         Attribute {
             field: name.clone(),
             name,
             about: comments.join(" "),
             shape: shape(about, &path, field.ty()),
-            origin: if about.server_set.contains(&path.as_str()) { Origin::ServerSet } else { Origin::Optional },
+            origin: if about.server_set.iter().any(|set| *set == path || is_section(set)) {
+                Origin::ServerSet
+            } else {
+                Origin::Optional
+            },
             is_secret: about.kind.secrets().contains(&path.as_str()),
         }
     });

@@ -75,7 +75,8 @@ pub(crate) fn plan(
                 let (path, given, old) = (below(&one.field), &config[&one.name], &prior[&one.name]);
                 let value = match one.origin {
                     Origin::ServerSet | Origin::Computed if given.is_null() => {
-                        let is_open = prior.is_null() || (one.origin == Origin::ServerSet && may_change(&path));
+                        let is_open = prior.is_null()
+                            || (one.origin == Origin::ServerSet && changes(&one.shape, &path, old, may_change));
                         if is_open { unknown() } else { old.clone() }
                     }
                     _ => plan(&one.shape, &path, given, old, may_change),
@@ -91,6 +92,16 @@ pub(crate) fn plan(
         (Shape::Size, _) if size(config).is_some() && size(config) == size(prior) => prior.clone(),
         _ => config.clone(),
     }
+}
+
+/// Returns whether an omitted field that the cluster sets may get another value. A section does if it has other fields than
+/// those, because they return to their defaults.
+fn changes(shape: &Shape, path: &str, prior: &Value, may_change: &dyn Fn(&str) -> bool) -> bool {
+    let Shape::Object(all) = shape else { return may_change(path) };
+    all.iter().any(|one| match one.origin {
+        Origin::ServerSet => may_change(&format!("{path}.{}", one.field)),
+        _ => !prior[&one.name].is_null(),
+    })
 }
 
 /// Returns the planned state with the values of the object in place of the unknown ones.

@@ -6,7 +6,8 @@
 //!
 //! | input | log | node |
 //! |---|---|---|
-//! | start, stop or shutdown | new intent; generation + 1 | [`PowerAction::Follow`] |
+//! | start or stop while the node does not answer | new intent; generation + 1 | [`PowerAction::Follow`] |
+//! | start, stop or shutdown on the node | takes the report for the newest generation | [`NodePower::after_own_request`] |
 //! | the guest powers off; a start or shutdown fails; a stop without quorum | takes the report; same generation | [`PowerAction::Report`] |
 //! | crash, lost lease, preemption, restart of guest, daemon or host | | no change |
 //! | pinned becomes floating | `off`; same generation | reports, if the system runs |
@@ -56,8 +57,8 @@ impl NodePower {
         }
     }
 
-    /// Returns the state after the log has numbered a request that this node has already begun. The intent stays,
-    /// because the request may have failed since.
+    /// Returns the state after the log has recorded a request to this node, which replaces all earlier ones. The intent
+    /// stays, because the request may have failed since.
     #[must_use]
     pub fn after_own_request(self, log: Power) -> Self {
         Self { observed: self.observed.max(Some(log.generation)), ..self }

@@ -132,7 +132,11 @@ async fn ask(
     let call = async |acp: &Connection| match call(session, acp, method, &body).await {
         // If `acp` is this node itself, there is no other node to ask.
         Err(failure) if acp.node().is_some() => {
-            let elsewhere = session.acp().systems().request_power_in_log(&system, method.name, patience, failure).await;
+            let elsewhere = session
+                .acp()
+                .systems()
+                .request_power_in_log(&system, method.name, body["hold"] == true, patience, failure)
+                .await;
             elsewhere.map(|()| json!({}))
         }
         replied => replied,

@@ -85,11 +85,12 @@ where
     M: Method<Request: AsRef<Name> + Clone + Sync, Reply = StartedJob>,
 {
     let (cluster, name) = (call.acp(), request.as_ref().clone());
+    let hold = serde_json::json!(request)["hold"] == true;
     let (call, started) = call.ask_of_system::<M>(&name, request).await;
     let started = match started {
         Ok(started) => started,
         Err(failure) => {
-            cluster.systems().request_power_in_log(&name, M::NAME, ELSEWHERE_MAX, failure).await?;
+            cluster.systems().request_power_in_log(&name, M::NAME, hold, ELSEWHERE_MAX, failure).await?;
             StartedJob::default()
         }
     };

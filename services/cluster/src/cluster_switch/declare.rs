@@ -44,8 +44,11 @@ pub(super) async fn declare(
     let there = candidate.state();
     declared.taken =
         count(known.on_node(name).filter(|record| there.get(record.uid).is_some_and(|it| it.nodes.is_on(name))));
+    // The hub checks all entries of a batch before it applies one, so the runtime state follows in later batches.
+    let mut states = Vec::new();
     for action in known.bring(name, there) {
         match &action {
+            Action::Update { runtime: Some(_), .. } => states.push(action),
             Action::Create { uid, kind, name, .. } if is_same && !there.has_departed(*uid) => {
                 declared.orphans.push(format!("{kind} {:?} no longer exists in the cluster", name.as_str()));
             }
@@ -64,6 +67,18 @@ pub(super) async fn declare(
             match ordered.refused {
                 None => declared.taken += 1,
                 Some(refusal) => declared.orphans.push(format!("{what}: {}", refusal.message)),
+            }
+        }
+    }
+    candidate.reach(last).await?;
+    states.retain(|action| matches!(action, Action::Update { uid, .. } if candidate.state().get(*uid).is_some()));
+    for batch in batches(&actor, states)? {
+        let entries = batch.iter().map(|(proposal, _)| proposal.clone()).collect();
+        let reply = candidate.service(client).deadline(ORDER_MAX).call::<Propose>(ProposeRequest { entries }).await?;
+        for (ordered, (_, object)) in reply.outcomes.into_iter().map(settled).zip(batch) {
+            last = last.max(ordered.index);
+            if let Some(refusal) = ordered.refused {
+                tracing::warn!(object, %refusal, "the cluster has not accepted the runtime state of an object");
             }
         }
     }

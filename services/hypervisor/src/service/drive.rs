@@ -128,7 +128,7 @@ impl Owner {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let parts = (step == Step::SpawnQemu).then(|| entry.gathered.take()).flatten();
         let system = Subject {
-            is_held: entry.is_held(),
+            is_held: entry.is_run_held,
             uid,
             name: entry.name.clone(),
             // The spec of a run does not change while it starts.

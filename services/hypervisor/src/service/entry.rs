@@ -88,6 +88,8 @@ pub(crate) struct Entry {
     pub(crate) plugging: HotplugState,
     /// Spec with which the current or last run was started.
     pub(crate) started: Option<SystemSpec>,
+    /// Whether that run is on hold.
+    pub(crate) is_run_held: bool,
     /// Two tasks at most: the current one and the one that it replaces.
     pub(crate) tasks: Vec<TaskJob>,
     /// Operations in progress, apart from those of the state machine.
@@ -192,6 +194,7 @@ impl Entry {
             disks: Disks::default(),
             plugging: HotplugState::default(),
             started: record.started,
+            is_run_held: record.is_run_held,
             tasks: Vec::new(),
             active: Vec::new(),
             due: BTreeMap::new(),
@@ -258,6 +261,7 @@ impl Entry {
             program_end: if self.spec.is_container() && !durable.is_on() { self.said.clone() } else { String::new() },
             made: self.made.clone(),
             started: self.started.clone(),
+            is_run_held: self.is_run_held,
             leased: self.leased,
             still: self.still.clone(),
             leaves: self.leaves.clone(),
@@ -275,9 +279,9 @@ impl Entry {
     pub(crate) fn begins_run(&mut self, effects: &[Effect]) -> bool {
         let begins = effects.iter().any(|effect| matches!(effect, Effect::Perform { step: Step::TakeLease, .. }));
         let next = begins.then(|| self.next_run());
-        let is_other = begins && self.started != next;
+        let is_other = begins && (self.started != next || self.is_run_held != self.is_held());
         if is_other {
-            self.started = next;
+            (self.started, self.is_run_held) = (next, self.is_held());
         }
         let was_still = begins && self.still.take().is_some();
         is_other || was_still
@@ -306,7 +310,8 @@ impl Entry {
 
     /// Lists the changed fields that need a restart.
     pub(crate) fn fixed(&self) -> Vec<String> {
-        self.spec.restart_reasons(self.run())
+        let hold = (self.is_run_held != self.is_held()).then(|| "hold".to_owned());
+        self.spec.restart_reasons(self.run()).into_iter().chain(hold).collect()
     }
 
     /// Lists the changed parts that the running guest does not have yet.

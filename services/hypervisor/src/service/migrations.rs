@@ -90,7 +90,7 @@ impl Owner {
 
     fn migration_plan(&self, entry: &Entry, to: Name) -> MigrationPlan {
         let system = Subject {
-            is_held: entry.is_held(),
+            is_held: entry.is_run_held,
             uid: entry.uid,
             name: entry.name.clone(),
             spec: entry.spec.clone(),

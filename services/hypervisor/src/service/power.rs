@@ -1,7 +1,7 @@
 //! Performs the actions of [`acp_core_system::power`], which keep the power intent of floating systems in the log.
 //!
-//! **Invariant**: a request takes effect on this node before the log numbers it, so that a stop needs no quorum. In
-//! between, the log is neither followed nor updated.
+//! **Invariant**: this node never raises the generation. Its own requests take effect at once, and reach the log as
+//! reports. So a stop needs no quorum, and an entry that arrives late is never followed.
 
 use std::time::Duration;
 
@@ -12,8 +12,9 @@ use acp_core_system::{
     work::{Admission, Work},
 };
 use acp_io_failpoint::point;
+use acp_io_rpc::ServiceClient;
 use acp_wire_api::{
-    cluster::{Get, GetRequest, ReportPower, ReportPowerRequest, RequestPower, RequestPowerRequest},
+    cluster::{Get, GetRequest, ReportPower, ReportPowerRequest},
     jobs::StartedJob,
 };
 use acp_wire_model::{Kind, runtime::Power, system::PowerIntent};
@@ -23,6 +24,9 @@ use crate::service::entry::{Entry, StartedReply};
 
 /// Time that a request waits for the log. An election takes a second or two.
 const REQUEST_MAX: Duration = Duration::from_secs(5);
+
+/// Number of reports for one request. Another one is only needed after a request through another node.
+const REPORTS_MAX: usize = 3;
 
 /// Progress of keeping the power intent in the log.
 #[derive(Debug, Default)]
@@ -51,7 +55,7 @@ impl PowerSync {
 /// Result of a call to the log.
 #[derive(Debug)]
 pub(crate) enum PowerReply {
-    /// The log has numbered a request, or has failed to. The caller still waits for `started`.
+    /// The log has recorded a request to this node, or has failed to. The caller still waits for `started`.
     Request { result: Result<Power, Failure>, started: StartedJob, reply: StartedReply },
     /// The log has accepted a report, and has this state; `None`: the report has failed.
     Report(Option<Power>),
@@ -62,6 +66,15 @@ pub(crate) enum PowerReply {
 impl Entry {
     fn node_power(&self) -> NodePower {
         NodePower { intent: self.system.durable().power, observed: self.power.observed }
+    }
+
+    /// Applies an accepted report to the known state of the log, so that it is not sent again until the replica has it.
+    fn note_report(&mut self, power: Power) {
+        self.runtime
+            .power
+            .iter_mut()
+            .filter(|known| known.generation == power.generation)
+            .for_each(|known| *known = power);
     }
 
     /// Returns the next action for a floating system that is idle.
@@ -130,7 +143,7 @@ impl Owner {
             return drop(reply.send(self.begin_task(uid, task, by)));
         };
         entry.power.requests += 1;
-        let cluster = self.client.service("cluster").by(&by).deadline(REQUEST_MAX);
+        let (cluster, observed) = (self.client.service("cluster").by(&by), entry.power.observed.unwrap_or_default());
         let started = match self.begin_task(uid, task, by) {
             Ok(started) => started,
             Err(failure) => {
@@ -139,11 +152,9 @@ impl Owner {
             }
         };
         self.call_log(uid, async move {
-            let request = async {
-                may_fail(intent)?;
-                cluster.call::<RequestPower>(RequestPowerRequest { name: uid.to_string(), intent }).await
-            };
-            PowerReply::Request { result: request.await, started, reply }
+            let late = |_elapsed| Failure::unavailable(format!("the log has not answered within {REQUEST_MAX:?}"));
+            let result = tokio::time::timeout(REQUEST_MAX, record_request(&cluster, uid, intent, observed)).await;
+            PowerReply::Request { result: result.map_err(late).flatten(), started, reply }
         });
     }
 
@@ -161,8 +172,11 @@ impl Owner {
                 if let Some(entry) = entry {
                     entry.power.requests = entry.power.requests.saturating_sub(1);
                     if let Ok(power) = result {
-                        entry.power.observed = entry.node_power().after_own_request(power).observed;
-                        self.save_now(uid);
+                        entry.note_report(power);
+                        let observed = entry.node_power().after_own_request(power).observed;
+                        if std::mem::replace(&mut entry.power.observed, observed) != observed {
+                            self.save_now(uid);
+                        }
                     }
                 }
                 // The code says that the system is pinned by now.
@@ -181,13 +195,7 @@ impl Owner {
                 entry.power.is_calling = false;
                 // A failed report is repeated after the next measurement.
                 let Some(power) = power else { return };
-                // Otherwise the report would be sent again until the replica has it.
-                entry
-                    .runtime
-                    .power
-                    .iter_mut()
-                    .filter(|known| known.generation == power.generation)
-                    .for_each(|known| *known = power);
+                entry.note_report(power);
             }
             (PowerReply::Read { power, observed }, Some(entry)) => {
                 entry.power.is_calling = false;
@@ -215,13 +223,36 @@ impl Owner {
             let Some(entry) = self.entries.get_mut(&uid).filter(waits) else { continue };
             entry.power.is_calling = true;
             let (cluster, observed) = (self.client.service("cluster"), entry.power.observed);
-            self.call_log(uid, async move {
-                let request = GetRequest { linearizable: true, local: Some(true), ..GetRequest::of(Kind::System, uid) };
-                let power = cluster.call::<Get>(request).await.ok().and_then(|reply| reply.object.runtime.power);
-                PowerReply::Read { power, observed }
-            });
+            self.call_log(
+                uid,
+                async move { PowerReply::Read { power: read_power(&cluster, uid).await.ok(), observed } },
+            );
         }
     }
+}
+
+/// Records a request to this node in the log. It replaces earlier requests that the node has not received yet.
+async fn record_request(
+    cluster: &ServiceClient,
+    uid: Uid,
+    intent: PowerIntent,
+    mut observed: u64,
+) -> Result<Power, Failure> {
+    may_fail(intent)?;
+    let mut reports = 1;
+    loop {
+        match cluster.call::<ReportPower>(ReportPowerRequest { uid, intent, observed }).await {
+            Err(failure) if failure.code == Code::Conflict && reports < REPORTS_MAX => reports += 1,
+            result => return result.map(|_empty| Power { intent, generation: observed }),
+        }
+        observed = read_power(cluster, uid).await?.generation;
+    }
+}
+
+/// Reads the power intent that a quorum confirms.
+async fn read_power(cluster: &ServiceClient, uid: Uid) -> Result<Power, Failure> {
+    let request = GetRequest { linearizable: true, local: Some(true), ..GetRequest::of(Kind::System, uid) };
+    Ok(cluster.call::<Get>(request).await?.object.runtime.power.unwrap_or(Power::NEW))
 }
 
 /// Lets a test interrupt the service after a guest has started, and before the log knows that.

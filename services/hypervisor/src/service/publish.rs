@@ -145,7 +145,7 @@ impl Owner {
             pid,
             accelerator: accelerator.map(|accelerator| accelerator.name().to_owned()),
             healthy: entry.is_healthy.filter(|_| runs),
-            is_held: runs && entry.is_held(),
+            is_held: runs && entry.is_run_held,
             restarts: if runs { entry.restarts } else { 0 },
             oom_kills: if runs { u32::try_from(entry.oom_kills).unwrap_or(u32::MAX) } else { 0 },
             since_ms: entry.since.0,

@@ -140,7 +140,7 @@ impl Owner {
         let spec = if is_running { entry.run().clone() } else { entry.next_run() };
         let (made, reverts, replicas) = (entry.made.clone(), entry.reverts.clone(), entry.replicas.clone());
         let system = Subject {
-            is_held: entry.is_held(),
+            is_held: entry.is_run_held,
             uid,
             name: name.clone(),
             spec,

@@ -5,11 +5,12 @@ use std::time::Duration;
 use acp_base::{Code, Failure, Uid};
 use acp_core_lease::Fact;
 use acp_wire_api::hypervisor::{
-    MoveSystem, MoveSystemRequest, StartSystem, StopSystem, TakeSnapshot, TakeSnapshotRequest,
+    MoveSystem, MoveSystemRequest, ShutdownSystem, ShutdownSystemRequest, StartSystem, StopSystem, TakeSnapshot,
+    TakeSnapshotRequest,
 };
 use acp_wire_model::{
     Kind,
-    entry::Action,
+    entry::{Action, PowerReport},
     system::{PowerIntent, SystemState},
 };
 use serde_json::json;
@@ -253,7 +254,7 @@ async fn a_stop_without_the_log_takes_effect_and_is_reported_later() {
     let mut node = Node::with_shared_pool().await;
     let uid = floating(&node).await;
     node.act::<StartSystem>().await.expect("it starts");
-    node.world.hold("RequestPower");
+    node.world.hold("ReportPower");
     let stopped = node.begin::<StopSystem>().await.expect("it needs no quorum");
     assert!(stopped.notes.concat().contains("only this node has the request"), "{stopped:?}");
     node.die().await;
@@ -271,7 +272,8 @@ async fn a_request_is_not_followed_again_after_a_restart() {
     node.wait_for_state(uid, SystemState::Running).await;
     assert_eq!(node.read_record(uid)["observed_generation"], 1);
     let before = node.world.cluster.save();
-    node.act::<StopSystem>().await.expect("it stops");
+    node.request_power(uid, PowerIntent::Off);
+    node.wait_for_state(uid, SystemState::Stopped).await;
     node.die().await;
     // The log is restored from a backup that does not have the stop.
     node.world.cluster.restore(before);
@@ -280,4 +282,20 @@ async fn a_request_is_not_followed_again_after_a_restart() {
     assert_eq!(node.world.count("SpawnUnit qemu"), 1);
     node.request_power(uid, PowerIntent::On);
     node.wait_for_state(uid, SystemState::Running).await;
+}
+
+#[tokio::test]
+async fn a_failed_shutdown_that_reaches_the_log_late_does_not_cut_the_power() {
+    let node = Node::with_shared_pool().await;
+    let uid = floating(&node).await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.world.hold("ReportPower");
+    let request = ShutdownSystemRequest { name: name(), within_ms: Some(1), force: false };
+    node.call::<ShutdownSystem>(request).await.expect("it begins");
+    node.wait_for_status(uid, |status| status.job.is_none() && status.intent == PowerIntent::On).await;
+    let report = Some(PowerReport { node: HERE, observed: 0 });
+    node.world.cluster.order(Action::Power { system: uid, intent: PowerIntent::Off, report }).expect("it is current");
+    node.world.release();
+    node.wait("the log to be corrected", |node| node.system(uid).runtime.is_on()).await;
+    assert!(!node.world.was_called("RemoveUnit"), "the guest was left alone");
 }

@@ -6,6 +6,7 @@
 use acp_base::Name;
 use acp_wire_model::{
     Kind, merge,
+    resource::Claim,
     runtime::{Power, Runtime},
     system::{PowerIntent, SystemSpec},
 };
@@ -42,7 +43,17 @@ pub(crate) fn complete(
     if let Some(Spec::System(before)) = old.map(|old| &old.spec) {
         follow_disk_moves(&new.name, before, spec, runtime)?;
         if before.node != spec.node {
-            runtime.power = runtime.power.map(Power::after_failover);
+            runtime.power = runtime.power.map(|power| state.in_epoch(power.after_failover()));
+        }
+    }
+    for (pool, volume) in runtime.stale_volumes(spec) {
+        if let Some(holder) =
+            state.claims().holder(&Claim::Volume(pool.clone(), volume.clone())).filter(|holder| *holder != new.uid)
+        {
+            return Err(Refusal::invalid(format!(
+                "runtime: the volume {pool}/{volume} belongs to {}",
+                state.describe(holder)
+            )));
         }
     }
     if spec.floating {

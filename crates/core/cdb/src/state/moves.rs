@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use acp_base::{Code, Name, Uid};
-use acp_wire_model::{Kind, entry::NodeStanding, runtime::Power, snapshot::FrozenVolume};
+use acp_wire_model::{Kind, entry::NodeStanding, snapshot::FrozenVolume};
 use serde_json::{Value, json};
 
 use super::{EntryEffects, Record, State};
@@ -66,7 +66,7 @@ impl State {
         }
         let mut new = moved(value, spec);
         if !is_migration {
-            new.runtime.power = new.runtime.power.map(Power::after_failover);
+            new.runtime.power = new.runtime.power.map(|power| self.in_epoch(power.after_failover()));
         }
         Ok(self.put(new))
     }

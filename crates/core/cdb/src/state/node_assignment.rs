@@ -68,7 +68,17 @@ impl State {
                     *nodes = Some(others.into_iter().collect());
                 }
             });
+            let moved = renamed.iter().fold(moved, |moved, (kind, from, to)| moved.rename_in_runtime(*kind, from, to));
             if let Some(there) = into.get(uid) {
+                // An interrupted join has created the system without its runtime state.
+                if kind == Kind::System
+                    && there.nodes.is_only(node)
+                    && into.cluster() != self.cluster()
+                    && there.runtime.is_empty()
+                {
+                    actions.extend(recreation(moved).into_iter().skip(1));
+                    continue;
+                }
                 // If the other log has this system on a different node, it has been moved there.
                 if kind != Kind::System && !there.nodes.is_on(node) {
                     let patch = match &moved.spec {
@@ -84,7 +94,6 @@ impl State {
                 let other = free_name(into, kind, &name, node);
                 renamed.push((kind, std::mem::replace(&mut name, other.clone()), other));
             }
-            let moved = renamed.iter().fold(moved, |moved, (kind, from, to)| moved.rename_in_runtime(*kind, from, to));
             actions.extend(recreation(Record { name, ..moved }));
         }
         actions

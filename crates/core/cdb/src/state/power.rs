@@ -3,12 +3,22 @@
 use std::sync::Arc;
 
 use acp_base::{Code, Uid};
-use acp_wire_model::{Kind, entry::PowerReport, system::PowerIntent};
+use acp_wire_model::{Kind, entry::PowerReport, runtime::Power, system::PowerIntent};
 
 use super::{EntryEffects, Record, State};
 use crate::Refusal;
 
+/// Number of generations of each epoch.
+const GENERATIONS: u64 = 1_000_000_000;
+
 impl State {
+    /// Raises a new generation above those of earlier epochs. After a restore, nodes may have followed generations that
+    /// the log no longer has.
+    pub(crate) fn in_epoch(&self, power: Power) -> Power {
+        let first = self.epoch().map_or(0, |epoch| epoch.number.saturating_sub(1).saturating_mul(GENERATIONS));
+        Power { generation: power.generation.max(first), ..power }
+    }
+
     pub(super) fn change_power(
         &mut self,
         system: Uid,
@@ -21,7 +31,7 @@ impl State {
             return Err(Refusal::precondition(format!("{object} is pinned, so only its node can start or stop it")));
         };
         let power = match report {
-            None => power.after_request(intent),
+            None => self.in_epoch(power.after_request(intent)),
             Some(PowerReport { node, observed }) => {
                 let is_owner = self.get(node).is_some_and(|node| old.nodes.is_only(&node.name));
                 power.after_report(is_owner, intent, observed).ok_or_else(|| {

@@ -90,7 +90,7 @@ impl World {
             // The same request, sent to the owner.
             next.extend(is_settled.then(|| {
                 self.changed(|world| {
-                    world.log.push((power.after_request(intent), owner));
+                    world.log.extend(power.after_report(true, intent, power.generation).map(|power| (power, owner)));
                     world.nodes[owner].record = NodePower { intent, ..record }.after_own_request(world.head().0);
                     world.expected = intent;
                 })

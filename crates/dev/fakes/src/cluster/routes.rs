@@ -10,8 +10,8 @@ use acp_wire_api::{
     cluster::{
         AssignSystem, AssignSystemRequest, Create, CreateRequest, Delete, DeleteReply, DeleteRequest, Get, GetReply,
         GetRequest, GetStatus, List, ListReply, ListRequest, Note, NoteRequest, Publish, PublishReply, PublishRequest,
-        Report, ReportPower, ReportPowerRequest, RequestPower, RequestPowerRequest, Status, Update, UpdateRequest,
-        Watch, WatchChange, WatchEvent, WatchReply, WatchRequest, WriteReply,
+        Report, ReportPower, ReportPowerRequest, Status, Update, UpdateRequest, Watch, WatchChange, WatchEvent,
+        WatchReply, WatchRequest, WriteReply,
     },
 };
 use acp_wire_model::{
@@ -54,12 +54,6 @@ impl ClusterStandIn {
                     reason,
                 },
             )
-        });
-        routes.once::<RequestPower, _>(|own, call| async move {
-            let RequestPowerRequest { name, intent } = call.request;
-            let system = own.object(Kind::System, &name).uid;
-            own.clone().write::<RequestPower>(system, Action::Power { system, intent, report: None }).await?;
-            Ok(own.object(Kind::System, &name).runtime.power.expect("the request was accepted"))
         });
         routes.once::<ReportPower, _>(|own, call| async move {
             let ReportPowerRequest { uid, intent, observed } = call.request;

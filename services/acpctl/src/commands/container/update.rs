@@ -161,7 +161,8 @@ async fn set_images(
     let patch = image.map_or_else(|| json!({}), |image| json!({ "disks": { "root": { "image": image } } }));
     let written =
         session.acp().objects().change_with_runtime(system.uid, patch, json!({ "previous_image": previous })).await?;
-    let version = if written.spec == system.spec { system.version } else { written.index };
+    let is_same = image.is_none_or(|image| system.spec["disks"]["root"]["image"] == image);
+    let version = if is_same { system.version } else { written.index };
     crate::commands::declare::settle(session, Kind::System, system.uid, version, true).await
 }
 
