@@ -124,7 +124,7 @@ const FORMER_NAMES: &str = "why trouble troubles clashes about what here blame o
     lacks_files takes gives taken is_taken taken_total given_total alive_s silent_s coming is_coming gone ending is_kept \
     kept was resting left_version came went by_hand with_node put_back everybody circumstances unanswered newcomer \
     horizon apart together cloud stop_s leftover_in ended_turn Trouble Judgement GiveSystem KeepSystem CarryPart \
-    CarryFirmware Found NoteReplica";
+    CarryFirmware Line Found NoteReplica";
 
 #[test]
 fn no_interface_has_a_former_name() {

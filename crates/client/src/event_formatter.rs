@@ -13,7 +13,7 @@ use acp_wire_api::cluster::{Get, GetAt, GetAtRequest, GetRequest};
 use acp_wire_model::{
     Kind,
     account::AccountChange,
-    entry::{Action, ArmingAct, Entry, LeaseAct, NodeStanding},
+    entry::{Action, ArmingAct, Entry, LeaseAct, NodeVerdict},
     merge,
     resource::CONCEALED,
     system::PowerIntent,
@@ -301,7 +301,7 @@ impl EventFormatter {
 }
 
 /// Describes a change of a member's standing, with the evidence.
-fn verdict_in_words(node: &str, standing: NodeStanding, evidence: &str, omitted: u32) -> String {
+fn verdict_in_words(node: &str, standing: NodeVerdict, evidence: &str, omitted: u32) -> String {
     let left_out = match omitted {
         0 => String::new(),
         1 => ", after 1 unreported change".to_owned(),
@@ -389,7 +389,7 @@ mod tests {
 
     #[test]
     fn a_verdict_is_formatted_with_its_evidence() {
-        let told = |omitted| verdict_in_words("n2", NodeStanding::Down, "no session for 2 s", omitted);
+        let told = |omitted| verdict_in_words("n2", NodeVerdict::Down, "no session for 2 s", omitted);
         assert_eq!(told(0), "node n2 is down: no session for 2 s");
         assert_eq!(told(1), "node n2 is down, after 1 unreported change: no session for 2 s");
         assert_eq!(told(7), "node n2 is down, after 7 unreported changes: no session for 2 s");

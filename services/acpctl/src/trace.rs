@@ -68,7 +68,7 @@ mod tests {
         };
         CallTrace {
             method: "acp.hypervisor.StartSystem",
-            way: vec![hop("n2", "agent", "dialled", 8_042), hop("n2", "hypervisor", "socket", 95)],
+            way: vec![hop("n2", "agent", "new_link", 8_042), hop("n2", "hypervisor", "socket", 95)],
             is_reused,
             answered: Some(Trace { node: "n2".into(), service: "hypervisor".into(), took_us: 1_200 }),
             total: Duration::from_micros(9_999),

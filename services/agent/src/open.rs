@@ -263,7 +263,7 @@ async fn reach(
         let mut stream = dial::stream(member, to, Class::Bulk).await?;
         let opened = open_bulk(&mut stream, &opening, time).await;
         opened.map_err(|error| DialError::of(error, to).failure)?;
-        let hops = vec![hop(&to.name, "agent", "dialled", started)];
+        let hops = vec![hop(&to.name, "agent", "new_link", started)];
         return Ok(OpenConnection {
             end: Destination::Bulk(Box::new(stream)),
             node: to.name.to_string(),

@@ -45,7 +45,7 @@ pub(crate) async fn directly(
         let linked = member.pool.link(member, to, class, tasks, limits.has_other_way);
         let late = |_late| Err(DialError::of(LinkError::TimedOut(crate::millis(time)), to));
         let way = tokio::time::timeout_at(deadline.into(), linked).await.unwrap_or_else(late)?;
-        let first = hop(&to.name, "agent", if way.was_dialled { "dialled" } else { "link" }, started);
+        let first = hop(&to.name, "agent", if way.was_dialled { "new_link" } else { "link" }, started);
         match way.link.open(opening, deadline.saturating_duration_since(Instant::now())).await {
             Ok(conversation) => return Ok(RoutedStream::new(conversation, first)),
             // The link was closed without notice. Nothing was sent on it, so it is safe to connect again.

@@ -105,7 +105,7 @@ fn tags(operations: &[Operation]) -> Vec<utoipa::openapi::Tag> {
 }
 
 fn described(operation: &Operation, place: &OperationPath) -> Documented {
-    let id = if place.names_node { format!("{}OfNode", operation.id) } else { operation.id.to_owned() };
+    let id = if place.names_node { format!("{}OfNode", operation.id) } else { operation.id.clone() };
     let mut builder =
         OperationBuilder::new().operation_id(Some(id)).tag(operation.tag()).summary(Some(&operation.about));
     if let Some(scope) = operation.scope {

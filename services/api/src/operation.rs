@@ -112,7 +112,7 @@ pub(crate) struct Operation {
     pub(crate) verb: Verb,
     /// Path below `/v1`.
     pub(crate) path: &'static str,
-    pub(crate) id: &'static str,
+    pub(crate) id: String,
     pub(crate) about: String,
     /// Further documentation, as sentences.
     pub(crate) details: String,
@@ -142,7 +142,7 @@ impl std::fmt::Debug for Operation {
 
 impl Operation {
     /// Creates an operation. All operations except GET accept the parameter `wait`.
-    pub(crate) fn new<H, F, A>(verb: Verb, path: &'static str, id: &'static str, about: &str, handler: H) -> Self
+    pub(crate) fn new<H, F, A>(verb: Verb, path: &'static str, id: &str, about: &str, handler: H) -> Self
     where
         H: Fn(Call) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
@@ -170,18 +170,12 @@ impl Operation {
     }
 
     /// Creates an operation without responses.
-    pub(crate) fn with_handler(
-        verb: Verb,
-        path: &'static str,
-        id: &'static str,
-        about: &str,
-        handler: Handler,
-    ) -> Self {
+    pub(crate) fn with_handler(verb: Verb, path: &'static str, id: &str, about: &str, handler: Handler) -> Self {
         let wait = (verb != Verb::Get).then_some(&parameter::WAIT);
         Self {
             verb,
             path,
-            id,
+            id: id.to_owned(),
             about: about.to_owned(),
             details: String::new(),
             scope: None,
@@ -199,7 +193,7 @@ impl Operation {
     }
 
     /// Creates an operation that reads (GET).
-    pub(crate) fn get<H, F, A>(path: &'static str, id: &'static str, about: &'static str, handler: H) -> Self
+    pub(crate) fn get<H, F, A>(path: &'static str, id: &str, about: &'static str, handler: H) -> Self
     where
         H: Fn(Call) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
@@ -209,7 +203,7 @@ impl Operation {
     }
 
     /// Creates an action without a body (POST).
-    pub(crate) fn act<H, F, A>(path: &'static str, id: &'static str, about: &'static str, handler: H) -> Self
+    pub(crate) fn act<H, F, A>(path: &'static str, id: &str, about: &'static str, handler: H) -> Self
     where
         H: Fn(Call) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
@@ -219,7 +213,7 @@ impl Operation {
     }
 
     /// Creates an action with a body (POST).
-    pub(crate) fn post<B, H, F, A>(path: &'static str, id: &'static str, about: &'static str, handler: H) -> Self
+    pub(crate) fn post<B, H, F, A>(path: &'static str, id: &str, about: &'static str, handler: H) -> Self
     where
         B: DeserializeOwned + ToSchema,
         H: Fn(Call, B) -> F + Send + Sync + 'static,
@@ -230,7 +224,7 @@ impl Operation {
     }
 
     /// Creates an operation that changes some fields (PATCH).
-    pub(crate) fn patch<B, H, F, A>(path: &'static str, id: &'static str, about: &'static str, handler: H) -> Self
+    pub(crate) fn patch<B, H, F, A>(path: &'static str, id: &str, about: &'static str, handler: H) -> Self
     where
         B: DeserializeOwned + ToSchema,
         H: Fn(Call, B) -> F + Send + Sync + 'static,
@@ -241,7 +235,7 @@ impl Operation {
     }
 
     /// Creates an operation with a body.
-    pub(crate) fn taking<B, H, F, A>(verb: Verb, path: &'static str, id: &'static str, about: &str, handler: H) -> Self
+    pub(crate) fn taking<B, H, F, A>(verb: Verb, path: &'static str, id: &str, about: &str, handler: H) -> Self
     where
         B: DeserializeOwned + ToSchema,
         H: Fn(Call, B) -> F + Send + Sync + 'static,

@@ -21,7 +21,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
-    entry::{Action, ArmingAct, NodeStanding},
+    entry::{Action, ArmingAct, NodeVerdict},
     system::SystemSpec,
 };
 use tokio::{
@@ -241,7 +241,7 @@ fn idle(state: &State) -> Vec<UnleasedSystem> {
             return None;
         }
         let node = state.find(Kind::Node, spec.node.as_str())?.uid;
-        let is_away = matches!(state.verdict(node), NodeStanding::Down | NodeStanding::Unmanaged);
+        let is_away = matches!(state.verdict(node), NodeVerdict::Down | NodeVerdict::Unmanaged);
         let idle = UnleasedSystem { system: record.uid, node, term: lease.map_or(0, |lease| lease.term), is_away };
         Some((turn(spec), idle))
     };
@@ -291,7 +291,7 @@ fn awaits_locks(state: &State, one: UnleasedSystem, now: WallTime) -> bool {
 fn to_order(state: &State, one: UnleasedSystem) -> Option<Order> {
     let (record, from) = (state.get(one.system)?, state.get(one.node)?.name.clone());
     let cause = match state.verdict(one.node) {
-        NodeStanding::Online => format!("node {from} does not run the system"),
+        NodeVerdict::Online => format!("node {from} does not run the system"),
         standing => format!("node {from} is {}", standing.word()),
     };
     Some(Order { name: record.name.clone(), version: record.version, from, cause })

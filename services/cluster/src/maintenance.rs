@@ -23,7 +23,7 @@ use acp_wire_api::{
     framework::{GetBootId, ListUnits, PowerOffHost, RebootHost},
 };
 use acp_wire_model::{
-    entry::NodeStanding,
+    entry::NodeVerdict,
     maintenance::{Maintenance, MaintenanceAction, MaintenanceStep},
     unit::UnitState,
 };
@@ -233,7 +233,7 @@ impl Maintainer {
         if let Some(unit) = units.iter().find(|unit| !unit.name.contains('@') && !is_settled(unit.status.state)) {
             return Ok(Some(format!("service {} is not ready", unit.name)));
         }
-        let is_online = view.node(&self.here()).is_some_and(|node| node.standing == NodeStanding::Online);
+        let is_online = view.node(&self.here()).is_some_and(|node| node.standing == NodeVerdict::Online);
         Ok((!is_online).then(|| "the cluster does not see the node as online".to_owned()))
     }
 

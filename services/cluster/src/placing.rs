@@ -20,7 +20,7 @@ use acp_io_daemon::boot_now;
 use acp_wire_model::{
     Kind,
     cpu_model::CpuModel,
-    entry::NodeStanding,
+    entry::NodeVerdict,
     mapping::MappingStatus,
     node::{NodeStats, NodeStatus},
     notes::Notes,
@@ -222,7 +222,7 @@ fn remember(recent: &mut Recent, system: &System, node: &Name) {
 }
 
 /// Standing of each member, whether it is parked, and whether it is a controller with a vote.
-type Members = BTreeMap<Uid, (NodeStanding, bool, bool)>;
+type Members = BTreeMap<Uid, (NodeVerdict, bool, bool)>;
 
 fn members(state: &State) -> Members {
     let members = state.members().members().iter();
@@ -236,7 +236,7 @@ fn add(view: &mut View, members: &Members, object: &Object) {
     let name = record.name.clone();
     match &record.spec {
         Spec::Node(spec) => {
-            let alone = (NodeStanding::Online, false, false);
+            let alone = (NodeVerdict::Online, false, false);
             let (standing, parked, is_controller) = members.get(&record.uid).copied().unwrap_or(alone);
             view.set_tags(name.clone(), Notes::of(&record.value).tags);
             if let Some(NodeStatus { cpu_model: Some(model), cpu_features, .. }) = said(object, Facet::Status) {
@@ -371,7 +371,7 @@ mod tests {
                 machines: None,
             };
             let node = Node {
-                standing: NodeStanding::Online,
+                standing: NodeVerdict::Online,
                 parked: false,
                 drained: false,
                 is_going_down: false,

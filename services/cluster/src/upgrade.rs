@@ -18,7 +18,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
-    entry::{Action, NodeStanding},
+    entry::{Action, NodeVerdict},
     upgrade::{UPGRADE, UpgradeNodeState, UpgradeSpec, UpgradeState, UpgradeWork},
 };
 use futures_util::{StreamExt as _, stream};
@@ -160,7 +160,7 @@ impl Upgrader {
             work.version = Some(own.version);
         }
         let view = self.node.placer.view().await?;
-        let online = view.nodes().filter(|(name, node)| node.standing == NodeStanding::Online && !skip.contains(name));
+        let online = view.nodes().filter(|(name, node)| node.standing == NodeVerdict::Online && !skip.contains(name));
         let asked: Vec<_> = online.map(|(name, _node)| self.prepare(name.clone(), work.clone())).collect();
         let found = stream::iter(asked).buffer_unordered(FETCHING_MAX).filter_map(std::future::ready).collect().await;
         let (leader, view) = (self.leader().await, self.node.placer.view().await?);

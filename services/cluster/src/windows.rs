@@ -12,7 +12,7 @@ use acp_wire_api::{
     cluster::{BalanceSystem, PlanBalance, PlanBalanceRequest, UpgradeRequest},
     hypervisor::MoveSystemRequest,
 };
-use acp_wire_model::{Kind, entry::NodeStanding, upgrade::RebootPolicy, window::WindowTask};
+use acp_wire_model::{Kind, entry::NodeVerdict, upgrade::RebootPolicy, window::WindowTask};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
@@ -95,7 +95,7 @@ impl WindowRunner {
         let view = node.placer.view().await?;
         if let Some((_opened_ms, window)) = open.due_upgrade(last_spec).filter(|_| *open != self.planned) {
             let absent = view.nodes().filter(|(name, node)| {
-                node.standing != NodeStanding::Online || node.parked || node.drained || !open.maintains(name)
+                node.standing != NodeVerdict::Online || node.parked || node.drained || !open.maintains(name)
             });
             let request = UpgradeRequest {
                 keep_version: true,

@@ -13,7 +13,7 @@ use std::{
 };
 
 use acp_base::{BootInstant, Uid};
-use acp_wire_model::entry::NodeStanding;
+use acp_wire_model::entry::NodeVerdict;
 
 /// Maximum number of entries about one node within [`WINDOW`]. This is enough for two complete failures with their
 /// ends, each with the verdicts isolated, down, unmanaged and online. A node that flaps for a whole day creates at most
@@ -30,7 +30,7 @@ const RETRY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 struct NodeHistory {
     /// Last verdict, or `None` if it is the one in the log.
-    standing: Option<NodeStanding>,
+    standing: Option<NodeVerdict>,
     /// Number of changes since the last entry.
     changes: u32,
     /// Times of the entries within the window.
@@ -41,7 +41,7 @@ struct NodeHistory {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DueAnnouncement {
     pub(crate) node: Uid,
-    pub(crate) standing: NodeStanding,
+    pub(crate) standing: NodeVerdict,
     /// Number of omitted changes before it.
     pub(crate) omitted: u32,
 }
@@ -76,7 +76,7 @@ impl Announcements {
     }
 
     /// Records the new verdict on a node. `logged` is the one in the log.
-    pub(crate) fn changed(&mut self, node: Uid, standing: NodeStanding, logged: NodeStanding) {
+    pub(crate) fn changed(&mut self, node: Uid, standing: NodeVerdict, logged: NodeVerdict) {
         let seen = self.nodes.entry(node).or_default();
         if seen.standing.unwrap_or(logged) != standing {
             seen.changes = seen.changes.saturating_add(1);
@@ -92,7 +92,7 @@ impl Announcements {
         &mut self,
         now: BootInstant,
         most: usize,
-        now_and_logged: impl Fn(Uid) -> Option<(NodeStanding, NodeStanding)>,
+        now_and_logged: impl Fn(Uid) -> Option<(NodeVerdict, NodeVerdict)>,
     ) -> Vec<DueAnnouncement> {
         self.later = None;
         if self.ordering || self.pause.is_some_and(|pause| now < pause) {
@@ -148,7 +148,7 @@ impl Announcements {
 
 #[cfg(test)]
 mod tests {
-    use NodeStanding::{Down, Online};
+    use NodeVerdict::{Down, Online};
 
     use super::*;
 
@@ -161,17 +161,17 @@ mod tests {
     /// A log with one node, and the leader that writes it.
     struct World {
         announcements: Announcements,
-        is: NodeStanding,
-        logged: NodeStanding,
-        entries: Vec<(u64, NodeStanding, u32)>,
+        is: NodeVerdict,
+        logged: NodeVerdict,
+        entries: Vec<(u64, NodeVerdict, u32)>,
     }
 
     impl World {
-        fn new(is: NodeStanding, logged: NodeStanding) -> Self {
+        fn new(is: NodeVerdict, logged: NodeVerdict) -> Self {
             Self { announcements: Announcements::default(), is, logged, entries: Vec::new() }
         }
 
-        fn becomes(&mut self, ms: u64, is: NodeStanding) {
+        fn becomes(&mut self, ms: u64, is: NodeVerdict) {
             self.is = is;
             self.announcements.changed(NODE, is, self.logged);
             self.settle(ms, true);

@@ -321,8 +321,8 @@ impl Owner {
             Request::OneUnit { name, unit } => self.one_unit(name, unit),
             Request::Machine { uid, watch, guest, said, is_stuck, is_looping, is_healthy, restarts } => {
                 if let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.watches == watch) {
-                    (entry.said, entry.is_stuck, entry.is_looping) = (said, is_stuck, is_looping);
-                    (entry.is_healthy, entry.restarts) = (is_healthy, restarts);
+                    (entry.guest.said, entry.guest.is_stuck, entry.guest.is_looping) = (said, is_stuck, is_looping);
+                    (entry.guest.is_healthy, entry.guest.restarts) = (is_healthy, restarts);
                     self.drive(uid, Input::Machine(guest));
                 }
             }

@@ -65,7 +65,7 @@ resource "acp_schedule" "shop" {
 
 resource "acp_pipeline" "shop" {
   name        = "shop"
-  takes       = ["order"]
+  inputs      = ["order"]
   to          = "https://example.org/hush"
   environment = { TOKEN = "hush" }
 }

@@ -177,7 +177,7 @@ fn upgrades(cluster: &Cluster, dir: &Path) -> Result<()> {
         let health = cluster.acpctl(NodeId::N1, &["health"]).map_err(|error| format!("{error:#}"))?.stdout;
         if health.contains("acpctl upgrade resume") { Ok(()) } else { Err(health) }
     })?;
-    says(cluster.run(NodeId::N1, &["--yes", "upgrade", "back"])?, "the rollback of 3 is done")?;
+    says(cluster.run(NodeId::N1, &["--yes", "upgrade", "rollback"])?, "the rollback of 3 is done")?;
     has(["2"; 3])?;
 
     // The quorum needs both other nodes while n3 is offline. It gets the package from them when it is back.

@@ -141,7 +141,7 @@ mod tests {
     use acp_base::{Uid, WallTime};
     use acp_wire_model::{
         Kind,
-        entry::{Action, ArmingAct, NodeStanding},
+        entry::{Action, ArmingAct, NodeVerdict},
     };
     use serde_json::json;
 
@@ -164,8 +164,8 @@ mod tests {
             Action::Update { kind: Kind::System, uid, patch: spec.clone(), runtime: None, if_version: Some(3) },
             Action::Update { kind: Kind::System, uid, patch: spec, runtime: None, if_version: None },
             Action::Delete { kind: Kind::System, uid },
-            Action::Verdict { node: uid, state: NodeStanding::Down, evidence: "x".into(), omitted: 0 },
-            Action::Verdict { node: uid, state: NodeStanding::Online, evidence: String::new(), omitted: 3 },
+            Action::Verdict { node: uid, state: NodeVerdict::Down, evidence: "x".into(), omitted: 0 },
+            Action::Verdict { node: uid, state: NodeVerdict::Online, evidence: String::new(), omitted: 3 },
             Action::Note { kind: Kind::System, uid, text: "started".into() },
             Action::Arming { act: ArmingAct::Disarm { for_ms: 5 } },
             Action::Arming { act: ArmingAct::Vouch { node: uid } },

@@ -114,7 +114,7 @@ const SPARE: Rule = rule("spare", 90, [2, 10]);
 /// No node of a role that another role requires is online.
 const ROLE: Rule = rule("role", 10, [5, 5]);
 /// Packets of a guest are dropped because of their source address.
-const UNHEARD: Rule = rule("unheard", 30, [2, 10]);
+const SPOOFING: Rule = rule("spoofing", 30, [2, 10]);
 /// The clock of a node is wrong.
 const CLOCK: Rule = rule("clock", 60, [2, 10]);
 /// The clock of a node is so wrong that certificates may be invalid.
@@ -153,7 +153,7 @@ impl Bounds {
 
 const MEMORY_PERCENT: Bounds = Bounds { raise: 5.0, end: 10.0 };
 /// The limit is above 0, because a guest may send a few packets with a wrong address while it obtains its own.
-const UNHEARD_PER_S: Bounds = Bounds { raise: 1.0, end: 0.1 };
+const SPOOFING_PER_S: Bounds = Bounds { raise: 1.0, end: 0.1 };
 const CLOCK_MS: Bounds = Bounds { raise: 50.0, end: 25.0 };
 
 /// Maximum difference between two clocks at which certificates are still valid.
@@ -456,13 +456,13 @@ fn off(offset: i64) -> String {
 /// Finds guests whose packets are dropped because they route or share an address without being trusted.
 fn unheard(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
     known.measured.unheard.iter().filter_map(|((uid, node, nic), packets)| {
-        let (system, strength) = (known.subjects.get(uid)?, UNHEARD_PER_S.judge(*packets)?);
+        let (system, strength) = (known.subjects.get(uid)?, SPOOFING_PER_S.judge(*packets)?);
         let text = format!(
             "packets that its guest sends on {nic} from other addresses are dropped; if the guest is a router, or \
              shares an address with others, mark the interface as trusted"
         );
         Some(Finding {
-            rule: UNHEARD,
+            rule: SPOOFING,
             strength,
             kind: Kind::System,
             name: system.name.clone(),

@@ -3,7 +3,7 @@
 use acp_base::{Name, listed};
 use acp_core_placement::{Node, System, View};
 use acp_wire_model::{
-    entry::NodeStanding,
+    entry::NodeVerdict,
     maintenance::{Maintenance, MaintenanceAction},
 };
 
@@ -45,7 +45,7 @@ pub fn quorum_obstacle(view: &View, node: &Name) -> Option<String> {
 pub(crate) fn missing_voters<'a>(view: &'a View, node: &Name) -> Option<Vec<&'a Name>> {
     view.node(node).filter(|node| node.is_controller)?;
     let others = || view.nodes().filter(|(name, other)| *name != node && other.is_controller);
-    let is_absent = |other: &Node| other.standing != NodeStanding::Online || other.is_going_down;
+    let is_absent = |other: &Node| other.standing != NodeVerdict::Online || other.is_going_down;
     let absent: Vec<&Name> = others().filter(|(_name, other)| is_absent(other)).map(|(name, _other)| name).collect();
     let voters = others().count() + 1;
     ((voters - 1 - absent.len()) * 2 <= voters).then_some(absent)

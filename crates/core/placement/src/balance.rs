@@ -12,7 +12,7 @@ use std::{
 };
 
 use acp_base::{Name, by_reason, listed};
-use acp_wire_model::entry::NodeStanding;
+use acp_wire_model::entry::NodeVerdict;
 
 use crate::{Host, System, View, rank, view::Load, what_if::tied};
 
@@ -162,7 +162,7 @@ impl<'a> Round<'a> {
     fn new(Balancer { view, facts }: &'a Balancer) -> Self {
         let nodes = view.loads().filter_map(|(name, node, load)| {
             let is_usable =
-                node.standing == NodeStanding::Online && !(node.parked || node.drained || node.is_going_down);
+                node.standing == NodeVerdict::Online && !(node.parked || node.drained || node.is_going_down);
             Some((name, Usage { host: node.host.filter(|_| is_usable)?, load, cpu: 0 }))
         });
         let mut round = Self { view, facts, nodes: nodes.collect(), apart: BTreeMap::new(), together: BTreeMap::new() };

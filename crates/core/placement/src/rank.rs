@@ -10,7 +10,7 @@ use acp_core_system::{command_line::Accelerator, priority::reservable_cpu};
 use acp_wire_model::{
     Kind,
     cpu_model::CpuModel,
-    entry::NodeStanding,
+    entry::NodeVerdict,
     system::{Priority, SystemSpec},
 };
 
@@ -37,7 +37,7 @@ pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
     );
     let there = view.system(&system.name);
     // Disks cannot be copied from a node that is offline.
-    let is_away = |node: &&Name| view.node(node).is_some_and(|node| node.standing != NodeStanding::Online);
+    let is_away = |node: &&Name| view.node(node).is_some_and(|node| node.standing != NodeVerdict::Online);
     let stranded = there.filter(|there| !there.spec.floating).map(|there| &there.spec.node).filter(is_away);
     let judged = view.loads().map(|(name, node, load)| {
         let own = there.filter(|there| there.spec.node == *name);
@@ -118,7 +118,7 @@ fn judge(
     (name, node, load): (&Name, &Node, Load),
 ) -> Result<Share, RejectReason> {
     match node {
-        Node { standing, .. } if *standing != NodeStanding::Online => return Err(RejectReason::Away(*standing)),
+        Node { standing, .. } if *standing != NodeVerdict::Online => return Err(RejectReason::Away(*standing)),
         Node { parked: true, .. } => return Err(RejectReason::Parked(name.clone())),
         Node { is_going_down: true, .. } => return Err(RejectReason::GoingDown),
         Node { drained: true, .. } => return Err(RejectReason::Drained(name.clone())),

@@ -4,7 +4,7 @@ use std::fmt;
 
 use acp_base::{ByteSize, Name};
 use acp_wire_model::{
-    Kind, cpu_feature::CpuFeature, cpu_model::CpuModel, entry::NodeStanding, machine_type::MachineType,
+    Kind, cpu_feature::CpuFeature, cpu_model::CpuModel, entry::NodeVerdict, machine_type::MachineType,
 };
 
 /// Resources used by all systems of a node, including the one to be placed.
@@ -61,7 +61,7 @@ impl fmt::Display for Share {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RejectReason {
     /// The node is not online.
-    Away(NodeStanding),
+    Away(NodeVerdict),
     /// The node is parked. Contains its name for the command that ends this.
     Parked(Name),
     /// The node is drained. Contains its name for the command that ends this.

@@ -9,7 +9,7 @@ use acp_base::{ByteSize, Name};
 use acp_core_system::command_line::Accelerator;
 use acp_wire_model::{
     Kind,
-    entry::NodeStanding,
+    entry::NodeVerdict,
     resource::BoundedU32,
     system::{Priority, SystemSpec, SystemType},
 };
@@ -30,7 +30,7 @@ fn node(gib: u64) -> Node {
         machines: None,
     };
     Node {
-        standing: NodeStanding::Online,
+        standing: NodeVerdict::Online,
         parked: false,
         drained: false,
         is_going_down: false,
@@ -73,7 +73,7 @@ fn systems_are_spread_in_proportion_to_node_capacity() {
 fn each_rejected_node_has_a_reason() {
     let mut view =
         view(&[("away", 64), ("bare", 64), ("broken", 64), ("drained", 64), ("full", 4), ("new", 64), ("parked", 64)]);
-    view.node_mut(&name("away")).expect("it is there").standing = NodeStanding::Down;
+    view.node_mut(&name("away")).expect("it is there").standing = NodeVerdict::Down;
     view.node_mut(&name("drained")).expect("it is there").drained = true;
     view.node_mut(&name("parked")).expect("it is there").parked = true;
     view.node_mut(&name("new")).expect("it is there").host = None;
@@ -204,7 +204,7 @@ fn a_stopped_system_uses_no_memory_but_affects_ranking() {
 fn a_system_with_local_disks_on_an_offline_node_cannot_be_placed() {
     let mut view = view(&[("n1", 4), ("n2", 4)]);
     view.put(system("web", "n1", 1));
-    view.node_mut(&name("n1")).expect("it is there").standing = NodeStanding::Down;
+    view.node_mut(&name("n1")).expect("it is there").standing = NodeVerdict::Down;
     let ranked = rank(&view, &system("web", "n1", 1));
     assert_eq!(refusals(&ranked), ["n1 is down", "n2 does not have its disks, which are on n1, and n1 is offline"]);
     view.put(with(system("web", "n1", 1), |spec| spec.floating = true));
@@ -270,7 +270,7 @@ fn no_failover_is_predicted_without_control_plane_quorum() {
         view.node_mut(&name(node)).expect("it is there").is_controller = true;
     }
     assert_eq!(homeless(&view, "n1"), [""; 0], "two of three go on");
-    view.node_mut(&name("n3")).expect("it is there").standing = NodeStanding::Down;
+    view.node_mut(&name("n3")).expect("it is there").standing = NodeVerdict::Down;
     assert_eq!(homeless(&view, "n1"), ["db", "web"]);
 }
 

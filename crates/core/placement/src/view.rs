@@ -15,7 +15,7 @@ use acp_wire_model::{
     Kind,
     cpu_feature::CpuFeature,
     cpu_model::CpuModel,
-    entry::NodeStanding,
+    entry::NodeVerdict,
     machine_type::MachineType,
     node_filter,
     resource::{Named, Resource as _},
@@ -41,7 +41,7 @@ pub struct Host {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
     /// Standing of the node in the cluster.
-    pub standing: NodeStanding,
+    pub standing: NodeVerdict,
     /// Whether the node is parked.
     pub parked: bool,
     /// Whether the node is being drained.

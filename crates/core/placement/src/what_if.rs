@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr, sync::Arc};
 
 use acp_base::{ByteSize, Name};
 use acp_wire_model::{
-    entry::NodeStanding,
+    entry::NodeVerdict,
     system::{Priority, SystemSpec},
 };
 
@@ -95,7 +95,7 @@ pub struct Outcome {
 pub fn what_if(view: &View, change: &Change) -> Result<Vec<Outcome>, String> {
     match change {
         Change::LoseAny => {
-            let there = view.nodes().filter(|(_name, node)| node.standing == NodeStanding::Online);
+            let there = view.nodes().filter(|(_name, node)| node.standing == NodeVerdict::Online);
             there.map(|(name, _node)| lose(view.clone(), name)).collect()
         }
         Change::Lose(node) => lose(view.clone(), node).map(|outcome| vec![outcome]),
@@ -106,7 +106,7 @@ pub fn what_if(view: &View, change: &Change) -> Result<Vec<Outcome>, String> {
 
 fn lose(mut view: View, name: &Name) -> Result<Outcome, String> {
     let node = view.node_mut(name).ok_or_else(|| unknown(name))?;
-    node.standing = NodeStanding::Down;
+    node.standing = NodeVerdict::Down;
     let running = view.systems_on(name).filter(|system| system.is_on).cloned();
     let (floating, pinned): (Vec<System>, Vec<System>) = running.partition(|system| system.spec.floating);
     let change = Change::Lose(name.clone());
@@ -123,7 +123,7 @@ fn lose(mut view: View, name: &Name) -> Result<Outcome, String> {
 /// Whether the control plane would still have a majority. Without it, there is no failover, and leases are not renewed.
 fn has_majority(view: &View) -> bool {
     let controllers = || view.nodes().map(|(_name, node)| node).filter(|node| node.is_controller);
-    let online = controllers().filter(|node| node.standing == NodeStanding::Online).count();
+    let online = controllers().filter(|node| node.standing == NodeVerdict::Online).count();
     online * 2 > controllers().count() || controllers().next().is_none()
 }
 

@@ -263,7 +263,7 @@ pub struct Hop {
     pub node: String,
     /// The service that was reached there, for example `agent` or `hypervisor`.
     pub service: String,
-    /// Type of the connection: `socket`, `link` (an existing one), `dialled` (a new one) or `relayed` (through the
+    /// Type of the connection: `socket`, `link` (an existing one), `new_link` (a new one) or `relayed` (through the
     /// control plane, over the connection that the node has opened to it).
     pub transport: String,
     /// Duration in microseconds.

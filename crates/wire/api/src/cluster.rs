@@ -73,7 +73,7 @@ interface! {
     Once AssignSystem(AssignSystemRequest) -> WriteReply, Internal, ["hypervisor"];
     /// Records that a floating system should run or not. Its node follows as soon as it can, or the system fails over.
     /// `off` cuts the power of the guest.
-    Once RequestPower(RequestPowerRequest) -> Power, Operate, ["hypervisor"], system name;
+    Once RequestPower(RequestPowerRequest) -> Power, Operate, [], system name;
     /// Records the power intent that a floating system has on this node.
     Once ReportPower(ReportPowerRequest) -> Empty, Internal, ["hypervisor"];
     /// Gives up deleting the unused copy that the move of a disk has left in a lost pool.
@@ -146,7 +146,7 @@ interface! {
     /// Ends the upgrade early. The current node finishes its turn, and upgraded nodes keep the new version.
     Once AbortUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST abortUpgrade "/upgrade/abort";
     /// Installs the previous package of ACP on all upgraded nodes, one after the other. Updates of hosts stay.
-    Once RollBackUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST rollBackUpgrade "/upgrade/back";
+    Once RollBackUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST rollBackUpgrade "/upgrade/rollback";
     /// Stores a part of a package on this node. After the last part, upgrades can name the package by its SHA-256.
     Once UploadPackage(UploadPackageRequest) -> Empty, Admin, [], node;
     /// Returns a part of a package that this node has.

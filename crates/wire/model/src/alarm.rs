@@ -127,7 +127,7 @@ impl Resource for AlarmSpec {
         ("OBJECT", "/spec/object"),
         ("AT", "/spec/at"),
         ("SINCE", "/spec/since_ms"),
-        ("GONE", "/status/resolved_ms"),
+        ("RESOLVED", "/status/resolved_ms"),
         ("ENDED", "/spec/ended_ms"),
         ("TIMES", "/spec/count"),
         ("NOTIFIED", "/spec/notified"),

@@ -137,7 +137,7 @@ pub enum Action {
     EndEpoch {
         /// The new epoch, with a higher number.
         epoch: EpochId,
-        /// The reason: `recover`, `restore` or `horizon`.
+        /// The reason: `recover` or `restore`.
         reason: String,
     },
     /// Raises the feature level: later entries can use it. Rejected if it is not higher than the current one.
@@ -151,7 +151,7 @@ pub enum Action {
         /// The member.
         node: Uid,
         /// The new verdict.
-        state: NodeStanding,
+        state: NodeVerdict,
         /// The evidence, as a sentence.
         evidence: String,
         /// Number of changes since the last entry about this member that were left out.
@@ -212,7 +212,7 @@ pub struct PowerReport {
 /// Verdict about a member in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum NodeStanding {
+pub enum NodeVerdict {
     /// The member has a session with the control plane. Also the initial value.
     Online,
     /// The member has a session and responds, but the other nodes cannot reach it.
@@ -223,7 +223,7 @@ pub enum NodeStanding {
     Down,
 }
 
-impl NodeStanding {
+impl NodeVerdict {
     /// Returns the name in JSON and text.
     pub const fn word(self) -> &'static str {
         match self {

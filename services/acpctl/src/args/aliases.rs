@@ -33,7 +33,7 @@ const OF_KIND: &[(&str, &str, &[&str])] = &[
     ("volume", "expand", &["resize", "grow"]),
     ("volume", "copy", &["cp"]),
     ("upgrade", "show", &["status"]),
-    ("upgrade", "back", &["rollback", "undo"]),
+    ("upgrade", "rollback", &["back", "undo"]),
     ("upgrade", "abort", &["cancel", "stop"]),
     ("event", "follow", &["watch"]),
 ];

@@ -36,7 +36,7 @@ pub enum UpgradeVerb {
     /// End the upgrade after the current node; upgraded nodes keep the new version
     Abort,
     /// Install the previous version of ACP on all upgraded nodes, one after the other
-    Back(Follow),
+    Rollback(Follow),
     /// Enable the features of the new version once all nodes run it; older versions cannot be used afterwards
     Finish {
         /// Show what would happen and what prevents it, and change nothing

@@ -209,14 +209,14 @@ fn daemon(
     // The framework is not a unit, so its row is based on its own answer.
     let own = health.as_ref().ok().map(|health| json!({ "state": "ready", "pid": health.pid }));
     let (word, note) = match health {
-        Err(_silent) if unit.is_some_and(|unit| unit.status.is_withheld()) => ("withheld", WITHHELD.to_owned()),
+        Err(_silent) if unit.is_some_and(|unit| unit.status.is_withheld()) => ("disabled", WITHHELD.to_owned()),
         Ok(Health { ready: true, reason, .. }) if reason.is_empty() => ("ready", String::new()),
         Ok(Health { ready: true, reason, .. }) => ("degraded", reason),
         Ok(Health { reason, .. }) => ("starting", reason),
         Err(failure) => ("silent", failure.message),
     };
     match word {
-        "ready" | "withheld" => {}
+        "ready" | "disabled" => {}
         "silent" => problems.push(silence(noun, unit, &note)),
         _ if note.is_empty() => problems.push(format!("{noun} is {word}")),
         _ => problems.push(format!("{noun} is {word}: {note}")),
@@ -307,7 +307,7 @@ fn render(node: &Node, services: &str) -> String {
             }
             line("Software:", format!("Linux {}, QEMU {}, cgroups {}", status.kernel, status.qemu, status.cgroups));
         }
-        None if node.services.iter().any(|row| row["name"] == "hypervisor" && row["health"] == "withheld") => {
+        None if node.services.iter().any(|row| row["name"] == "hypervisor" && row["health"] == "disabled") => {
             line("Accelerator:", format!("not known: hypervisor does not run, {WITHHELD}"));
         }
         None => line("Accelerator:", "not known: hypervisor does not answer".to_owned()),
@@ -414,7 +414,7 @@ mod tests {
             (row["health"].clone(), problems)
         };
         let silent = |problem: &str| (json!("silent"), vec![problem.to_owned()]);
-        assert_eq!(look(UnitState::Stopped, WITHHELD), (json!("withheld"), Vec::new()));
+        assert_eq!(look(UnitState::Stopped, WITHHELD), (json!("disabled"), Vec::new()));
         assert_eq!(look(UnitState::Waiting, "waits for cluster"), silent("storage waits for cluster"));
         assert_eq!(look(UnitState::Stopped, ""), silent("storage was stopped"));
         assert_eq!(look(UnitState::Failed, "gave up: x"), silent("storage has failed: gave up: x"));

@@ -62,7 +62,7 @@ pub(super) async fn run(session: &mut Session, verb: Option<UpgradeVerb>) -> Res
             progress::follow(session, resumed, follow.no_wait).await
         }
         UpgradeVerb::Skip(nodes) => in_turn(session, Kind::Node, &nodes.names, skip).await,
-        UpgradeVerb::Back(follow) => {
+        UpgradeVerb::Rollback(follow) => {
             let last = progress::last(session).await?;
             if let Some(version) = last.as_ref().and_then(UpgradeSpec::reversible_version) {
                 session.confirm(&format!("replace version {version} with the previous one, node by node"))?;

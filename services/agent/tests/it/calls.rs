@@ -126,7 +126,7 @@ async fn consoles_work_and_bulk_data_has_its_own_connection() {
 
     let bulk = api::OpenRequest { bulk: true, ..wanted("agent", Some(n2), Some(&key)) };
     let (reply, io) = n1.open(bulk).await.expect("a bulk stream");
-    assert_eq!(reply.hops[0].transport, "dialled");
+    assert_eq!(reply.hops[0].transport, "new_link");
     n2.has_links("a bulk link", |links| links.iter().any(|link| link.class == "bulk" && link.streams == 1)).await;
     drop(io);
     n2.has_links("its end", |links| links.iter().all(|link| link.class != "bulk")).await;

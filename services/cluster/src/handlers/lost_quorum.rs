@@ -16,7 +16,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
-    entry::{Action, NodeStanding},
+    entry::{Action, NodeVerdict},
 };
 use tokio::time::Instant;
 
@@ -48,7 +48,7 @@ pub(super) async fn record_down<M: Method>(app: &App, call: &Call<M>, name: &Nam
     let wanted = name.clone();
     let online = app.database.look(move |state| {
         let node = state.find(Kind::Node, wanted.as_str())?.uid;
-        (state.verdict(node) == NodeStanding::Online).then_some(node)
+        (state.verdict(node) == NodeVerdict::Online).then_some(node)
     });
     let Some(node) = online.await? else { return Ok(()) };
     let offline = app.hubs.ask::<ListNodes>(NodeFilter { online: Some(false), ..NodeFilter::default() }).await?.nodes;
@@ -56,7 +56,7 @@ pub(super) async fn record_down<M: Method>(app: &App, call: &Call<M>, name: &Nam
         return Ok(());
     }
     let evidence = "it does not answer, and an operator has confirmed that it is off".to_owned();
-    let verdict = Action::Verdict { node, state: NodeStanding::Down, evidence, omitted: 0 };
+    let verdict = Action::Verdict { node, state: NodeVerdict::Down, evidence, omitted: 0 };
     let by = (app.actor(&call.caller, &call.context), call.context.id.clone());
     let outcome = crate::failover::order(&app.proposals, &app.database, by, &verdict).await?;
     // After a conflict, the leader has recorded the same.
@@ -119,7 +119,7 @@ fn check_ready(state: &State, epoch: &str, target: &Name) -> Result<(), Failure>
     let standing = |name: &Name| state.find(Kind::Node, name.as_str()).map(|node| state.verdict(node.uid));
     let missing = if state.epoch().is_none_or(|own| own.to_string() != epoch) {
         format!("the cluster service has not entered epoch {epoch}")
-    } else if standing(target) != Some(NodeStanding::Online) {
+    } else if standing(target) != Some(NodeVerdict::Online) {
         format!("node {target} is not online")
     } else {
         return Ok(());

@@ -10,7 +10,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
-    entry::{Action, NodeStanding},
+    entry::{Action, NodeVerdict},
     replica::ReplicaStatus,
     system::{DiskSpec, SystemSpec},
 };
@@ -63,7 +63,7 @@ async fn prepare(app: &App, request: &PromoteReplicaRequest) -> Result<(Name, Ac
     let node = target.clone();
     let to = app.database.look(move |state| {
         let node = state.find(Kind::Node, node.as_str())?.uid;
-        (state.verdict(node) == NodeStanding::Online).then_some(node)
+        (state.verdict(node) == NodeVerdict::Online).then_some(node)
     });
     let to = to.await?.ok_or_else(|| Failure::precondition(format!("node {target} is not online")))?;
     let from = found.node.ok_or_else(|| Failure::internal(format!("system {name} has no node")))?;

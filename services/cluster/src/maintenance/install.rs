@@ -10,7 +10,7 @@ use acp_wire_api::{
     cluster::{PrepareUpgradeRequest, ReadPackage, ReadPackageRequest},
     framework::{BeginInstall, FetchPackages, FetchPackagesRequest, GetInstall, HostPackages, InstallState},
 };
-use acp_wire_model::{entry::NodeStanding, maintenance::Maintenance};
+use acp_wire_model::{entry::NodeVerdict, maintenance::Maintenance};
 
 use super::{Maintainer, NodeRecord};
 
@@ -39,7 +39,7 @@ impl Maintainer {
         }
         let (view, here) = (self.placer.view().await?, self.here());
         let mut reason = "no online node has the uploaded package; upload it again".to_owned();
-        for (name, _node) in view.nodes().filter(|(name, node)| node.standing == NodeStanding::Online && **name != here)
+        for (name, _node) in view.nodes().filter(|(name, node)| node.standing == NodeVerdict::Online && **name != here)
         {
             match self.copy_package(name, sha256).await {
                 Ok(()) => return self.packages.open(sha256),

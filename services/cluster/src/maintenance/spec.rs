@@ -5,7 +5,7 @@ use acp_core_cdb::{Record, Spec, State};
 use acp_io_daemon::new_uid;
 use acp_wire_model::{
     Kind,
-    entry::{Action, NodeStanding},
+    entry::{Action, NodeVerdict},
     maintenance::MaintenanceState,
 };
 use serde_json::{Value, json};
@@ -72,7 +72,7 @@ impl NodeSpecs {
 pub(crate) fn read(state: &State, record: &Record) -> Option<NodeRecord> {
     let Spec::Node(spec) = &record.spec else { return None };
     let is_member = state.members().members().contains_key(&record.uid);
-    let is_online = !is_member || state.verdict(record.uid) == NodeStanding::Online;
+    let is_online = !is_member || state.verdict(record.uid) == NodeVerdict::Online;
     Some(NodeRecord {
         uid: record.uid,
         name: record.name.clone(),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use acp_base::{BootInstant, Uid};
 use acp_io_daemon::boot_now;
 use acp_wire_api::hub::{Liveness, MemberLiveness};
-use acp_wire_model::entry::{Action, NodeStanding};
+use acp_wire_model::entry::{Action, NodeVerdict};
 
 use super::App;
 use crate::{
@@ -63,12 +63,12 @@ fn draft(due: &DueAnnouncement, judged: &Liveness) -> Draft {
 }
 
 /// Returns the standing that the log contains for a verdict, or `None` if the verdict is not written to the log.
-pub(super) const fn logged_as(standing: MemberLiveness) -> Option<NodeStanding> {
+pub(super) const fn logged_as(standing: MemberLiveness) -> Option<NodeVerdict> {
     match standing {
-        MemberLiveness::Online => Some(NodeStanding::Online),
-        MemberLiveness::Isolated => Some(NodeStanding::Isolated),
-        MemberLiveness::Unmanaged => Some(NodeStanding::Unmanaged),
-        MemberLiveness::Down => Some(NodeStanding::Down),
+        MemberLiveness::Online => Some(NodeVerdict::Online),
+        MemberLiveness::Isolated => Some(NodeVerdict::Isolated),
+        MemberLiveness::Unmanaged => Some(NodeVerdict::Unmanaged),
+        MemberLiveness::Down => Some(NodeVerdict::Down),
         MemberLiveness::Unknown => None,
     }
 }

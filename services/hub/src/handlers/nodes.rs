@@ -7,7 +7,7 @@ use acp_core_cdb::{Spec, State};
 use acp_core_membership::Command;
 use acp_io_daemon::Call;
 use acp_wire_api::{Empty, hub as api};
-use acp_wire_model::{Kind, entry::NodeStanding};
+use acp_wire_model::{Kind, entry::NodeVerdict};
 
 use super::{App, node_list::LIST_LIMIT};
 use crate::error::rejected;
@@ -65,7 +65,7 @@ fn only_on(state: &State, node: &Name) -> Vec<(Kind, String)> {
 /// with it.
 fn keeps(state: &State, name: &Name) -> Option<String> {
     let node = state.find(Kind::Node, name.as_str())?.uid;
-    if matches!(state.verdict(node), NodeStanding::Online | NodeStanding::Isolated) {
+    if matches!(state.verdict(node), NodeVerdict::Online | NodeVerdict::Isolated) {
         // The systems continue to run there.
         return None;
     }

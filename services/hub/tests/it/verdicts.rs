@@ -10,7 +10,7 @@ use acp_wire_api::hub::{
     ReportRingRequest, RingState, RingStateKind, Transfer, TransferRequest,
 };
 use acp_wire_api::{Empty, cluster::FollowRequest, principal::PrincipalKind};
-use acp_wire_model::entry::{Action, NodeStanding};
+use acp_wire_model::entry::{Action, NodeVerdict};
 
 use crate::{
     node::{LIMIT, PrincipalClient},
@@ -82,9 +82,9 @@ async fn an_unreachable_node_is_down_until_it_returns() {
 
     // Each change is in the log once and in order, with the evidence. Another leader adds nothing.
     let entries = logged(&world, leader, victim).await;
-    let told: Vec<NodeStanding> = entries.iter().map(|(standing, _evidence)| *standing).collect();
-    assert!(told.windows(2).all(|pair| pair[0] != pair[1]) && told[0] == NodeStanding::Isolated, "{entries:?}");
-    let down = entries.iter().find(|(standing, _)| *standing == NodeStanding::Down).expect("it was down");
+    let told: Vec<NodeVerdict> = entries.iter().map(|(standing, _evidence)| *standing).collect();
+    assert!(told.windows(2).all(|pair| pair[0] != pair[1]) && told[0] == NodeVerdict::Isolated, "{entries:?}");
+    let down = entries.iter().find(|(standing, _)| *standing == NodeVerdict::Down).expect("it was down");
     assert!(down.1.contains(&by) && down.1.ends_with("; it does not answer"), "{entries:?}");
     let to = TransferRequest { to: Some(crate::node::valid(&world.peer(other).name)) };
     world.hub(leader).call::<Transfer>(to).await.expect("handed over");
@@ -93,7 +93,7 @@ async fn an_unreachable_node_is_down_until_it_returns() {
 }
 
 /// Returns the entries about a node in a hub's log, after the last one says that it is online.
-async fn logged(world: &World, at: usize, of: usize) -> Vec<(NodeStanding, String)> {
+async fn logged(world: &World, at: usize, of: usize) -> Vec<(NodeVerdict, String)> {
     let victim = world.peer(of).uid;
     let entries = wait_for_async("the entries", LIMIT, async || {
         let backup = world.hub(at).call::<Backup>(BackupRequest {}).await.map_err(|failure| failure.to_string())?;
@@ -115,7 +115,7 @@ async fn logged(world: &World, at: usize, of: usize) -> Vec<(NodeStanding, Strin
                 }
             }
         }
-        seen(read, |read| read.last().is_some_and(|(state, _)| *state == NodeStanding::Online))
+        seen(read, |read| read.last().is_some_and(|(state, _)| *state == NodeVerdict::Online))
     });
     entries.await.expect("they are there")
 }

@@ -67,7 +67,7 @@ impl Owner {
 
     fn perform_all(&mut self, uid: Uid, effects: Vec<Effect>) {
         if let Some(entry) = self.entries.get_mut(&uid) {
-            entry.was_asked = effects.iter().any(|effect| matches!(effect, Effect::Finish { .. }));
+            entry.work.was_asked = effects.iter().any(|effect| matches!(effect, Effect::Finish { .. }));
         }
         for effect in effects {
             self.perform(uid, effect);
@@ -136,7 +136,7 @@ impl Owner {
             made: entry.made.clone(),
             memory: self.store.memory(uid),
             reverts: entry.reverts.clone(),
-            replicas: crate::guest::replicas::to_check(&entry.replicas, entry.was_running),
+            replicas: crate::guest::replicas::to_check(&entry.replicas, entry.guest.was_running),
             verdict: self.verdict.clone(),
         };
         let act = StepContext {
@@ -148,7 +148,7 @@ impl Owner {
             additions: acp_core_system::additions::Additions::default(),
             parts,
             lease: entry.leased.then(|| entry.lease.subscribe()),
-            by: entry.tasks.last().map(|task| task.by.clone()).unwrap_or_default(),
+            by: entry.work.tasks.last().map(|task| task.by.clone()).unwrap_or_default(),
             is_awaited: entry.job().is_some(),
             job: entry.job().cloned(),
             vmm_ended: self.has_ended(&unit_name(VMM, uid)),
@@ -216,7 +216,7 @@ impl Owner {
         if let Some(entry) = self.entries.get_mut(&uid) {
             entry.limit = Some(limits::reservation(entry.run(), accelerator));
             entry.accelerator = Some(accelerator);
-            entry.used = acp_base::ByteSize(0);
+            entry.guest.used = acp_base::ByteSize(0);
             entry.gathered.accelerator = Some(accelerator);
             entry.system.allow_start_delay(acp_core_system::passthrough::start_delay(entry.run()));
         }
@@ -273,7 +273,7 @@ impl Owner {
             return self.huge_pages(None).check(acp_base::ByteSize(added));
         }
         let mut host = self.host_memory()?;
-        host.available.0 += entry.used.0;
+        host.available.0 += entry.guest.used.0;
         let room = limits::check(&entry.grown_run(), accelerator, host, &self.promises(Some(entry.uid)));
         room.map_err(|shortage| Failure::new(Code::ResourceExhausted, shortage.to_string()))
     }
@@ -299,7 +299,7 @@ impl Owner {
     /// Lists the memory reserved for all other systems, including guests that are being migrated to this node.
     pub(super) fn promises(&self, except: Option<Uid>) -> Vec<MemoryReservation> {
         let others = self.entries.values().filter(|entry| Some(entry.uid) != except);
-        let others = others.filter_map(|entry| Some(MemoryReservation { limit: entry.limit?, used: entry.used }));
+        let others = others.filter_map(|entry| Some(MemoryReservation { limit: entry.limit?, used: entry.guest.used }));
         let accelerator = self.verdict.borrow().as_ref().map_or(Accelerator::Tcg, |verdict| verdict.accelerator);
         let coming = self.arrivals.memory().into_iter().filter(|(uid, _memory)| !self.entries.contains_key(uid));
         let coming = coming.map(|(_uid, memory)| limits::with_overhead(memory, accelerator));
@@ -334,7 +334,7 @@ impl Owner {
             })
         });
         match self.entries.get_mut(&uid) {
-            Some(entry) => entry.tasks.push(task),
+            Some(entry) => entry.work.tasks.push(task),
             None => task.job.finish(Err(Failure::not_found("the system was deleted"))),
         }
     }
@@ -364,10 +364,10 @@ impl Owner {
         }
         self.reporter.remove(acp_wire_model::Kind::System, uid);
         entry.leftover.finish_job();
-        for task in entry.tasks {
+        for task in entry.work.tasks {
             task.job.finish(Err(Failure::not_found("the system was deleted")));
         }
-        for waiting in entry.waiting {
+        for waiting in entry.work.waiting {
             waiting.refuse(Failure::not_found(format!("system {} is no longer on this node", entry.name)));
         }
     }
@@ -386,7 +386,7 @@ fn save(store: &crate::persist::Store, entry: &mut Entry, effects: &[Effect], is
 fn finish(entry: &mut Entry, notes: &AuditQueue, task: Task, result: Result<(), Failure>) {
     if task.same(Task::Start)
         && result.is_ok()
-        && let Some(began) = entry.start_began.take()
+        && let Some(began) = entry.work.start_began.take()
     {
         metrics::started(began.elapsed());
     }

@@ -68,6 +68,56 @@ impl OpenResources {
     }
 }
 
+/// Reports and measurements of the current or last guest.
+#[derive(Debug, Default)]
+pub(crate) struct GuestState {
+    /// Last problem that the machine monitor has reported; empty if there is none.
+    pub(crate) said: String,
+    /// Whether QEMU has paused the guest because of a disk I/O error.
+    pub(crate) is_stuck: bool,
+    /// Whether the guest is in a reboot loop.
+    pub(crate) is_looping: bool,
+    /// For a container: whether it is healthy.
+    pub(crate) is_healthy: Option<bool>,
+    /// Number of times the guest has rebooted by itself, or the program of a container was restarted.
+    pub(crate) restarts: u32,
+    /// CPU usage at the last measurement.
+    pub(crate) measured: Option<CpuUsage>,
+    pub(crate) used: ByteSize,
+    /// Number of its processes that the kernel killed because memory ran out.
+    pub(crate) oom_kills: u64,
+    /// Times at which that happened.
+    pub(crate) oom_times: Recurrence,
+    /// Whether that happens repeatedly.
+    pub(crate) lacks_memory: bool,
+    /// Process ID of a guest that has lost open files, and the name of their pool.
+    pub(crate) lost_files: Option<(u32, String)>,
+    /// Limit of processes and threads, if a container has reached it.
+    pub(crate) exhausted_task_limit: Option<u64>,
+    /// Whether the system has run since its last exit was counted.
+    pub(crate) has_run: bool,
+    /// Whether this process has seen the system run.
+    pub(crate) was_running: bool,
+}
+
+/// Operations that are in progress or wait.
+#[derive(Debug, Default)]
+pub(crate) struct WorkState {
+    /// Two tasks at most: the current one and the one that it replaces.
+    pub(crate) tasks: Vec<TaskJob>,
+    /// Operations in progress, apart from those of the state machine.
+    pub(crate) active: Vec<Active>,
+    /// Operations that no call waits for and that begin as soon as possible. The value is whether a user has requested
+    /// them.
+    pub(crate) due: BTreeMap<Work, bool>,
+    /// Calls that wait for other operations to end.
+    pub(crate) waiting: Vec<WaitingCall>,
+    /// Whether the current change completes a task that a user requested.
+    pub(crate) was_asked: bool,
+    /// Time at which the current start began, for the metrics.
+    pub(crate) start_began: Option<tokio::time::Instant>,
+}
+
 /// A system, as the owner task sees it.
 #[derive(Debug)]
 pub(crate) struct Entry {
@@ -85,18 +135,13 @@ pub(crate) struct Entry {
     /// Volumes that were created for the system.
     pub(crate) made: CreatedVolumes,
     pub(crate) disks: Disks,
+    pub(crate) work: WorkState,
+    pub(crate) guest: GuestState,
     pub(crate) plugging: HotplugState,
     /// Spec with which the current or last run was started.
     pub(crate) started: Option<SystemSpec>,
     /// Whether that run is on hold.
     pub(crate) is_run_held: bool,
-    /// Two tasks at most: the current one and the one that it replaces.
-    pub(crate) tasks: Vec<TaskJob>,
-    /// Operations in progress, apart from those of the state machine.
-    pub(crate) active: Vec<Active>,
-    /// Operations that no call waits for and that begin as soon as possible. The value is whether a user has requested
-    /// them.
-    pub(crate) due: BTreeMap<Work, bool>,
     pub(crate) gathered: OpenResources,
     /// Memory that is reserved while the system runs or is being started.
     pub(crate) limit: Option<ByteSize>,
@@ -112,23 +157,8 @@ pub(crate) struct Entry {
     pub(crate) report: Option<Report>,
     pub(crate) since: WallTime,
     pub(crate) published: Option<SystemStatus>,
-    /// Calls that wait for other operations to end.
-    pub(crate) waiting: Vec<WaitingCall>,
     /// Reason why the last record could not be written; `None` if it was written.
     pub(crate) unsaved: Option<Failure>,
-    /// CPU usage at the last measurement.
-    pub(crate) measured: Option<CpuUsage>,
-    pub(crate) used: ByteSize,
-    /// Last problem that the machine monitor has reported; empty if there is none.
-    pub(crate) said: String,
-    /// Whether the system has run since its last exit was counted.
-    pub(crate) has_run: bool,
-    /// Whether this process has seen the system run.
-    pub(crate) was_running: bool,
-    /// Whether the current change completes a task that a user requested.
-    pub(crate) was_asked: bool,
-    /// Time at which the current start began, for the metrics.
-    pub(crate) start_began: Option<tokio::time::Instant>,
     /// Whether the system runs, or is being started, under a lease.
     pub(crate) leased: bool,
     /// State of the lease. Steps watch it.
@@ -157,24 +187,6 @@ pub(crate) struct Entry {
     pub(crate) full_since: tokio::time::Instant,
     /// Cancelled when the guest ends or loses its lease: see [`crate::service::Owner::guest_end`].
     pub(crate) guest_end: CancellationToken,
-    /// Whether QEMU has paused the guest because of a disk I/O error.
-    pub(crate) is_stuck: bool,
-    /// Whether the guest is in a reboot loop.
-    pub(crate) is_looping: bool,
-    /// For a container: whether it is healthy.
-    pub(crate) is_healthy: Option<bool>,
-    /// Number of times the guest has rebooted by itself, or the program of a container was restarted.
-    pub(crate) restarts: u32,
-    /// Number of its processes that the kernel killed because memory ran out.
-    pub(crate) oom_kills: u64,
-    /// Times at which that happened.
-    pub(crate) oom_times: Recurrence,
-    /// Whether that happens repeatedly.
-    pub(crate) lacks_memory: bool,
-    /// Process ID of a guest that has lost open files, and the name of their pool.
-    pub(crate) lost_files: Option<(u32, String)>,
-    /// Limit of processes and threads, if a container has reached it.
-    pub(crate) exhausted_task_limit: Option<u64>,
 }
 
 impl Entry {
@@ -195,9 +207,6 @@ impl Entry {
             plugging: HotplugState::default(),
             started: record.started,
             is_run_held: record.is_run_held,
-            tasks: Vec::new(),
-            active: Vec::new(),
-            due: BTreeMap::new(),
             gathered: OpenResources::default(),
             limit: None,
             accelerator: None,
@@ -208,15 +217,9 @@ impl Entry {
             report: None,
             since: WallTime(0),
             published: None,
-            waiting: Vec::new(),
             unsaved: None,
-            measured: None,
-            used: ByteSize(0),
-            said: record.program_end,
-            has_run: false,
-            was_running: false,
-            was_asked: false,
-            start_began: None,
+            guest: GuestState { said: record.program_end, ..GuestState::default() },
+            work: WorkState::default(),
             leased: record.leased,
             still: record.still,
             leaves: record.leaves,
@@ -229,15 +232,6 @@ impl Entry {
             replicas: record.replicas,
             full_since: tokio::time::Instant::now(),
             guest_end: CancellationToken::new(),
-            is_stuck: false,
-            is_looping: false,
-            is_healthy: None,
-            restarts: 0,
-            oom_kills: 0,
-            exhausted_task_limit: None,
-            oom_times: Recurrence::default(),
-            lacks_memory: false,
-            lost_files: None,
             lease: watch::Sender::default(),
             orphan: false,
             power: PowerSync::new(record.observed_generation),
@@ -258,7 +252,11 @@ impl Entry {
             deleting: durable.deleting,
             exit: durable.exit,
             reason: durable.reason.clone(),
-            program_end: if self.spec.is_container() && !durable.is_on() { self.said.clone() } else { String::new() },
+            program_end: if self.spec.is_container() && !durable.is_on() {
+                self.guest.said.clone()
+            } else {
+                String::new()
+            },
             made: self.made.clone(),
             started: self.started.clone(),
             is_run_held: self.is_run_held,
@@ -355,13 +353,13 @@ impl Entry {
 
     /// Returns the current job.
     pub(crate) fn job(&self) -> Option<&JobHandle> {
-        self.suspending_job().or_else(|| self.tasks.last().map(|task| &task.job))
+        self.suspending_job().or_else(|| self.work.tasks.last().map(|task| &task.job))
     }
 
     /// Finishes the job of this task, if there is one, and returns the user who requested it.
     pub(crate) fn finish(&mut self, task: Task, result: Result<(), Failure>) -> Option<String> {
-        let at = self.tasks.iter().position(|known| known.task.same(task))?;
-        let TaskJob { job, by, listener, .. } = self.tasks.remove(at);
+        let at = self.work.tasks.iter().position(|known| known.task.same(task))?;
+        let TaskJob { job, by, listener, .. } = self.work.tasks.remove(at);
         if let Some(listener) = listener {
             listener.abort();
         }

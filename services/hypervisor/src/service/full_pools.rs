@@ -96,12 +96,12 @@ fn due(entry: &Entry, pools: &BTreeMap<Name, PoolStatus>) -> Option<Due> {
             let growing = disks.iter().find(|(_, volume, status)| status.growing.contains(volume));
             growing.map(|(pool, ..)| Due::Pause((*pool).clone()))
         }
-        SystemState::Paused if entry.is_stuck && entry.still.is_none() && !has_room => {
+        SystemState::Paused if entry.guest.is_stuck && entry.still.is_none() && !has_room => {
             let full = disks.iter().find(|(_, _, status)| status.state == PoolState::Full);
             full.map(|(pool, ..)| Due::Pause((*pool).clone()))
         }
         SystemState::Paused => {
-            let is_ours = was_full || (entry.is_stuck && entry.still.is_none());
+            let is_ours = was_full || (entry.guest.is_stuck && entry.still.is_none());
             (is_ours && has_room).then_some(Due::Resume)
         }
         _ => None,
@@ -120,8 +120,8 @@ pub(super) fn reason(entry: &Entry, objects: &Mirror) -> String {
             )
         }
         Some(PauseReason::Asked) => String::new(),
-        None if entry.is_stuck => {
-            let error = named_disk_error(entry, objects).unwrap_or_else(|| entry.said.clone());
+        None if entry.guest.is_stuck => {
+            let error = named_disk_error(entry, objects).unwrap_or_else(|| entry.guest.said.clone());
             // A new machine monitor has not seen the error.
             let error = if error.is_empty() { "a disk has an I/O error" } else { &error };
             let mut pools =
@@ -147,7 +147,7 @@ fn pool_name<'a>(pool: &'a Name, objects: &'a Mirror) -> &'a str {
 
 /// Returns QEMU's I/O error with the names of the disk and its pool. QEMU only knows the node, such as `disk2.-1`.
 fn named_disk_error(entry: &Entry, objects: &Mirror) -> Option<String> {
-    let (node, error) = entry.said.strip_prefix("disk disk")?.split_once(": ")?;
+    let (node, error) = entry.guest.said.strip_prefix("disk disk")?.split_once(": ")?;
     let slot: u32 = node.split('.').next()?.parse().ok()?;
     let (name, disk) =
         entry.run().disks.0.iter().find(|(_name, disk)| disk.slot.is_some_and(|its| its.get() == slot))?;

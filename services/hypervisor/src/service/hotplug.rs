@@ -117,7 +117,7 @@ impl Owner {
         let growth = may_begin.then(|| self.reserve_growth(uid)).flatten();
         let Some(entry) = self.entries.get_mut(&uid) else { return false };
         if !may_begin {
-            *entry.due.entry(Work::Plug).or_default() |= is_wanted;
+            *entry.work.due.entry(Work::Plug).or_default() |= is_wanted;
             return true;
         }
         entry.begin_work(Work::Plug, is_wanted, Cancel::Never);

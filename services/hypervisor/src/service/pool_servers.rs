@@ -32,7 +32,7 @@ impl Owner {
 
     fn handle_lost_files(&mut self, uid: Uid, pid: u32, pool: Uid) {
         let (Some(entry), Some(pool)) = (self.entries.get_mut(&uid), self.objects.get(pool)) else { return };
-        entry.lost_files = Some((pid, pool.name.clone()));
+        entry.guest.lost_files = Some((pid, pool.name.clone()));
         if entry.run().is_container() {
             let (client, notes, reason) = (self.client.clone(), self.notes.clone(), reason(entry, &pool.name));
             self.context.spawn("container without disks", async move {

@@ -118,7 +118,7 @@ impl Owner {
             // The start may still fail for another reason.
             return true;
         }
-        (entry.limit, entry.used) = (Some(shortage.needed), ByteSize(0));
+        (entry.limit, entry.guest.used) = (Some(shortage.needed), ByteSize(0));
         for victim in victims {
             self.notes.tell(victim, "", &note);
             self.drive(victim, Input::Preempt);

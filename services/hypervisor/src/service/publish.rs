@@ -31,13 +31,13 @@ impl Owner {
             tracing::info!(system = %entry.name, state = ?report.state, reason = report.reason, "system changed");
         }
         match report.state {
-            SystemState::Running | SystemState::Paused => (entry.has_run, entry.was_running) = (true, true),
+            SystemState::Running | SystemState::Paused => (entry.guest.has_run, entry.guest.was_running) = (true, true),
             SystemState::Stopping => {}
-            _ if std::mem::take(&mut entry.has_run) => {
+            _ if std::mem::take(&mut entry.guest.has_run) => {
                 if let Some(exit) = report.exit {
                     metrics::exited(exit);
                     // When the whole node shuts down, the log gets no entry for each system.
-                    if !entry.was_asked && exit != ExitReason::NodeStopped && !report.reason.is_empty() {
+                    if !entry.work.was_asked && exit != ExitReason::NodeStopped && !report.reason.is_empty() {
                         self.notes.tell(uid, "", &in_terms_of(entry, &report.reason));
                     }
                 }
@@ -64,7 +64,7 @@ impl Owner {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let Some(report) = &entry.report else { return };
         let runs = runs(report.state);
-        if !runs && entry.measured.take().is_some() {
+        if !runs && entry.guest.measured.take().is_some() {
             self.reporter.withdraw(Kind::System, uid, Facet::Stats);
         }
         let is_new = report.state == SystemState::Stopped
@@ -73,19 +73,19 @@ impl Owner {
         let reason = match entry.system.is_queued() {
             true => awaited.unwrap_or_else(|| "waits for systems that start before it".to_owned()),
             false if report.state == SystemState::Paused => full_pools::reason(entry, &self.objects),
-            false if report.state == SystemState::Running && entry.is_looping && entry.run().is_container() => {
+            false if report.state == SystemState::Running && entry.guest.is_looping && entry.run().is_container() => {
                 looping_container(entry)
             }
-            false if let Some((_pid, pool)) = entry.lost_files.as_ref().filter(|lost| Some(lost.0) == pid) => {
+            false if let Some((_pid, pool)) = entry.guest.lost_files.as_ref().filter(|lost| Some(lost.0) == pid) => {
                 pool_servers::reason(entry, pool)
             }
             false if report.state == SystemState::Running && has_lost_tpm => {
                 format!("its TPM has failed; the stored keys are kept: acpctl system restart {}", entry.name)
             }
-            false if report.state == SystemState::Running && entry.lacks_memory => short_of_memory(entry),
+            false if report.state == SystemState::Running && entry.guest.lacks_memory => short_of_memory(entry),
             false
                 if report.state == SystemState::Running
-                    && let Some(limit) = entry.exhausted_task_limit =>
+                    && let Some(limit) = entry.guest.exhausted_task_limit =>
             {
                 format!(
                     "it has reached its limit of {limit} processes and threads, including zombies, and cannot start more; to end \
@@ -93,7 +93,7 @@ impl Owner {
                     entry.name
                 )
             }
-            false if report.state == SystemState::Running && report.reason.is_empty() && entry.is_looping => {
+            false if report.state == SystemState::Running && report.reason.is_empty() && entry.guest.is_looping => {
                 let (name, memory) = (&entry.name, entry.run().memory_bytes);
                 format!(
                     "its guest keeps restarting; {memory} of memory may be too little; to see its output: acpctl \
@@ -105,9 +105,9 @@ impl Owner {
                 if report.exit == Some(ExitReason::GuestPoweroff)
                     && !runs
                     && entry.spec.is_container()
-                    && !entry.said.is_empty() =>
+                    && !entry.guest.said.is_empty() =>
             {
-                entry.said.clone()
+                entry.guest.said.clone()
             }
             false => in_terms_of(entry, &reason(report, &entry.lease.borrow().reason)),
         };
@@ -129,7 +129,7 @@ impl Owner {
             problem_field: (report.exit == Some(ExitReason::OutOfMemory) && !runs).then(|| "memory_bytes".to_owned()),
             reason: match reason.is_empty() {
                 // For a virtual machine, this text is about QEMU and can be about a state that lasts only moments.
-                true if problem.is_empty() && runs && spec.is_container() => entry.said.clone(),
+                true if problem.is_empty() && runs && spec.is_container() => entry.guest.said.clone(),
                 true if problem.is_empty() => entry.plugging.reason().to_owned(),
                 true => problem.to_owned(),
                 false => reason,
@@ -144,10 +144,10 @@ impl Owner {
             node,
             pid,
             accelerator: accelerator.map(|accelerator| accelerator.name().to_owned()),
-            healthy: entry.is_healthy.filter(|_| runs),
+            healthy: entry.guest.is_healthy.filter(|_| runs),
             is_held: runs && entry.is_run_held,
-            restarts: if runs { entry.restarts } else { 0 },
-            oom_kills: if runs { u32::try_from(entry.oom_kills).unwrap_or(u32::MAX) } else { 0 },
+            restarts: if runs { entry.guest.restarts } else { 0 },
+            oom_kills: if runs { u32::try_from(entry.guest.oom_kills).unwrap_or(u32::MAX) } else { 0 },
             since_ms: entry.since.0,
             job: entry.job().map(acp_io_jobs::JobHandle::id),
         };
@@ -220,23 +220,23 @@ impl Owner {
         let entry = self.entries.values_mut().find(|entry| name(entry) == unit.name);
         // Measurements can arrive after the guest has ended.
         let entry = entry.filter(|entry| entry.report.as_ref().is_some_and(|report| runs(report.state)))?;
-        entry.used = ByteSize(unit.stats.memory_bytes);
-        let busy = CpuUsage::after(entry.measured, unit.stats.cpu_ms, now_ms);
-        entry.measured = Some(busy);
+        entry.guest.used = ByteSize(unit.stats.memory_bytes);
+        let busy = CpuUsage::after(entry.guest.measured, unit.stats.cpu_ms, now_ms);
+        entry.guest.measured = Some(busy);
         // The cgroup usually does not count huge pages.
-        let memory_bytes = entry.used.max(entry.run().huge_memory()).0;
+        let memory_bytes = entry.guest.used.max(entry.run().huge_memory()).0;
         let stats = SystemStats { cpu_percent: busy.percent, memory_bytes };
         self.reporter.put(Kind::System, entry.uid, None, Facet::Stats, &stats);
-        let before = std::mem::replace(&mut entry.oom_kills, unit.stats.oom_kills);
-        if before < entry.oom_kills {
-            entry.oom_times.begin(boot_now());
+        let before = std::mem::replace(&mut entry.guest.oom_kills, unit.stats.oom_kills);
+        if before < entry.guest.oom_kills {
+            entry.guest.oom_times.begin(boot_now());
         }
         // A new run begins with 0.
-        let lacks_memory = entry.oom_kills > 0 && entry.oom_times.is_on(boot_now());
-        let had_enough = !std::mem::replace(&mut entry.lacks_memory, lacks_memory);
+        let lacks_memory = entry.guest.oom_kills > 0 && entry.guest.oom_times.is_on(boot_now());
+        let had_enough = !std::mem::replace(&mut entry.guest.lacks_memory, lacks_memory);
         let limit = unit.stats.exhausted_task_limit.filter(|_| entry.spec.is_container());
-        let is_limit_new = std::mem::replace(&mut entry.exhausted_task_limit, limit) != limit;
-        (before != entry.oom_kills || had_enough == lacks_memory || is_limit_new).then_some(entry.uid)
+        let is_limit_new = std::mem::replace(&mut entry.guest.exhausted_task_limit, limit) != limit;
+        (before != entry.guest.oom_kills || had_enough == lacks_memory || is_limit_new).then_some(entry.uid)
     }
 
     /// Measures the host.
@@ -302,9 +302,9 @@ const fn runs(state: SystemState) -> bool {
 
 /// Explains the state of a container whose program ends repeatedly.
 fn looping_container(entry: &Entry) -> String {
-    let (name, said) = (&entry.name, entry.said.as_str());
+    let (name, said) = (&entry.name, entry.guest.said.as_str());
     let last = if said.is_empty() { String::new() } else { format!(" ({said})") };
-    if entry.oom_kills > 0 {
+    if entry.guest.oom_kills > 0 {
         return format!("its program keeps ending{last}, and {}", short_of_memory(entry));
     }
     format!("its program keeps ending{last}; to see its output: acpctl system log {name}")
@@ -312,14 +312,14 @@ fn looping_container(entry: &Entry) -> String {
 
 fn short_of_memory(entry: &Entry) -> String {
     if entry.run().container.burst_memory {
-        let count = entry.oom_kills;
+        let count = entry.guest.oom_kills;
         return format!(
             "{count} of its processes were killed: it used half of its node's memory, or the node had none left"
         );
     }
     format!(
         "{} of its processes were killed because its memory of {} was full: acpctl system set {} --memory SIZE",
-        entry.oom_kills,
+        entry.guest.oom_kills,
         entry.run().memory_bytes,
         entry.name
     )

@@ -38,7 +38,7 @@ impl Owner {
         let id = job.id();
         self.add_task(uid, TaskJob { task, job, by, listener: None });
         if let Some(entry) = self.entries.get_mut(&uid) {
-            entry.start_began = (task == Task::Start).then(tokio::time::Instant::now);
+            entry.work.start_began = (task == Task::Start).then(tokio::time::Instant::now);
         }
         if let Err(failure) = self.try_drive(uid, Input::Begin(task)) {
             if let Some(entry) = self.entries.get_mut(&uid) {

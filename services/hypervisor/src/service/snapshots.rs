@@ -83,7 +83,7 @@ impl Owner {
             Err(failure) if failure.code != Code::Conflict => {}
             Ok(false) | Err(_) => {
                 if let Some(entry) = self.entries.get_mut(&uid) {
-                    entry.due.insert(Work::Merge, false);
+                    entry.work.due.insert(Work::Merge, false);
                 }
             }
         }

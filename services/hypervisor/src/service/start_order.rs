@@ -62,7 +62,7 @@ impl Owner {
         }
         // The next containers often need a database that accepts connections.
         let on_their_way = numbers(&|entry| {
-            let is_ready = !entry.spec.is_container() || entry.is_healthy == Some(true);
+            let is_ready = !entry.spec.is_container() || entry.guest.is_healthy == Some(true);
             entry.system.is_starting() || (entry.system.has_guest() && !is_ready)
         });
         let now = boot_now();

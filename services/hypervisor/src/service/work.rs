@@ -134,7 +134,7 @@ impl WaitingCall {
 
 impl Entry {
     pub(super) fn begin_work(&mut self, work: Work, is_wanted: bool, cancel: Cancel) {
-        self.active.push(Active { work, is_wanted, cancel });
+        self.work.active.push(Active { work, is_wanted, cancel });
     }
 
     /// Ends an operation. Returns whether it was cancelled. [`Owner::begin_waiting`] begins the operations that waited
@@ -142,29 +142,29 @@ impl Entry {
     pub(super) fn end_work(&mut self, work: Work) -> bool {
         // Several backups can read at the same time. The one that has ended is cancelled.
         let has_ended = |active: &Active| active.work == work && (work != Work::Read || active.cancel.is_cancelled());
-        let Some(at) = self.active.iter().position(has_ended) else { return false };
-        self.active.remove(at).cancel.is_cancelled()
+        let Some(at) = self.work.active.iter().position(has_ended) else { return false };
+        self.work.active.remove(at).cancel.is_cancelled()
     }
 
     pub(crate) fn is_active(&self, work: Work) -> bool {
-        self.active.iter().any(|active| active.work == work)
+        self.work.active.iter().any(|active| active.work == work)
     }
 
     /// Returns the job of the system's migration to another node, or of the move of one of its disks. The state machine
     /// gets no input meanwhile.
     pub(crate) fn suspending_job(&self) -> Option<&JobHandle> {
-        let leaving = self.active.iter().find(|active| matches!(active.work, Work::Leave | Work::MoveDisk))?;
+        let leaving = self.work.active.iter().find(|active| matches!(active.work, Work::Leave | Work::MoveDisk))?;
         if let Cancel::Job(job) = &leaving.cancel { Some(job) } else { None }
     }
 
     /// Returns whether an operation in progress prevents volumes from being opened, created and deleted.
     pub(super) fn holds_volumes(&self) -> bool {
-        self.active.iter().any(|active| active.work.holds_volumes())
+        self.work.active.iter().any(|active| active.work.holds_volumes())
     }
 
     /// Decides about an operation that was requested by a user (`is_wanted`), a schedule or the cluster.
     pub(super) fn admit_work(&self, asked: Work, is_wanted: bool) -> Result<Admission, Failure> {
-        let active = self.active.iter().map(|Active { work, is_wanted, cancel }| ActiveWork {
+        let active = self.work.active.iter().map(|Active { work, is_wanted, cancel }| ActiveWork {
             work: *work,
             is_wanted: *is_wanted,
             can_cancel: cancel.is_possible(),
@@ -174,10 +174,11 @@ impl Entry {
 
     /// Builds the failure for an operation that another one prevents, with the job that can be cancelled.
     pub(super) fn busy(&self, work: Work) -> Failure {
-        let job = self.active.iter().filter(|active| active.work == work).find_map(|active| match &active.cancel {
-            Cancel::Job(job) if active.cancel.is_possible() => Some(job.id()),
-            _ => None,
-        });
+        let job =
+            self.work.active.iter().filter(|active| active.work == work).find_map(|active| match &active.cancel {
+                Cancel::Job(job) if active.cancel.is_possible() => Some(job.id()),
+                _ => None,
+            });
         work.busy(&self.name, job)
     }
 
@@ -203,7 +204,7 @@ impl Owner {
             Admission::Begin => Ok(true),
             Admission::Wait(_) => Ok(false),
             Admission::Cancel(works) => {
-                let cancelled = entry.active.iter().filter(|active| works.contains(&active.work));
+                let cancelled = entry.work.active.iter().filter(|active| works.contains(&active.work));
                 cancelled.for_each(|active| active.cancel.cancel(&entry.name));
                 Ok(false)
             }
@@ -218,7 +219,7 @@ impl Owner {
         // Each backup and each transfer to a replica leaves a layer. If they piled up and the system were reverted, they would be
         // below two chains, where they cannot be merged while it runs.
         if (was_cancelled && work == Work::Merge) || work == Work::Read {
-            entry.due.insert(Work::Merge, false);
+            entry.work.due.insert(Work::Merge, false);
         }
         self.make_disks(uid);
         self.begin_waiting(uid);
@@ -285,8 +286,8 @@ impl Owner {
 
     fn wait(&mut self, uid: Uid, waiting: WaitingCall) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
-        if entry.waiting.len() < WAITING_MAX {
-            return entry.waiting.push(waiting);
+        if entry.work.waiting.len() < WAITING_MAX {
+            return entry.work.waiting.push(waiting);
         }
         let text = format!(
             "{WAITING_MAX} calls are already waiting for system {}, which is the limit; try again later",
@@ -298,13 +299,13 @@ impl Owner {
     /// Begins the waiting operations that can begin now.
     pub(super) fn begin_waiting(&mut self, uid: Uid) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
-        for WaitingCall { call, until } in std::mem::take(&mut entry.waiting) {
+        for WaitingCall { call, until } in std::mem::take(&mut entry.work.waiting) {
             if !call.is_abandoned() {
                 self.begin_or_wait(uid, call, until);
             }
         }
         let Some(entry) = self.entries.get_mut(&uid) else { return };
-        for (work, is_wanted) in std::mem::take(&mut entry.due) {
+        for (work, is_wanted) in std::mem::take(&mut entry.work.due) {
             match work {
                 Work::Merge => self.merge_layers(uid),
                 // No hot-plug is necessary or possible, so the version is complete.
@@ -316,7 +317,7 @@ impl Owner {
 
     /// Returns the time until the next waiting call is refused.
     pub(super) fn until_next_refusal(&self) -> Option<Duration> {
-        let waiting = self.entries.values().filter(|entry| entry.can_refuse()).flat_map(|entry| &entry.waiting);
+        let waiting = self.entries.values().filter(|entry| entry.can_refuse()).flat_map(|entry| &entry.work.waiting);
         waiting.map(|waiting| waiting.until).min().map(|until| until.saturating_duration_since(Instant::now()))
     }
 
@@ -324,9 +325,9 @@ impl Owner {
     pub(super) fn refuse_late_calls(&mut self) {
         let now = Instant::now();
         for entry in self.entries.values_mut().filter(|entry| entry.can_refuse()) {
-            let waiting = std::mem::take(&mut entry.waiting).into_iter();
+            let waiting = std::mem::take(&mut entry.work.waiting).into_iter();
             let (late, waiting): (Vec<_>, Vec<_>) = waiting.partition(|one| one.until <= now);
-            entry.waiting = waiting;
+            entry.work.waiting = waiting;
             for one in late {
                 let (work, is_wanted) = one.call.work();
                 one.refuse(entry.why_waiting(work, is_wanted));

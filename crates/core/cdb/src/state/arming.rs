@@ -5,7 +5,7 @@
 //! because its guest may continue to run for as long as its node is unreachable.
 
 use acp_base::{Code, Uid, WallTime};
-use acp_wire_model::entry::{ArmingAct, NodeStanding};
+use acp_wire_model::entry::{ArmingAct, NodeVerdict};
 
 use super::{EntryEffects, State};
 use crate::refusal::Refusal;
@@ -59,7 +59,7 @@ impl State {
     /// Ends all leases of a node, because an operator has confirmed that it is switched off.
     fn confirm_node_off(&mut self, node: Uid) -> Result<EntryEffects, Refusal> {
         let name = self.node_of(node)?.name.clone();
-        if matches!(self.verdict(node), NodeStanding::Online | NodeStanding::Isolated) {
+        if matches!(self.verdict(node), NodeVerdict::Online | NodeVerdict::Isolated) {
             return Err(Refusal::precondition(format!(
                 "node {name} is online: it is not switched off, and its systems may be running"
             )));

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use acp_base::{Code, Name, Uid};
-use acp_wire_model::{Kind, entry::NodeStanding, snapshot::FrozenVolume};
+use acp_wire_model::{Kind, entry::NodeVerdict, snapshot::FrozenVolume};
 use serde_json::{Value, json};
 
 use super::{EntryEffects, Record, State};
@@ -78,7 +78,7 @@ impl State {
             format!("{object} is on {target} already")
         } else if self.floats(system) {
             format!("{object} is floating, and fails over by itself")
-        } else if matches!(self.verdict(from), NodeStanding::Online | NodeStanding::Isolated) {
+        } else if matches!(self.verdict(from), NodeVerdict::Online | NodeVerdict::Isolated) {
             let name = self.get(system).map(|record| record.name.to_string()).unwrap_or_default();
             format!("node {source} is online; to switch over without losing data: acpctl system move {name} {target}")
         } else {

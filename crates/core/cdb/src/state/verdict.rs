@@ -7,18 +7,18 @@
 //! comes from another leader.
 
 use acp_base::{Code, Uid};
-use acp_wire_model::entry::NodeStanding;
+use acp_wire_model::entry::NodeVerdict;
 
 use super::{EntryEffects, State};
 use crate::{admit, refusal::Refusal};
 
 impl State {
     /// Returns the recorded standing of a member. A member without a verdict is online.
-    pub fn verdict(&self, node: Uid) -> NodeStanding {
-        self.header.verdicts.get(&node).copied().unwrap_or(NodeStanding::Online)
+    pub fn verdict(&self, node: Uid) -> NodeVerdict {
+        self.header.verdicts.get(&node).copied().unwrap_or(NodeVerdict::Online)
     }
 
-    pub(super) fn judge(&mut self, node: Uid, standing: NodeStanding, evidence: &str) -> Result<EntryEffects, Refusal> {
+    pub(super) fn judge(&mut self, node: Uid, standing: NodeVerdict, evidence: &str) -> Result<EntryEffects, Refusal> {
         admit::text("evidence", evidence)?;
         if !self.header.members.members().contains_key(&node) {
             return Err(Refusal::new(Code::NotFound, format!("there is no member with the uid {node}")));
@@ -28,7 +28,7 @@ impl State {
             return Err(Refusal::new(Code::Conflict, format!("{name} is already recorded as {word}")));
         }
         match standing {
-            NodeStanding::Online => self.header.verdicts.remove(&node),
+            NodeVerdict::Online => self.header.verdicts.remove(&node),
             other => self.header.verdicts.insert(node, other),
         };
         Ok(EntryEffects::none())
@@ -36,8 +36,8 @@ impl State {
 
     /// Checks that all verdicts concern members, and that `online` is not stored explicitly.
     pub(super) fn verdicts_are_on_members(&self) -> Result<(), String> {
-        let is_off = |(node, standing): &(&Uid, &NodeStanding)| {
-            **standing == NodeStanding::Online || !self.header.members.members().contains_key(node)
+        let is_off = |(node, standing): &(&Uid, &NodeVerdict)| {
+            **standing == NodeVerdict::Online || !self.header.members.members().contains_key(node)
         };
         match self.header.verdicts.iter().find(is_off) {
             None => Ok(()),

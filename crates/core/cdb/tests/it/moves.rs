@@ -5,7 +5,7 @@ use acp_core_cdb::{EntryEffects, Refusal, State};
 use acp_core_membership::Command;
 use acp_wire_model::{
     Kind,
-    entry::{Action, LeaseAct, NodeStanding},
+    entry::{Action, LeaseAct, NodeVerdict},
     system::PowerIntent,
 };
 use serde_json::json;
@@ -170,7 +170,7 @@ fn a_replica_is_promoted_only_by_a_controller_and_while_its_source_is_down() {
     let refused = world.state().may_propose(uid(2), &promote).expect_err("it is no controller");
     assert_eq!(refused.code, Code::PermissionDenied);
     assert_eq!(decided(world.order(promote.clone())).expect_err("it is online").code, Code::FailedPrecondition);
-    let down = Action::Verdict { node: uid(2), state: NodeStanding::Down, evidence: String::new(), omitted: 0 };
+    let down = Action::Verdict { node: uid(2), state: NodeVerdict::Down, evidence: String::new(), omitted: 0 };
     decided(world.order(down)).expect("a member");
     decided(world.order(promote)).expect("it is down");
     let spec = world.spec_of(Kind::System, "web");

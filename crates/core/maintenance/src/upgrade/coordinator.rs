@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use acp_base::{BootInstant, Name, WallTime, listed};
 use acp_core_placement::View;
 use acp_wire_model::{
-    entry::NodeStanding,
+    entry::NodeVerdict,
     maintenance::{Maintenance, MaintenanceAction, MaintenanceState},
     upgrade::{UpgradeNode, UpgradeNodeState, UpgradeSpec, UpgradeState, UpgradeTurn},
 };
@@ -231,7 +231,7 @@ pub(super) fn obstacle(view: &View, name: &Name) -> Option<String> {
     let node = view.node(name)?;
     let state = match node {
         _ if node.parked => "parked",
-        _ if node.standing != NodeStanding::Online => "offline",
+        _ if node.standing != NodeVerdict::Online => "offline",
         _ if node.drained => "drained",
         _ if node.is_going_down => "in maintenance",
         _ => {
@@ -256,7 +256,7 @@ fn concerns(error: &HealthError, name: &Name) -> bool {
 }
 
 fn is_online(view: &View, name: &Name) -> bool {
-    view.node(name).is_some_and(|node| node.standing == NodeStanding::Online)
+    view.node(name).is_some_and(|node| node.standing == NodeVerdict::Online)
 }
 
 fn set(mut upgrade: UpgradeSpec, name: &Name, state: UpgradeNodeState) -> UpgradeSpec {

@@ -8,7 +8,7 @@ use acp_core_maintenance::{Facts, Guests, Installation, Next, begin, end, finish
 use acp_core_placement::{Node, View};
 use acp_dev_seeded_rng::{Tier, tiers};
 use acp_wire_model::{
-    entry::NodeStanding,
+    entry::NodeVerdict,
     maintenance::{Maintenance, MaintenanceAction, MaintenanceState, MaintenanceStep, MovedSystem},
 };
 
@@ -83,7 +83,7 @@ impl World {
     fn view(&self, specs: &Specs) -> View {
         let mut view = View::default();
         for (node, ((spec, _version), host)) in specs.iter().zip(self.hosts).enumerate() {
-            let standing = if host.is_off { NodeStanding::Down } else { NodeStanding::Online };
+            let standing = if host.is_off { NodeVerdict::Down } else { NodeVerdict::Online };
             let (drained, is_going_down) = (spec.is_drained(), spec.is_going_down());
             view.set_node(
                 name(node),

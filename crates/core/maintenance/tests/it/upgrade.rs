@@ -11,7 +11,7 @@ use acp_core_maintenance::{
 use acp_core_placement::{Node, View};
 use acp_dev_seeded_rng::{Tier, tiers};
 use acp_wire_model::{
-    entry::NodeStanding,
+    entry::NodeVerdict,
     maintenance::{Maintenance, MaintenanceAction, MaintenanceState},
     resource::BoundedU32,
     upgrade::{RebootPolicy, UpgradeNodeState, UpgradeSpec, UpgradeState, UpgradeWork},
@@ -62,7 +62,7 @@ fn name(node: usize) -> Name {
 fn view(nodes: &[(MaintenanceState, usize); NODES], hosts: &[Host; NODES]) -> View {
     let mut view = View::default();
     for (node, ((spec, _version), host)) in nodes.iter().zip(hosts).enumerate() {
-        let standing = if host.is_off { NodeStanding::Down } else { NodeStanding::Online };
+        let standing = if host.is_off { NodeVerdict::Down } else { NodeVerdict::Online };
         let (drained, is_going_down, is_controller) = (spec.is_drained(), spec.is_going_down(), node < VOTERS);
         let one = Node { standing, parked: false, drained, is_going_down, is_controller, host: None };
         view.set_node(name(node), one);

@@ -105,7 +105,7 @@ fn story(machine: &Machine) -> Result<()> {
     step("upgraded from a file", &format!("{START} --package /mnt/acp_0.1.0~test2_amd64.deb"))?;
     has("test2")?;
     step("the new version writes data", "acpctl system snapshot web after; acpctl system create new")?;
-    step("rolled back", "acpctl --yes upgrade back; acpctl snapshot list | grep after; acpctl system show new")?;
+    step("rolled back", "acpctl --yes upgrade rollback; acpctl snapshot list | grep after; acpctl system show new")?;
     has("test1")?;
     let said = step("a faulty package", &format!("not {START} --package /mnt/acp_0.1.0~test3_amd64.deb 2>&1"))?;
     ensure!(said.contains("version 0.1.0~test1 runs again"), "the faulty package was not rolled back: {said}");

@@ -46,7 +46,7 @@ impl SystemSpec {
             ("boot-from-cd", now.vm.boot_from_cd != then.vm.boot_from_cd),
             ("shares", now.shares != then.shares),
             ("devices", now.devices_of(DeviceClass::Pci) != then.devices_of(DeviceClass::Pci)),
-            ("cloud", now.vm.cloud_init != then.vm.cloud_init),
+            ("cloud-init", now.vm.cloud_init != then.vm.cloud_init),
             ("command", now.container.command != then.container.command),
             ("arguments", now.container.arguments != then.container.arguments),
             ("env", now.container.env != then.container.env),

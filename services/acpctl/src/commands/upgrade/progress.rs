@@ -115,7 +115,8 @@ fn state(upgrade: &UpgradeSpec) -> String {
                 [UpgradeNodeState::Failed, UpgradeNodeState::Watching].map(|state| upgrade.nodes_in(state)).concat();
             let skip = held.first().map(|node| format!("\n  to leave out {node}: acpctl upgrade skip {node}"));
             let is_reversible = upgrade.work.version.is_some() && !upgrade.work.rollback;
-            let back = if is_reversible { "\n  to return to the previous version: acpctl upgrade back" } else { "" };
+            let back =
+                if is_reversible { "\n  to return to the previous version: acpctl upgrade rollback" } else { "" };
             format!("is paused{reason}\n  to continue: acpctl upgrade resume{}{back}", skip.unwrap_or_default())
         }
         UpgradeState::Done => match upgrade.nodes_in(UpgradeNodeState::Skipped).as_slice() {

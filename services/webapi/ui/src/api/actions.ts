@@ -356,8 +356,8 @@ export const skipUpgrade = (name: string): Action => ({
 });
 export const rollBackUpgrade = (version: string): Action => ({
   label: "Roll back",
-  command: "acpctl --yes upgrade back",
-  ...post("/v1/upgrade/back", {}),
+  command: "acpctl --yes upgrade rollback",
+  ...post("/v1/upgrade/rollback", {}),
   scope: "admin",
   ask: {
     title: `Roll back ${version}?`,

@@ -60,7 +60,7 @@ test("power requests and changes of the runtime state are described", () => {
     said({ type: "update", kind, uid: "s", patch, runtime });
   expect(said({ type: "power", system: "s", intent: "on" })).toBe("start requested");
   expect(said({ type: "power", system: "s", intent: "off", report: { node: "a", observed: 2 } })).toBe(
-    "kept off by its node",
+    "set to stay off",
   );
   expect(update({ created_volumes: ["nas/web-root"] })).toBe("volumes created: web-root");
   expect(update({ stale_copies: { data: null } })).toBe("move of disk data ended");

@@ -245,7 +245,7 @@ export function Parts({ system, open, edit }: PartsProps) {
           IconKey,
           some(vm.cloud_init.keys.length, "SSH key"),
           vm.cloud_init.keys.map((key: string) => key.split(" ").slice(2).join(" ")).join(", "),
-          later("cloud"),
+          later("cloud-init"),
         )}
       {/* The page of a container shows its variables with its program. */}
       {container.env &&
