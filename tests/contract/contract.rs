@@ -3,6 +3,7 @@
 //! For an intended change, `ACP_BLESS=1 cargo test -p acp-contract` (or `cargo xtask fix`) writes the files again, so
 //! the difference is part of the change under review.
 
+use acp_wire_api::delegation::{DELEGABLE_KINDS, DELEGABLE_METHODS};
 use std::{collections::BTreeSet, fmt::Write as _, fs, path::PathBuf};
 
 use acp_wire_api::{
@@ -64,8 +65,9 @@ fn entry(method: &MethodDescription) -> String {
         Target::Object { kind, fields: [] } => format!(", acts_on = \"{kind}\""),
         Target::Object { kind, fields } => format!(", acts_on = \"{kind} {}\"", fields.join("/")),
     };
+    let delegable = if DELEGABLE_METHODS.contains(&method.name) { ", delegable = true" } else { "" };
     format!(
-        "\"{}\" = {{ scope = \"{}\", callers = [{}]{target} }}\n",
+        "\"{}\" = {{ scope = \"{}\", callers = [{}]{target}{delegable} }}\n",
         method.short_name(),
         scope(method.access.scope),
         callers.join(", ")
@@ -77,8 +79,10 @@ fn every_method_has_its_access_entry() {
     let mut text = String::from(
         "# Who may call which method: whoever has the scope, and the callers named. `acts_on`: the kind of the object and the fields of the\n\
          # request that name it, or only the kind for the daemon's own node or system; `cluster`: all of it; `rows`: each caller gets the\n\
-         # objects that they may read. Compared with the code by a test.\n",
+         # objects that they may read. `delegable`: a job may call it with the rights of its caller. Compared with the code by a test.\n",
     );
+    writeln!(text, "\ndelegable_kinds = {:?}", DELEGABLE_KINDS.iter().map(|kind| kind.name()).collect::<Vec<_>>())
+        .expect("writing to a string");
     for interface in acp_wire_api::all().iter().filter(|interface| !interface.methods.is_empty()) {
         write!(text, "\n[\"{}\"]\n", interface.name).expect("writing to a string");
         interface.methods.iter().for_each(|method| text.push_str(&entry(method)));
@@ -93,6 +97,51 @@ fn every_method_that_a_key_may_call_declares_its_target() {
         let is_declared = method.target != Target::Internal;
         assert!(is_declared || method.access.scope == Scope::Internal, "{}: cluster, rows, or a kind", method.name);
     }
+}
+
+/// Methods that a key may call for a change, and that have no plan, by the reason.
+const WITHOUT_PLAN: [(&str, &str); 8] = [
+    (
+        "they carry a stream",
+        "agent.Measure agent.RequestJoin backup.ReadFiles backup.UploadImportPart cluster.UploadPackage \
+        storage.ReadVolume storage.UploadImage storage.UploadPart storage.WriteVolume vmm.AttachConsole vmm.AttachDisplay \
+        vmm.AttachProgram vmm.Execute telemetry.Send",
+    ),
+    ("they only read", "backup.ListFiles hub.Backup"),
+    (
+        "they act on a job or a process",
+        "daemon.SetLogLevel framework.RestartFramework framework.RestartUnit framework.StartUnit \
+        framework.StopUnit hub.EndDelegation jobs.Cancel orchestrator.AbandonJob orchestrator.ResumeJob telemetry.Replay",
+    ),
+    (
+        "their result is a secret or a session",
+        "auth.ApproveProgram auth.EndSession auth.LinkUser auth.ResetUser hub.CreateKey \
+        hub.CreateToken",
+    ),
+    ("they work without a quorum, and have `plan` in the request", "hub.Recover hub.Restore"),
+    ("only the effect makes their checks", "hub.Transfer hypervisor.AdaptSystem"),
+    (
+        "the worker of the pool has no separate checks yet",
+        "storage.CreateVolume storage.ExpandVolume storage.FetchImage \
+        storage.ImportImage storage.ResetTpm storage.TrustVolume",
+    ),
+    (
+        "their checks are not separate from their effect yet",
+        "agent.InitCluster agent.LeaveCluster agent.Rejoin backup.DeleteReplica \
+        backup.DiscardUpload backup.FetchBackup backup.SyncReplica cluster.Arm cluster.Disarm cluster.PromoteReplica \
+        cluster.TakeOverSystem cluster.Vouch hub.Approve hub.Reject hub.SetVoters",
+    ),
+];
+
+#[test]
+fn every_public_change_has_a_plan_or_a_reason() {
+    let listed: BTreeSet<&str> =
+        WITHOUT_PLAN.iter().flat_map(|(_reason, methods)| methods.split_whitespace()).collect();
+    let methods = acp_wire_api::all().into_iter().flat_map(|interface| interface.methods);
+    let without =
+        methods.filter(|method| method.access.scope != Scope::Internal && method.is_change() && !method.has_plan);
+    let found: BTreeSet<&str> = without.map(|method| method.name.trim_start_matches("acp.")).collect();
+    assert!(found == listed, "these differ: {:?}", found.symmetric_difference(&listed));
 }
 
 /// The pages contain their own copy, so only the verbs that they use are written: others need no new pages.

@@ -213,9 +213,9 @@ fn replaces_and_plans(ask: &RestClient<'_>, path: &str, made: &Value, spec: &Val
         ensure!(status == 200, "{method} ?{query} {body}: {status} {answer}");
         Ok(answer)
     };
-    ensure!(ok("PATCH", "plan=true", patch)?["changes"] != json!([]), "the plan of {patch} is empty");
-    ensure!(ok("PUT", "plan=true", spec)?["changes"] == json!([]), "the plan of {spec} is not empty");
-    ensure!(ok("DELETE", "plan=true", &Value::Null)?["after"].is_null(), "a deletion has a result");
+    ensure!(ok("PATCH", "plan=true", patch)?["changes"][0]["changes"][0].is_object(), "the plan of {patch} is empty");
+    ensure!(ok("PUT", "plan=true", spec)?["changes"][0]["changes"] == json!([]), "the plan of {spec} is not empty");
+    ensure!(ok("DELETE", "plan=true", &Value::Null)?["changes"][0]["action"] == "delete", "a deletion has no plan");
     for (method, body) in [("PUT", spec), ("PUT", &made["spec"]), ("PATCH", &made["spec"])] {
         ensure!(ok(method, "wait=false", body)?["version"] == made["version"], "{method} {body} has changed it");
     }
@@ -268,7 +268,10 @@ fn kinds_are_alike(world: &World) -> Result<()> {
         let wait = if is_applied { "" } else { "?wait=false" };
         let new = json!({"name": "alike", "spec": spec});
         let (status, plan) = ask("POST", &format!("{all}?plan=true"), "", &new)?;
-        ensure!(status == 200 && plan["after"]["notes"] == spec["notes"], "POST {all}?plan: {status} {plan}");
+        ensure!(
+            status == 200 && plan["changes"][0]["after"]["notes"] == spec["notes"],
+            "POST {all}?plan: {status} {plan}"
+        );
         ensure!(!plan.to_string().contains("alike-alike"), "the plan shows a secret: {plan}");
         let (status, made) = ask("POST", &format!("{all}{wait}"), "", &new)?;
         ensure!(status == 201, "POST {all}: {status} {made}");

@@ -319,7 +319,7 @@ impl Registry {
     }
 
     /// Publishes a new version of the image, which has this environment variable.
-    fn publish(&self, world: &World, variable: &str) -> Result<()> {
+    pub(crate) fn publish(&self, world: &World, variable: &str) -> Result<()> {
         tool(&self.dir, "umoci", &["config", "--image", "image:1", "--config.env", variable])?;
         self.push(world)
     }

@@ -182,10 +182,10 @@ fn uploaded(world: &World) -> Result<()> {
     let mut upload = Upload::new(world, &dir.join("changed.ova"))?;
     let (options, before) =
         (json!({ "networks": [{ "to": "default" }], "keep_guest_unchanged": true }), world.specs()?);
-    upload.ask("plan", &options, 404)?;
+    upload.ask("start?plan=true", &options, 404)?;
     upload.send(PART, 409)?;
     upload.send(0, 200)?;
-    let plan = upload.ask("plan", &json!({}), 200)?;
+    let plan = upload.ask("start?plan=true", &json!({}), 409)?["plan"]["details"].take();
     ensure!(
         plan["name"] == "from-vmware" && plan["nics"][1]["mac"] == "00:50:56:00:00:02" && plan["is_complete"] == false,
         "{plan}"
@@ -205,11 +205,11 @@ fn uploaded(world: &World) -> Result<()> {
     upload.send_all()?;
     let error = upload.import(&options)?;
     ensure!(error.is_null(), "{error}");
-    upload.ask("plan", &options, 404)?;
+    upload.ask("start?plan=true", &options, 404)?;
     upload.file = vec![0xaa; 2 * PART];
     upload.file[100] = 0;
     upload.send(0, 200)?;
-    upload.ask("plan", &options, 400).context("a file that is no disk")?;
+    upload.ask("start?plan=true", &options, 400).context("a file that is no disk")?;
     upload.discard()?;
     world.node.run(&["volume", "download", "default/from-vmware-root", &dir.join("back").display().to_string()])?;
     shell(&dir, "qemu-img compare -q back disk.raw", "sh")?;

@@ -60,6 +60,7 @@ mod passthrough;
 mod pipelines;
 mod placement;
 mod pools;
+mod procedures;
 mod quick_start;
 mod quorum;
 mod replicas;

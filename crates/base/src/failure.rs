@@ -150,6 +150,9 @@ pub struct Failure {
     /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_with: Option<String>,
+    /// Plan of the call that has ended with this error, as a `Plan` of the API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<Box<serde_json::Value>>,
 }
 
 impl Failure {
@@ -167,7 +170,7 @@ impl Failure {
             Code::DataLoss => (Party::Operator, Retry::Never),
             Code::Internal => (Party::Acp, Retry::Never),
         };
-        Self { code, message: message.into(), responsible, changed: Change::None, retry, busy_with: None }
+        Self { code, message: message.into(), responsible, changed: Change::None, retry, busy_with: None, plan: None }
     }
 
     /// Creates an error for an invalid call.

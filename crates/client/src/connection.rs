@@ -53,6 +53,23 @@ impl Connection {
         Self { client, node: Some(node), has_key: true, timeout }
     }
 
+    /// Creates a connection from a client that has the rights of somebody else, without selecting a node.
+    pub const fn delegated(client: Client, timeout: Duration) -> Self {
+        Self { client, node: None, has_key: true, timeout }
+    }
+
+    /// Returns a connection that ends each change after its plan; see [`Client::planning`].
+    #[must_use]
+    pub fn planning(&self) -> Self {
+        Self { client: self.client.planning(), ..self.clone() }
+    }
+
+    /// Returns a connection whose calls carry this request ID.
+    #[must_use]
+    pub fn with_request_id(&self, id: &str) -> Self {
+        Self { client: self.client.with_request_id(id), ..self.clone() }
+    }
+
     /// Returns a connection whose calls are executed on another node. `None` is the node on which the program runs.
     #[must_use]
     pub fn on(&self, node: Option<&Name>) -> Self {

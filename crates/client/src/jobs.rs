@@ -63,7 +63,7 @@ impl<'a> Jobs<'a> {
     }
 }
 
-/// Waits until the job ends, without a time limit, and returns it whatever its result is. `heard` receives its
+/// Waits until the job ends or is paused, without a time limit, and returns it whatever its result is. `heard` receives its
 /// progress.
 ///
 /// # Errors
@@ -84,7 +84,7 @@ async fn watch(service: &ServiceClient, id: Uid, heard: &mut impl FnMut(JobNews<
     let mut replies = service.stream::<Watch>(JobRequest { id }).await?;
     while let Some(reply) = replies.next().await {
         let job = reply?.job;
-        if job.state.is_final() {
+        if job.state != JobState::Running {
             return Ok(job);
         }
         heard(JobNews::Running(&job));
@@ -97,7 +97,7 @@ fn outcome(job: Job) -> Result<Job, Failure> {
     match job.state {
         JobState::Succeeded => Ok(job),
         JobState::Cancelled => Err(Failure::new(Code::Cancelled, format!("{} was cancelled", what()))),
-        JobState::Failed => match &job.error {
+        JobState::Failed | JobState::Paused => match &job.error {
             Some(error) => Err(error.to_failure().about(&format!("{} {}", job.object_kind, job.object_name))),
             None => Err(Failure::internal(format!("{} failed without a reason", what()))),
         },
@@ -127,6 +127,10 @@ mod tests {
             started_ms: 0,
             ended_ms: None,
             error,
+            request_id: None,
+            actor: None,
+            steps: Vec::new(),
+            result: None,
         }
     }
 

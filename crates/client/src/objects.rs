@@ -154,12 +154,6 @@ impl<'a> Objects<'a> {
         self.order::<Update>(UpdateRequest { kind, uid, patch, runtime: None, if_version }).await
     }
 
-    /// Changes the spec and the runtime state of a system in one entry, each with a merge patch.
-    pub async fn change_with_runtime(self, uid: Uid, patch: Value, runtime: Value) -> Result<WriteReply, Failure> {
-        let (kind, runtime) = (Kind::System, Some(runtime));
-        self.order::<Update>(UpdateRequest { kind, uid, patch, runtime, if_version: None }).await
-    }
-
     /// Replaces the spec of a declared object. Omitted fields return to their defaults, unless the cluster has set them.
     ///
     /// # Errors

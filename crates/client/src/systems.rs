@@ -7,7 +7,7 @@ use acp_io_rpc::{ServiceClient, UpgradedStream, until};
 use acp_wire_api::{
     Empty, Method,
     cluster::{Lease, ListLeases, RequestPower, RequestPowerRequest},
-    hypervisor::{MoveSystemRequest, PlanMove, PlanMoveReply, StartSystem, StopSystem},
+    hypervisor::{StartSystem, StopSystem},
     jobs::StartedJob,
     vmm::{Execute, ExecuteReply, ExecuteRequest, TakeScreenshot},
 };
@@ -182,11 +182,5 @@ impl<'a> Systems<'a> {
             return Err(Failure::precondition(text));
         }
         self.connection.instance(VMM, &system.uid.simple())
-    }
-
-    /// Lists everything that prevents a migration to another node.
-    pub async fn plan_move(self, name: &Name, to: &Name) -> Result<PlanMoveReply, Failure> {
-        let request = MoveSystemRequest { name: name.clone(), to: to.clone(), reason: None };
-        self.connection.call::<PlanMove>(HYPERVISOR, request).await
     }
 }

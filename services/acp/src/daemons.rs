@@ -23,6 +23,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-ingress", acp_ingress::main),
     ("acp-monitor", acp_monitor::main),
     ("acp-network", acp_network::main),
+    ("acp-orchestrator", acp_orchestrator::main),
     ("acp-pipeline", acp_telemetry::worker::main),
     ("acp-storage", acp_storage::main),
     ("acp-storage-worker", acp_storage::worker::main),

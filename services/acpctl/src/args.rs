@@ -19,6 +19,7 @@ mod notes;
 mod object;
 mod people;
 mod pipeline;
+mod plan;
 mod short;
 mod storage;
 mod system;
@@ -72,14 +73,15 @@ pub struct Cli {
 impl Cli {
     /// Reads the arguments of [`command`].
     pub fn read(matches: &mut ArgMatches) -> Result<Self, clap::Error> {
+        let is_plan = plan::is_requested(matches);
         let command = match verbs::read(matches)? {
             Some(command) => Command::Kind(command),
             None => match method::read(matches)? {
                 Some(calls) => Command::Method(calls),
-                None => return Self::from_arg_matches_mut(matches),
+                None => Command::from_arg_matches_mut(&mut matches.clone())?,
             },
         };
-        Ok(Self { global: Global::from_arg_matches_mut(matches)?, command })
+        Ok(Self { global: Global { is_plan, ..Global::from_arg_matches_mut(matches)? }, command })
     }
 }
 
@@ -89,7 +91,7 @@ type Selection<'a> = &'a dyn Fn(&str) -> bool;
 /// Returns a parser without aliases that may lack the commands that are not selected. If it accepts a command line,
 /// then [`command`], which takes much longer to build, gives the same result.
 pub(crate) fn only(is_selected: Selection<'_>) -> clap::Command {
-    method::add(verbs::add(Cli::command(), is_selected), is_selected)
+    plan::add(method::add(verbs::add(Cli::command(), is_selected), is_selected))
 }
 
 /// Returns the default directory of the sockets. The environment variable is read here, because clap would print its
@@ -127,6 +129,9 @@ pub struct Global {
     /// Do not ask for confirmation
     #[arg(short, long, global = true)]
     pub yes: bool,
+    /// Whether the command has `--plan`, and ends with the plan of its first change.
+    #[arg(skip)]
+    pub is_plan: bool,
 }
 
 /// Output formats.
@@ -384,7 +389,16 @@ pub enum JobVerb {
     /// Show the progress of jobs until they end; fails if a job does
     Watch(JobsArg),
     /// Cancel jobs; their changes are undone
-    Cancel(JobsArg),
+    Cancel {
+        /// The jobs.
+        #[command(flatten)]
+        jobs: JobsArg,
+        /// Give up a procedure without undoing its steps, also if its node is lost
+        #[arg(long)]
+        force: bool,
+    },
+    /// Continue paused jobs with your rights
+    Resume(JobsArg),
 }
 
 /// Several jobs.

@@ -25,6 +25,7 @@ mod object;
 mod password;
 mod per_node;
 mod pipeline;
+mod procedure;
 mod replica;
 mod service;
 mod short_id;

@@ -9,6 +9,7 @@ mod console;
 mod contexts;
 mod error;
 mod output;
+mod plan;
 mod private_file;
 mod progress;
 mod remote;
@@ -74,7 +75,8 @@ fn start(cli: Cli) -> Result<u8, Failure> {
         let is_down = is_local && absence::has_only_stale_sockets(&run_dir).await;
         let work = async {
             let mut session = Session::open(&cli.global).await?;
-            commands::run(&mut session, cli.command).await
+            let result = commands::run(&mut session, cli.command).await;
+            plan::show_if_made(&mut session, result)
         };
         tokio::select! {
             biased;

@@ -31,6 +31,7 @@ pub(crate) struct Session {
     servers: Option<Arc<Servers>>,
     is_elsewhere: bool,
     is_agreed: bool,
+    is_plan: bool,
     timeout: Option<Duration>,
     pub(crate) out: Output,
 }
@@ -51,8 +52,17 @@ impl Session {
         };
         let format = global.output;
         let acp = if global.trace { acp.tracing(move |call| trace::say(format, &call)) } else { acp };
+        let acp = if global.is_plan { acp.planning() } else { acp };
         let out = Output::new(format);
-        let mut session = Self { acp, is_elsewhere: servers.is_some(), servers, is_agreed: global.yes, timeout, out };
+        let mut session = Self {
+            acp,
+            is_elsewhere: servers.is_some(),
+            servers,
+            is_agreed: global.yes || global.is_plan,
+            is_plan: global.is_plan,
+            timeout,
+            out,
+        };
         if let Some(node) = &global.node {
             session.go_to(node).await?;
         }
@@ -133,6 +143,16 @@ impl Session {
     /// Returns the address of the node through which a program outside the cluster calls.
     pub(crate) fn server(&self) -> Option<String> {
         self.servers.as_ref()?.address()
+    }
+
+    /// Returns whether the command ends with the plan of its first change.
+    pub(crate) const fn is_plan(&self) -> bool {
+        self.is_plan
+    }
+
+    /// Returns the value of `--timeout` in milliseconds, for a job that applies it itself.
+    pub(crate) fn timeout_ms(&self) -> Option<u64> {
+        self.timeout.map(|timeout| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Returns the value of `--timeout`.

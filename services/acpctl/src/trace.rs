@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(
             lines[1..].iter().map(|line| words(line)).collect::<Vec<_>>(),
             [
-                "n2 agent dialled 8.042 ms",
+                "n2 agent new_link 8.042 ms",
                 "n2 hypervisor socket 0.095 ms",
                 "n2 hypervisor answered 1.200 ms",
                 "total 9.999 ms"

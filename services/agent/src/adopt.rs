@@ -72,6 +72,7 @@ mod tests {
             keys: vec![],
             epoch: epoch.to_owned(),
             roles: vec![],
+            delegations: Vec::new(),
         }
     }
 

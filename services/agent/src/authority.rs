@@ -3,6 +3,10 @@
 //! **Invariant**: this never relies on another node. API keys and users are looked up in this node's own directory, and
 //! nodes are identified by their certificates.
 
+use crate::delegation::{Handle, Handles, PresentedCredential};
+use acp_core_access::job_principal;
+use acp_wire_api::{Scope, delegation::Delegation, orchestrator::ORCHESTRATOR};
+use std::sync::Arc;
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Uid, from_hex};
@@ -41,18 +45,47 @@ impl AccessBasis {
         let credential = self.key.as_ref()?;
         let expires_ms = credential.key.as_ref().and_then(|key| key.expires_ms);
         let left = expires_ms.map(|expires_ms| Duration::from_millis(expires_ms.saturating_sub(wall_now().0)));
-        left.into_iter().chain(credential.principal.user.map(|_user| USER_CHECK)).min()
+        let can_end = credential.principal.user.is_some() || credential.delegation.is_some();
+        left.into_iter().chain(can_end.then_some(USER_CHECK)).min()
     }
 }
 
-/// A verified API key or session.
+/// A verified API key, session or job, or root of this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Credential {
     principal: Principal,
     key: Option<Key>,
+    delegation: Option<Delegation>,
+    /// Keeps the handle of a connection to the orchestrator valid.
+    handle: Option<Arc<Handle>>,
 }
 
 impl Credential {
+    fn new(principal: Principal, key: Option<Key>) -> Self {
+        Self { principal, key, delegation: None, handle: None }
+    }
+
+    /// Returns the credential of root, which is only valid on this node.
+    pub(crate) fn root() -> Self {
+        Self::new(Principal { scope: Some(Scope::Admin), ..Principal::of_kind(PrincipalKind::Root) }, None)
+    }
+
+    /// Completes the credential for a connection to this service. The orchestrator gets a handle for a caller that has
+    /// `presented` its credential for that. Its connections for callers are limited to the delegable methods.
+    pub(crate) fn for_service(
+        mut self,
+        service: &str,
+        is_delegated: bool,
+        handles: &Handles,
+        presented: Option<PresentedCredential>,
+    ) -> Self {
+        self.principal.is_delegated |= is_delegated;
+        if let Some(presented) = presented.filter(|_| service == ORCHESTRATOR && !self.principal.is_delegated) {
+            let handle = handles.issue(presented);
+            (self.principal.handle, self.handle) = (Some(handle.id), Some(Arc::new(handle)));
+        }
+        self
+    }
     /// Returns whether the lifetime of the key or the session is over.
     pub(crate) fn has_expired(&self) -> bool {
         let of_key = self.key.as_ref().and_then(|key| key.expires_ms);
@@ -103,6 +136,7 @@ impl From<KeyError> for Failure {
 pub(crate) struct Verifier<'a> {
     keys: &'a [Key],
     users: &'a Users,
+    delegations: &'a [Delegation],
     authority: &'a str,
     now: DecisionTime,
 }
@@ -111,31 +145,51 @@ impl<'a> Verifier<'a> {
     /// Creates a verifier for a member. `offline` is the time since its last contact with a quorum.
     pub(crate) fn of(directory: &'a Directory, offline: Duration) -> Self {
         let now = DecisionTime { wall_ms: wall_now().0, offline_ms: crate::millis(offline) };
-        Self { keys: &directory.keys, users: &directory.users, authority: &directory.authority, now }
+        Self {
+            keys: &directory.keys,
+            users: &directory.users,
+            delegations: &directory.delegations,
+            authority: &directory.authority,
+            now,
+        }
     }
 
     /// Creates a verifier for a node without a cluster.
     pub(crate) fn standalone(list: &'a AccessList) -> Self {
         let now = DecisionTime { wall_ms: wall_now().0, offline_ms: 0 };
-        Self { keys: &list.keys, users: &list.users, authority: &list.authority, now }
+        Self { keys: &list.keys, users: &list.users, delegations: &list.delegations, authority: &list.authority, now }
     }
 
     /// Verifies the secret of an API key, or a session token.
     pub(crate) fn verify(&self, secret: &str) -> Result<Credential, KeyError> {
         if !secret.starts_with(TOKEN_PREFIX) {
             let key = find(self.keys, secret)?;
-            return Ok(Credential { principal: self.of_key(key)?, key: Some(key.clone()) });
+            return Ok(Credential::new(self.of_key(key)?, Some(key.clone())));
         }
         let (session, message, signature) = SessionClaims::split(secret).ok_or(KeyError::Forged)?;
         if !Authority::has_signed(&from_hex(self.authority).unwrap_or_default(), message, &signature) {
             return Err(KeyError::Forged);
         }
-        Ok(Credential { principal: self.of_session(session)?, key: None })
+        Ok(Credential::new(self.of_session(session)?, None))
+    }
+
+    /// Verifies that the node `executor` runs this job. `is_local`: that is this node.
+    pub(crate) fn verify_job(&self, job: Uid, executor: Uid, is_local: bool) -> Result<Credential, KeyError> {
+        let found = self.delegations.iter().find(|delegation| (delegation.job, delegation.node) == (job, executor));
+        let found = found.filter(|delegation| is_local || delegation.principal_kind != PrincipalKind::Root);
+        let delegation = found.ok_or(Denial::NoDelegation)?;
+        let principal = job_principal(self.users, self.keys, delegation, self.now)?;
+        Ok(Credential { delegation: Some(delegation.clone()), ..Credential::new(principal, None) })
     }
 
     /// Returns whether a credential still has the same scope. After a change, clients connect again.
     pub(crate) fn holds(&self, credential: &Credential) -> bool {
         let current = match (&credential.key, credential.principal.session) {
+            _ if let Some(delegation) = &credential.delegation => match self.delegations.contains(delegation) {
+                true => job_principal(self.users, self.keys, delegation, self.now),
+                false => return false,
+            },
+            _ if credential.principal.kind == PrincipalKind::Root => return true,
             (Some(key), _) if self.keys.contains(key) => self.of_key(key),
             (None, Some(session)) => self.of_session(session),
             _revoked => return false,
@@ -223,6 +277,7 @@ mod tests {
             epoch: String::new(),
             roles: vec![],
             users: Users::default(),
+            delegations: Vec::new(),
         }
     }
 

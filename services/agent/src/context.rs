@@ -21,6 +21,15 @@ pub(crate) struct Context {
     /// Calling daemon on the source node, if there is no key. `None` stands for root or the agent itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) daemon: Option<String>,
+    /// Whether the orchestrator of the source node uses the key for its caller.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub(crate) is_delegated: bool,
+    /// Whether the orchestrator may act for the caller.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub(crate) needs_handle: bool,
+    /// Job of the source node, if there is no key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) job: Option<acp_wire_api::delegation::JobAccess>,
     /// ID of the request.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) id: String,

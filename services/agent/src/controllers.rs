@@ -107,6 +107,7 @@ mod tests {
             keys: vec![],
             epoch: String::new(),
             roles: vec![],
+            delegations: Vec::new(),
         }
     }
 

@@ -1,6 +1,10 @@
 //! Handlers of the interface `acp.agent`. They make only one decision: a copy of a node that runs on another host
 //! rejects all calls.
 
+use crate::delegation;
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::delegation::ListDelegationsReply;
+use acp_wire_api::plan::Plan;
 use std::{
     future::{Future, ready},
     sync::Arc,
@@ -25,9 +29,12 @@ pub(crate) fn router(node: &Arc<Node>) -> Router {
         cluster::whole(Arc::clone(&node), cluster::init(node, call.request))
     });
     once::<api::Introduce, _, _>(&mut router, node, |node, call| cluster::introduce(node, call.request));
-    once::<api::PlanJoin, _, _>(&mut router, node, |node, call| cluster::plan(node, call.request));
-    once::<api::JoinCluster, _, _>(&mut router, node, |node, call| {
-        cluster::whole(Arc::clone(&node), cluster::join(node, call.request))
+    once::<api::CheckDelegation, _, _>(&mut router, node, |node, call| async move {
+        let job = delegation::verify_own(&node, call.request).await?;
+        Ok(AuthenticateReply { principal: job.principal(None, None) })
+    });
+    once::<api::ListDelegations, _, _>(&mut router, node, |node, _call| async move {
+        delegation::list(&node).await.map(|delegations| ListDelegationsReply { delegations })
     });
     once::<api::LeaveCluster, _, _>(&mut router, node, |node, call| {
         cluster::whole(Arc::clone(&node), cluster::leave(node, call.request))
@@ -36,6 +43,14 @@ pub(crate) fn router(node: &Arc<Node>) -> Router {
         cluster::whole(Arc::clone(&node), cluster::rejoin(node, call.request))
     });
     let mut routes = router.with(node);
+    routes.planned::<api::JoinCluster, _>(|node, call| async move {
+        node.is_itself()?;
+        // The hub makes the same checks for the real call.
+        let plan = if call.context.is_plan { cluster::plan(&node, &call.request).await? } else { Plan::default() };
+        Ok(PreparedCall::new(plan, async move {
+            cluster::whole(Arc::clone(&node), cluster::join(node, call.request)).await
+        }))
+    });
     routes.stream::<api::RequestJoin, _>(|node, call, sink| async move {
         node.is_itself()?;
         cluster::request(node, call, sink).await

@@ -4,6 +4,7 @@
 //! **Invariant**: a service receives the caller's identity before any data of the connection. A forwarded connection
 //! has only the permissions of its key.
 
+use crate::delegation::{self, PresentedCredential};
 use std::{sync::Arc, time::Instant};
 
 use acp_base::{Code, Failure, Mutex, Uid};
@@ -136,7 +137,7 @@ impl Inbound {
     async fn lead(&self, opening: &ConversationHeader, context: &Context) -> Result<(Target, Value), Rejection> {
         let seat = self.place.register_stream()?;
         socket::check(&opening.service, opening.instance.as_deref())?;
-        let (principal, ground) = self.principal(opening, context)?;
+        let (principal, ground) = self.principal(opening, context).await?;
         let is_here = context.node.is_none_or(|node| node == self.member.me);
         let (end, answer) = if !is_here {
             let opened = self.pass_on(opening, context).await?;
@@ -156,7 +157,7 @@ impl Inbound {
     }
 
     /// Identifies the caller.
-    fn principal(
+    async fn principal(
         &self,
         opening: &ConversationHeader,
         context: &Context,
@@ -180,10 +181,22 @@ impl Inbound {
         }
         match &context.key {
             Some(secret) => {
-                let key = self.member.verify(secret)?;
+                let presented = context
+                    .needs_handle
+                    .then(|| PresentedCredential { secret: Some(secret.clone()), from: context.from.clone() });
+                let key = self.member.verify(secret)?.for_service(
+                    &opening.service,
+                    context.is_delegated,
+                    &self.node.handles,
+                    presented,
+                );
                 Ok((key.principal(via, context.from.as_deref()), AccessBasis { key: Some(key), ..ground }))
             }
             None if context.relayed => Err(denied("a connection that another node forwards needs an API key").into()),
+            None if let Some(access) = context.job => {
+                let job = delegation::verify(&self.member, access, uid).await?;
+                Ok((job.principal(via, None), AccessBasis { key: Some(job), ..ground }))
+            }
             None => {
                 let daemon = context.daemon.clone();
                 Ok((Principal { daemon, ..authority::of_node(&directory, uid) }, ground))

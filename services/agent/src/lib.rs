@@ -7,6 +7,7 @@ mod config;
 mod context;
 mod controllers;
 mod database;
+mod delegation;
 mod dial;
 mod duplicate_node;
 mod handlers;

@@ -30,6 +30,7 @@ pub(crate) struct Node {
     pub(crate) identity: Identity,
     pub(crate) store: Store,
     pub(crate) refused: RejectionLog,
+    pub(crate) handles: crate::delegation::Handles,
     pub(crate) problems: HealthProblems,
     /// Held while the membership changes. There is one change at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
@@ -54,6 +55,7 @@ impl Node {
             config,
             identity,
             refused: RejectionLog::default(),
+            handles: crate::delegation::Handles::default(),
             changing: tokio::sync::Mutex::default(),
             member: watch::Sender::new(None),
         }

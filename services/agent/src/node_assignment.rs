@@ -154,6 +154,7 @@ mod tests {
             epoch,
             roles,
             users: Default::default(),
+            delegations: Vec::new(),
         };
         awaited(&directory, &names("n1")[0]).into_keys().map(|unit| unit.to_string()).collect()
     }

@@ -1,11 +1,17 @@
 //! `Open`: connects a caller to a service on any node.
 
+use crate::{
+    authority::Credential,
+    delegation::{self, PresentedCredential},
+};
+use acp_wire_api::orchestrator::ORCHESTRATOR;
 use std::{
     future::Future,
     pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
 };
+use tokio_util::sync::CancellationToken;
 
 use acp_base::{Code, Failure, Name};
 use acp_io_daemon::{Call, Caller};
@@ -60,13 +66,24 @@ pub(crate) async fn open(
     call: Call<Open>,
 ) -> Result<(OpenReply, impl FnOnce(UpgradedStream) -> ProxyFuture + Send), Failure> {
     let limit = call.context.deadline.saturating_duration_since(tokio::time::Instant::now());
-    let asked = OpenAttempt {
+    let mut asked = OpenAttempt {
+        is_root: call.caller.uid == 0 && call.request.service == ORCHESTRATOR,
         deadline: Instant::now() + time_to_open(limit),
         id: call.context.id,
         daemon: call.caller.daemon().map(str::to_owned),
         request: call.request,
     };
     admit(&call.caller, &asked.request)?;
+    // A connection that was opened with a handle ends with it.
+    let mut ended = CancellationToken::new();
+    if let Some(handle) = asked.request.on_behalf {
+        let (PresentedCredential { secret, from }, handle_ended) = node.handles.get(handle)?;
+        ended = handle_ended;
+        (asked.is_root, asked.request.key, asked.request.from) = (secret.is_none(), secret, from);
+    }
+    if asked.request.on_behalf.is_some() || asked.request.job.is_some() {
+        asked.daemon = None;
+    }
     socket::check(&asked.request.service, asked.request.instance.as_deref())?;
     if let (Some(secret), Some(_from)) = (&asked.request.key, &asked.request.from) {
         // A stranger must not learn the names of nodes, nor cause traffic between them.
@@ -80,7 +97,7 @@ pub(crate) async fn open(
     let reply = OpenReply { node: way.node, local: matches!(way.end, Destination::Here), hops: way.hops };
     let (end, ground) = (way.end, way.ground);
     Ok((reply, move |io: UpgradedStream| -> ProxyFuture {
-        Box::pin(forward_connection(node, member, end, ground, io))
+        Box::pin(forward_connection(node, member, end, ground, ended, io))
     }))
 }
 
@@ -96,6 +113,8 @@ struct OpenAttempt {
     request: OpenRequest,
     /// Name of the calling daemon of this node, if it is one.
     daemon: Option<String>,
+    /// Whether root of this node calls the orchestrator, or the orchestrator calls for root.
+    is_root: bool,
     id: String,
     deadline: Instant,
 }
@@ -115,6 +134,9 @@ impl OpenAttempt {
             id: self.id.clone(),
             relayed,
             is_joining: false,
+            is_delegated: self.request.on_behalf.is_some(),
+            needs_handle: self.request.needs_handle,
+            job: self.request.job,
         }
     }
 }
@@ -124,6 +146,15 @@ impl OpenAttempt {
 fn admit(caller: &Caller, request: &OpenRequest) -> Result<(), Failure> {
     let text = if caller.principal().is_some() {
         "only callers on this node can open connections, not callers from another node"
+    } else if (request.on_behalf.is_some() || request.job.is_some()) && caller.daemon() != Some(ORCHESTRATOR) {
+        "only the orchestrator can call for its callers and its jobs"
+    } else if [request.key.is_some(), request.on_behalf.is_some(), request.job.is_some()]
+        .iter()
+        .filter(|has| **has)
+        .count()
+        > 1
+    {
+        "a connection has a key, a handle or a job, but not several of them"
     } else if request.key.is_none() && caller.uid != 0 && caller.daemon().is_none() {
         "only root and this node's daemons can reach services through the agent without a key: use --key-file"
     } else if request.from.is_some() && caller.uid != 0 && !matches!(caller.daemon(), Some("api" | "webapi")) {
@@ -229,10 +260,18 @@ async fn reach_within(
     tokio::time::timeout(limit, reach(node, member, to, asked, limit)).await.unwrap_or_else(late)
 }
 
-/// Connects on this node. The caller uses the socket itself, unless it has an API key.
+/// Connects on this node. The caller uses the socket itself, unless it has a credential.
 async fn locally(node: &Node, asked: &OpenAttempt) -> Result<OpenConnection, Failure> {
-    let Some(secret) = &asked.request.key else { return Ok(here(node, &asked.request.service)) };
-    let key = node.verify(secret).await?;
+    let request = &asked.request;
+    let key = match (&request.key, request.job) {
+        (Some(secret), _) => node.verify(secret).await?,
+        (None, Some(access)) => delegation::verify_own(node, access).await?,
+        (None, None) if asked.is_root => Credential::root(),
+        (None, None) => return Ok(here(node, &request.service)),
+    };
+    let presented =
+        request.needs_handle.then(|| PresentedCredential { secret: request.key.clone(), from: request.from.clone() });
+    let key = key.for_service(&request.service, request.on_behalf.is_some(), &node.handles, presented);
     let opening = Context::default().opening(&asked.request.service, asked.request.instance.as_deref());
     let started = Instant::now();
     let local_call =
@@ -256,6 +295,10 @@ async fn reach(
     time: Duration,
 ) -> Result<OpenConnection, Failure> {
     let request = &asked.request;
+    if request.on_behalf.is_some() && request.key.is_none() {
+        let text = format!("root of this node has no API key for node {}: use --key-file", to.name);
+        return Err(Failure::new(Code::PermissionDenied, text));
+    }
     let ground = AccessBasis { peer: Some(to.uid), key: None };
     let opening = asked.context(to, false).opening(&request.service, request.instance.as_deref());
     if request.bulk {
@@ -272,7 +315,11 @@ async fn reach(
         });
     }
     // Calls between controllers, and from nodes to controllers, are not delayed by other calls.
-    let class = if request.service == "hub" && request.key.is_none() { Class::Control } else { Class::Calls };
+    let class = if request.service == "hub" && request.key.is_none() && request.job.is_none() {
+        Class::Control
+    } else {
+        Class::Calls
+    };
     let has_other_way = member.is_controller() && member.peers.reverse(to.uid).is_some()
         || request.key.is_some() && member.controllers().iter().any(|hub| hub.uid != to.uid && hub.uid != member.me);
     let limits = Limits { time, has_other_way };
@@ -332,11 +379,12 @@ async fn forward_connection(
     member: Option<Arc<Member>>,
     end: Destination,
     ground: AccessBasis,
+    ended: CancellationToken,
     io: UpgradedStream,
 ) {
     let Some(member) = member else {
         return if let (Destination::Socket(socket), Some(key)) = (end, ground.key) {
-            standalone_keys::forward(node, io, socket, key).await;
+            standalone_keys::forward(node, io, socket, key, ended).await;
         };
     };
     let (over, is_over) = oneshot::channel::<()>();
@@ -344,12 +392,15 @@ async fn forward_connection(
     tasks.spawn("conversation", async move {
         let _over = over;
         let drain = &node.context.drain;
-        match end {
-            Destination::Here => {}
-            Destination::Socket(socket) => forward(io, socket, &member, &ground, drain).await,
-            Destination::Conversation(conversation) => forward(io, conversation, &member, &ground, drain).await,
-            Destination::Bulk(stream) => forward(io, stream, &member, &ground, drain).await,
-        }
+        let forwarding = async {
+            match end {
+                Destination::Here => {}
+                Destination::Socket(socket) => forward(io, socket, &member, &ground, drain).await,
+                Destination::Conversation(conversation) => forward(io, conversation, &member, &ground, drain).await,
+                Destination::Bulk(stream) => forward(io, stream, &member, &ground, drain).await,
+            }
+        };
+        ended.run_until_cancelled(forwarding).await;
     });
     // Until then, the connection counts towards the limit of the caller.
     drop(is_over.await);

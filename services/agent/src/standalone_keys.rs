@@ -4,6 +4,7 @@
 //! when the node becomes a member, because then the directory contains the valid keys.
 
 use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
 
 use acp_base::Failure;
 use acp_io_rpc::UpgradedStream;
@@ -29,19 +30,26 @@ pub(crate) async fn verify(node: &Node, secret: &str) -> Result<Credential, Fail
     Ok(Verifier::standalone(&access_list(node).await?).verify(secret)?)
 }
 
-async fn access_list(node: &Node) -> Result<AccessList, Failure> {
+/// Returns the keys, users and delegations.
+pub(crate) async fn access_list(node: &Node) -> Result<AccessList, Failure> {
     let mut hub = socket::connect(node, "hub", None).await?;
     hub.call::<GetAccessList>(&Empty {}, "keys", SOCKET_LIMIT).await
 }
 
 /// Forwards a connection that was opened with a key, in a separate task. When the agent is drained, it continues as
 /// long as the caller waits for an answer.
-pub(crate) async fn forward(node: Arc<Node>, caller: UpgradedStream, service: UpgradedStream, key: Credential) {
+pub(crate) async fn forward(
+    node: Arc<Node>,
+    caller: UpgradedStream,
+    service: UpgradedStream,
+    key: Credential,
+    ended: CancellationToken,
+) {
     let (over, is_over) = oneshot::channel::<()>();
     let tasks = node.context.tasks.clone();
     tasks.spawn("conversation", async move {
         let _over = over;
-        forward_until(caller, service, lapsed(&node, &key), &node.context.drain).await;
+        ended.run_until_cancelled(forward_until(caller, service, lapsed(&node, &key), &node.context.drain)).await;
     });
     // Until then, the connection counts towards the limit of the caller.
     drop(is_over.await);

@@ -1,13 +1,14 @@
 //! Operations of methods that declare one in `interface!`: path, documentation, body and response come from the method,
 //! and the default handler calls it.
 
+use acp_wire_api::orchestrator::TestBackup;
 use std::{future::Future, marker::PhantomData, sync::Arc};
 
 use acp_base::{Failure, Name};
 use acp_client::home;
 use acp_wire_api::{
     Empty, Method, MethodDescription, Visitor,
-    backup::{CreateBackup, FetchBackup, ListBackups, PlanRestore, RestoreBackup},
+    backup::{CreateBackup, FetchBackup, ListBackups, RestoreBackup},
     jobs::StartedJob,
     routing::{Placement, placement},
 };
@@ -38,8 +39,8 @@ use crate::{
 pub(crate) struct DerivedOperations(pub(crate) Vec<Operation>);
 
 impl Visitor for DerivedOperations {
-    fn visit<M: Method<Request: ToSchema, Reply: ToSchema>>(&mut self) {
-        self.0.push(RestMethod::of::<M>().operation(TypeSchema::of::<M::Request>()));
+    fn visit<M: Method<Request: ToSchema, Reply: ToSchema, Details: ToSchema>>(&mut self) {
+        self.0.push(RestMethod::of::<M>().operation(TypeSchema::of::<M::Request>()).with_plan_of::<M>());
     }
 }
 
@@ -47,7 +48,7 @@ impl Operation {
     /// Creates the operation that a method declares, with a handler that does more than to call it.
     pub(crate) fn of<M, H, F, A>(handler: H) -> Self
     where
-        M: Method<Request: ToSchema>,
+        M: Method<Request: ToSchema, Details: ToSchema>,
         H: Fn(Call, M::Request) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
         A: ApiResponse,
@@ -58,7 +59,15 @@ impl Operation {
             let answer = request.map(|request| handler(call, request));
             async move { answer?.await }
         };
-        Self::new(Verb::Get, "", "", "", handler).declared_by(method, TypeSchema::of::<M::Request>())
+        Self::new(Verb::Get, "", "", "", handler)
+            .declared_by(method, TypeSchema::of::<M::Request>())
+            .with_plan_of::<M>()
+    }
+
+    /// Adds the parameter `plan` if the method has a plan.
+    fn with_plan_of<M: Method<Details: ToSchema>>(self) -> Self {
+        let details = (M::Details::name() != Empty::name()).then_some(TypeSchema::of::<M::Details>());
+        if M::HAS_PLAN { self.plans(details) } else { self }
     }
 
     /// Keeps the handler and the responses, and takes everything else from the declaration of a method.
@@ -194,7 +203,7 @@ impl RestMethod {
         let name = |field: &str| request[field].as_str()?.parse::<Name>().ok();
         let (Some(repository), Some(system)) = (name("repository"), name("system")) else { return false };
         let acp = call.acp().timeout(HOME_LIMIT);
-        if [RestoreBackup::NAME, PlanRestore::NAME, FetchBackup::NAME].contains(&self.method.name) {
+        if [RestoreBackup::NAME, FetchBackup::NAME].contains(&self.method.name) {
             return request["from"].is_string() || home::is_offline(&acp, &system).await;
         }
         if let Some(node) = home::of_backups(&acp, &repository, &system).await {
@@ -208,7 +217,9 @@ impl RestMethod {
     async fn respond(self, mut call: Call, request: Value) -> Result<Reply, Failure> {
         let (method, service) = (&self.method, self.method.service());
         let is_directed = self.go_to_backups(&mut call, &request).await;
-        let system = method.target.system_field().filter(|_field| service != "cluster" && !is_directed);
+        // These work without the node of their system.
+        let is_anywhere = method.name == TestBackup::NAME || request["from_replica"].is_string();
+        let system = method.target.system_field().filter(|_field| service != "cluster" && !is_directed && !is_anywhere);
         let location = self.location(&call, &request);
         let reply = if let Some(field) = system {
             // Paths below `/systems` call their system `name`.

@@ -34,6 +34,9 @@ pub(crate) struct ErrorBody {
     /// Operation that keeps the object busy, such as `leave` while a system is migrated; absent: the object is not busy.
     #[serde(skip_serializing_if = "Option::is_none")]
     busy_with: Option<String>,
+    /// The plan with all obstacles, if they are why the request was refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plan: Option<acp_wire_api::plan::Plan>,
     /// ID of the request, as in all logs.
     request_id: String,
 }
@@ -199,6 +202,7 @@ impl Refusal {
             changed: self.failure.changed,
             retry: self.failure.retry,
             busy_with: self.failure.busy_with.clone(),
+            plan: acp_wire_api::plan::Plan::in_failure(&self.failure),
             request_id: request_id.to_owned(),
         }
     }

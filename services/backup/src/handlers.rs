@@ -1,5 +1,8 @@
 //! Methods of `acp.backup`, and resumed jobs.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
+use acp_wire_model::Kind;
 use std::sync::atomic::Ordering;
 
 use acp_base::Failure;
@@ -9,8 +12,8 @@ use acp_wire_api::{
     Access, Empty, Method as _, Scope,
     backup::{
         BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, DeleteBackupRequest, DeleteReplica,
-        DiscardUpload, FetchBackup, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, PlanImport, PlanRestore,
-        ReadFiles, RestoreBackup, StartImport, SyncReplica, UploadImportPart,
+        DiscardUpload, FetchBackup, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, ReadFiles, RestoreBackup,
+        StartImport, SyncReplica, UploadImportPart,
     },
     jobs::StartedJob,
 };
@@ -21,7 +24,7 @@ use crate::{
     api::Api,
     coverage::omissions,
     create, guest_files, import, instant, new_system,
-    plan::{notes, plan},
+    plan::{self, notes},
     replication, restore,
     selection::{Selection, backups, find},
     takeover,
@@ -35,12 +38,11 @@ const NO_CONFIGURATION: &str =
 
 pub(crate) fn routes(router: &mut Router, api: &Api) {
     let mut routes = router.with(api);
-    routes.once::<CreateBackup, _>(|api, call| create_backup(api, call.request));
+    routes.planned::<CreateBackup, _>(|api, call| create_backup(api, call.request));
     routes.once::<ListBackups, _>(|api, call| list(api, call.request));
-    routes.once::<RestoreBackup, _>(restore_backup);
-    routes.once::<PlanRestore, _>(|api, call| plan(api, call.request));
+    routes.planned::<RestoreBackup, _>(restore_backup);
     routes.once::<FetchBackup, _>(fetch_backup);
-    routes.once::<DeleteBackup, _>(|api, call| delete(api, call.request));
+    routes.planned::<DeleteBackup, _>(|api, call| delete(api, call.request));
     routes.once::<ListFiles, _>(|api, call| guest_files::list(api, call.request));
     routes.upgrade::<ReadFiles, _, _, _>(|api, call| guest_files::read(api, call.request));
     routes.once::<FindDiskSocket, _>(|api, call| instant::find_socket(api, call.request));
@@ -49,8 +51,7 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.upgrade::<UploadImportPart, _, _, _>(|api, call| {
         std::future::ready(import::uploads::receive(api, call.request))
     });
-    routes.once::<PlanImport, _>(|api, call| import::plan(api, call.request));
-    routes.once::<StartImport, _>(import::start);
+    routes.planned::<StartImport, _>(import::start);
     routes
         .once::<DiscardUpload, _>(|api, call| std::future::ready(import::uploads::remove(&api, &call.request.upload)));
 }
@@ -78,7 +79,7 @@ pub(crate) async fn resume(api: Api, job: JobHandle, detail: Value) {
     job.finish(result);
 }
 
-async fn create_backup(api: Api, request: CreateBackupRequest) -> Result<StartedJob, Failure> {
+async fn create_backup(api: Api, request: CreateBackupRequest) -> Result<PreparedCall<StartedJob>, Failure> {
     let repository = api.repository(&request.repository).await?;
     let system = api.system(request.system.as_str()).await?;
     let spec: SystemSpec =
@@ -92,7 +93,12 @@ async fn create_backup(api: Api, request: CreateBackupRequest) -> Result<Started
     notes.push(NO_CONFIGURATION.to_owned());
     let until_ms = request.keep_ms.map(|keep| wall_now().0.saturating_add(keep));
     let order = create::JobDetail { repository: repository.uid, system: system.uid, schedule: None, until_ms };
-    create::start(&api, &repository, &request.system, order).map(|started| StartedJob { notes, ..started })
+    let name = format!("{}/{}", repository.name, request.system);
+    api.jobs.admit(Kind::Backup, &name)?;
+    let plan = Plan { warnings: notes.clone(), ..Plan::effect(format!("backup {name} is created")) };
+    Ok(PreparedCall::new(plan.without_checking("whether the repository can store it"), async move {
+        create::start(&api, &repository, &request.system, order).map(|started| StartedJob { notes, ..started })
+    }))
 }
 
 async fn list(api: Api, request: BackupsRequest) -> Result<ListBackupsReply, Failure> {
@@ -101,7 +107,7 @@ async fn list(api: Api, request: BackupsRequest) -> Result<ListBackupsReply, Fai
     Ok(ListBackupsReply { backups })
 }
 
-async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<StartedJob, Failure> {
+async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedCall<StartedJob>, Failure> {
     let is_admin = call.caller.check(RestoreBackup::NAME, Access { scope: Scope::Admin, callers: &[] }).is_ok();
     let (by, request) = (call.caller.actor(), call.request);
     let selection = Selection::find(&api, &request).await?;
@@ -109,14 +115,18 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<StartedJo
         new_system::check_writer(&selection.repository, &selection.backup, new).await?;
     }
     let notes = notes(&api, &selection).await?;
+    let mut plan = Plan { warnings: notes.clone(), ..Plan::default() };
+    if call.context.is_plan {
+        plan = plan::describe(&api, &request, &selection, plan).await?;
+    }
     let Selection { repository, backup, new, failed_node } = selection;
     if let Some(node) = failed_node {
         let (name, here) = (&request.system, api.context.node());
-        return Err(Failure::precondition(format!(
-            "system {name} is on node {node}, which is offline; fetch the backup and take the system over instead: acpctl \
+        plan.obstacles.push(format!(
+"system {name} is on node {node}, which is offline; fetch the backup and take the system over instead: acpctl \
              backup restore {}/{name} --on {here}",
-            repository.name
-        )));
+repository.name
+));
     }
     let order = restore::JobDetail {
         repository: repository.uid,
@@ -129,7 +139,11 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<StartedJo
         is_takeover: false,
         by,
     };
-    restore::start(&api, &repository, &request.system, order).map(|started| StartedJob { notes, ..started })
+    let (kind, name) = order.object(&repository, &request.system);
+    api.jobs.admit(kind, &name)?;
+    Ok(PreparedCall::new(plan, async move {
+        restore::start(&api, &repository, &request.system, order).map(|started| StartedJob { notes, ..started })
+    }))
 }
 
 async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<StartedJob, Failure> {
@@ -158,7 +172,7 @@ async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<StartedJob, F
     restore::start(&api, &repository, &request.system, order)
 }
 
-async fn delete(api: Api, request: DeleteBackupRequest) -> Result<Empty, Failure> {
+async fn delete(api: Api, request: DeleteBackupRequest) -> Result<PreparedCall<Empty>, Failure> {
     let repository = api.repository(&request.repository).await?;
     let (_system, backups) = backups(&api, &repository, &request.system, request.from.as_deref()).await?;
     let backups: Vec<String> = match request.at.as_str() {
@@ -174,8 +188,12 @@ async fn delete(api: Api, request: DeleteBackupRequest) -> Result<Empty, Failure
             "a system is still being restored from this backup: wait until that is done",
         ));
     }
-    api.forget(&repository, backups).await?;
-    repository.shared.has_unused.store(true, Ordering::Relaxed);
-    repository.shared.changed.notify_one();
-    Ok(Empty {})
+    let effects =
+        backups.iter().map(|backup| format!("backup {backup} of system {} is deleted", request.system)).collect();
+    Ok(PreparedCall::new(Plan { effects, ..Plan::default() }, async move {
+        api.forget(&repository, backups).await?;
+        repository.shared.has_unused.store(true, Ordering::Relaxed);
+        repository.shared.changed.notify_one();
+        Ok(Empty {})
+    }))
 }

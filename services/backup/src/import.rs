@@ -9,14 +9,16 @@ pub(crate) mod uploads;
 use acp_base::{Code, Failure, Uid};
 use acp_client::{
     Connection,
-    import::{ConvertedSystem, check, ensure_possible, reserve_addresses},
+    import::{ConvertedSystem, check, reserve_addresses},
 };
 use acp_core_import::{
     plan::{macs_for_guest, remarks, spec},
     reader::GuestOrder,
 };
+use acp_io_daemon::PreparedCall;
 use acp_io_daemon::{Call, new_uid};
 use acp_io_jobs::JobHandle;
+use acp_wire_api::plan::Plan;
 use acp_wire_api::{
     Empty,
     backup::{
@@ -42,11 +44,6 @@ fn connection(api: &Api) -> Connection {
     Connection::over(api.client().clone(), api.context.node(), DISKS_LIMIT)
 }
 
-/// Returns the plan for an upload, of which at least the first part has arrived.
-pub(crate) async fn plan(api: Api, request: ImportMachineRequest) -> Result<ImportPlan, Failure> {
-    plan_upload(&api, &request, &Upload::open(&api, &request)?).await
-}
-
 async fn plan_upload(api: &Api, request: &ImportMachineRequest, upload: &Upload) -> Result<ImportPlan, Failure> {
     let planned = async {
         let survey = reader::survey(api, request, upload).await?;
@@ -60,21 +57,31 @@ fn in_context(request: &ImportMachineRequest, failure: Failure) -> Failure {
     failure.context(format!("cannot import {}", request.file_name))
 }
 
-/// Starts the job.
-pub(crate) async fn start(api: Api, call: Call<StartImport>) -> Result<StartedJob, Failure> {
+/// Prepares the job. A plan only needs the first part of the upload.
+pub(crate) async fn start(api: Api, call: Call<StartImport>) -> Result<PreparedCall<StartedJob>, Failure> {
     let (by, request) = (call.caller.actor(), call.request);
-    let upload = Upload::open(&api, &request)?;
-    upload.ensure_complete()?;
+    let (upload, mut planned) = (Upload::open(&api, &request)?, Plan::default());
+    match upload.ensure_complete() {
+        Err(_incomplete) if call.context.is_plan => planned.unchecked.push("the rest of the file".to_owned()),
+        complete => complete?,
+    }
     let plan = plan_upload(&api, &request, &upload).await?;
-    ensure_possible(&plan).map_err(|failure| in_context(&request, failure))?;
-    let uid = new_uid();
-    let job = api.jobs.begin(VERB, Kind::System, plan.name.as_str(), json!(uid), true)?;
-    let started = StartedJob::new(job.id());
-    api.context.clone().spawn(VERB, async move {
-        let result = perform(&api, &job, &request, &upload, (plan, uid), &by).await;
-        job.finish(result);
-    });
-    Ok(started)
+    planned.effects.push(format!("system {} is created on {}", plan.name, plan.node));
+    (planned.obstacles, planned.warnings) =
+        (plan.problems.clone(), plan.omitted.iter().map(|part| format!("not imported: {part}")).collect());
+    let refusal = |all: &[String]| in_context(&request, Failure::precondition(all.join("\n  also: ")));
+    let planned =
+        planned.with_details::<StartImport>(&plan).without_checking("the content of the disks").check(refusal)?;
+    Ok(PreparedCall::new(planned, async move {
+        let uid = new_uid();
+        let job = api.jobs.begin(VERB, Kind::System, plan.name.as_str(), json!(uid), true)?;
+        let started = StartedJob::new(job.id());
+        api.context.clone().spawn(VERB, async move {
+            let result = perform(&api, &job, &request, &upload, (plan, uid), &by).await;
+            job.finish(result);
+        });
+        Ok(started)
+    }))
 }
 
 /// Ends a job that a restart of the service has interrupted. Its converted disks are gone, but the upload is still there.

@@ -1,6 +1,8 @@
 //! Shows what a restore would do with each disk.
 
 use acp_base::{ByteSize, Failure, Name, WallTime};
+use acp_wire_api::backup::RestoreBackup;
+use acp_wire_api::plan::Plan;
 use acp_wire_api::{
     backup::{DiskAction, PlannedDisk, RestoreBackupRequest, RestorePlan},
     storage::{ListLayers, ListLayersRequest},
@@ -31,8 +33,13 @@ pub(crate) async fn notes(api: &Api, selection: &Selection) -> Result<Vec<String
     Ok(notes)
 }
 
-pub(crate) async fn plan(api: Api, request: RestoreBackupRequest) -> Result<RestorePlan, Failure> {
-    let selection = Selection::find(&api, &request).await?;
+/// Completes the plan of a restore, with the checks that its job makes.
+pub(crate) async fn describe(
+    api: &Api,
+    request: &RestoreBackupRequest,
+    selection: &Selection,
+    mut plan: Plan,
+) -> Result<Plan, Failure> {
     let backup = &selection.backup;
     let planned = |disk: &Name, action: DiskAction, fetched_bytes: ByteSize, reason: &str| PlannedDisk {
         disk: disk.clone(),
@@ -42,7 +49,7 @@ pub(crate) async fn plan(api: Api, request: RestoreBackupRequest) -> Result<Rest
     };
     let mut disks = Vec::new();
     let taken_over = match &selection.failed_node {
-        Some(_node) => Some(takeover::check(&api, backup).await?.1),
+        Some(_node) => Some(takeover::check(api, backup).await?.1),
         None => None,
     };
     if selection.new.is_some() || taken_over.is_some() {
@@ -59,9 +66,9 @@ pub(crate) async fn plan(api: Api, request: RestoreBackupRequest) -> Result<Rest
         let stored = selection.repository.list(Some(backup.state.system)).await?;
         let request_layers = ListLayersRequest { system: backup.state.system };
         let layers = api.service("storage").call::<ListLayers>(request_layers).await?.layers;
-        let present = api.disks(backup.state.system).await?.1;
+        let (system, present) = api.disks(backup.state.system).await?;
         let repository = &selection.repository;
-        let deleted = DeletedDisks::find(&api, repository, backup, &request.system, &present).await?;
+        let deleted = DeletedDisks::find(api, repository, backup, &request.system, &present).await?;
         for disk in present {
             let name = &disk.name;
             disks.push(if !backup.disks.0.contains_key(name) {
@@ -83,6 +90,9 @@ pub(crate) async fn plan(api: Api, request: RestoreBackupRequest) -> Result<Rest
                 planned(name, DiskAction::Restore, fetched_bytes, text)
             });
         }
+        if !request.restart && !request.start && disks.iter().any(|disk| disk.action == DiskAction::Restore) {
+            plan.obstacles.extend(crate::restore::check_off(&system).err().map(|failure| failure.message));
+        }
         for (disk, _spec) in deleted.disks {
             disks.push(if request.disk.as_ref().is_some_and(|only| *only != disk.name) {
                 planned(&disk.name, DiskAction::Skip, ByteSize(0), "another disk was selected")
@@ -98,6 +108,11 @@ pub(crate) async fn plan(api: Api, request: RestoreBackupRequest) -> Result<Rest
     }
     let system = selection.new.as_ref().map_or(&request.system, |new| &new.name).clone();
     let (id, taken_ms, is_new) = (backup.id.clone(), backup.state.taken_ms, selection.new.is_some());
-    let notes = notes(&api, &selection).await?;
-    Ok(RestorePlan { backup: id, taken_ms, system, is_new, disks, failed_node: selection.failed_node, notes })
+    if !disks.iter().any(|disk| matches!(disk.action, DiskAction::Restore | DiskAction::Create)) && !is_new {
+        plan.obstacles.push("the backup contains no disk that can be restored".to_owned());
+    }
+    plan.effects = disks.iter().map(|disk| format!("disk {} of system {system}: {}", disk.disk, disk.reason)).collect();
+    let (failed_node, notes) = (selection.failed_node.clone(), plan.warnings.clone());
+    let details = RestorePlan { backup: id, taken_ms, system, is_new, disks, failed_node, notes };
+    Ok(plan.with_details::<RestoreBackup>(&details).without_checking("the data in the repository"))
 }

@@ -86,6 +86,26 @@ pub(crate) struct JobDetail {
     pub(crate) by: String,
 }
 
+impl JobDetail {
+    /// Returns the object of the job. Only one job works on it, but a copy can be created during a backup of the original.
+    pub(crate) fn object(&self, repository: &Repository, system: &Name) -> (Kind, String) {
+        match &self.new {
+            Some(new) => (Kind::System, new.name.to_string()),
+            None => (Kind::Backup, format!("{}/{system}", repository.name)),
+        }
+    }
+}
+
+/// Rejects a restore over the disks of a running system.
+pub(crate) fn check_off(system: &acp_wire_model::Object) -> Result<(), Failure> {
+    match system.status_as::<SystemStatus>().map(|status| status.state) {
+        None | Some(SystemState::Stopped | SystemState::Failed) => Ok(()),
+        Some(_on) => {
+            Err(Failure::precondition(format!("system {} is not off: stop it first, or add --restart", system.name)))
+        }
+    }
+}
+
 /// Starts the job.
 pub(crate) fn start(
     api: &Api,
@@ -94,11 +114,7 @@ pub(crate) fn start(
     order: JobDetail,
 ) -> Result<StartedJob, Failure> {
     let detail = serde_json::to_value(&order).map_err(|error| Failure::internal(error.to_string()))?;
-    // Only one job works on an object. A copy can be created during a backup of the original.
-    let (kind, name) = match &order.new {
-        Some(new) => (Kind::System, new.name.to_string()),
-        None => (Kind::Backup, format!("{}/{system}", repository.name)),
-    };
+    let (kind, name) = order.object(repository, system);
     let job = api.jobs.begin(VERB, kind, &name, detail, true)?;
     let started = StartedJob { job: Some(job.id()), ..StartedJob::default() };
     api.context.spawn("restore", run(api.clone(), job, order));
@@ -184,10 +200,9 @@ async fn restore_in_place(
     let is_wanted = |disk: &Name| order.disk.as_ref().is_none_or(|only| only == disk);
     disks.retain(|disk| is_wanted(&disk.name) && backup.disks.0.contains_key(&disk.name));
     deleted.disks.retain(|(disk, _spec)| is_wanted(&disk.name));
-    let state = object.status_as::<SystemStatus>().map(|status| status.state);
-    let is_off = state.is_none_or(|state| matches!(state, SystemState::Stopped | SystemState::Failed));
-    if !disks.is_empty() && !order.restart && !is_off {
-        return Err(Failure::precondition(format!("system {name} is not off: stop it first, or add --restart")));
+
+    if !disks.is_empty() && !order.restart {
+        check_off(&object)?;
     }
     let created = deleted.disks.iter().map(|(disk, _spec)| disk.clone());
     let all: Vec<Disk> = disks.iter().cloned().chain(created).collect();

@@ -9,7 +9,7 @@ use acp_core_cdb::{Spec, State};
 use acp_core_maintenance::{OpenWindows, automatic_upgrade, upgrade::may_start};
 use acp_io_daemon::wall_now;
 use acp_wire_api::{
-    cluster::{BalanceSystem, PlanBalance, PlanBalanceRequest, UpgradeRequest},
+    cluster::{BalanceSystem, FindMigrations, FindMigrationsRequest, UpgradeRequest},
     hypervisor::MoveSystemRequest,
 };
 use acp_wire_model::{Kind, entry::NodeVerdict, upgrade::RebootPolicy, window::WindowTask};
@@ -129,8 +129,9 @@ impl WindowRunner {
     async fn balance(&mut self, staying: Vec<Name>) -> Result<Duration, Failure> {
         let node = &self.upgrader.node;
         self.failed.retain(|_system, at| at.elapsed() < FAILED_PAUSE);
-        let request = PlanBalanceRequest { disks: false, skip: self.failed.keys().cloned().chain(staying).collect() };
-        let plan = node.client.own("cluster").deadline(PLAN_LIMIT).call::<PlanBalance>(request).await?;
+        let request =
+            FindMigrationsRequest { disks: false, skip: self.failed.keys().cloned().chain(staying).collect() };
+        let plan = node.client.own("cluster").deadline(PLAN_LIMIT).call::<FindMigrations>(request).await?;
         let Some(first) = plan.moves.into_iter().next() else { return Ok(LONG_PAUSE) };
         let (system, from, to) = (first.system, first.from, first.to);
         tracing::info!(%system, %from, %to, reason = first.reason, "migrating a system in a maintenance window");

@@ -59,6 +59,10 @@ pub(crate) fn changed(actor: &str, command: &Command, before: &State) {
             tracing::info!(actor, key = %key.name, uid = %key.uid, scope = ?key.scope, "key created");
         }
         Command::RevokeKey { name } => tracing::info!(actor, key = name, "key revoked"),
+        Command::Delegate { delegation } => {
+            tracing::info!(actor, job = %delegation.job, procedure = delegation.procedure, "job delegated")
+        }
+        Command::EndDelegation { job } => tracing::info!(actor, %job, "delegation ended"),
         Command::Prune => tracing::info!(actor, "deleted expired tokens, keys and requests"),
     }
 }

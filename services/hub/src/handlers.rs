@@ -3,6 +3,7 @@
 mod accounts;
 mod admission;
 mod announce;
+mod delegations;
 mod detect;
 mod follow;
 mod keys;
@@ -20,6 +21,9 @@ mod upgrade;
 mod verdicts;
 mod watch;
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::Empty;
+use acp_wire_api::plan::Plan;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Uid, WallTime};
@@ -115,6 +119,30 @@ impl App {
         let after = self.applied(index, context).await?;
         audit::changed(&caller.actor(), &command, &before.state);
         Ok(after)
+    }
+
+    /// Prepares a command. For a plan, this hub applies it to a copy of its state.
+    async fn prepare(
+        self: Arc<Self>,
+        command: Command,
+        effect: String,
+        caller: Caller,
+        context: CallContext,
+    ) -> Result<PreparedCall<Empty>, Failure> {
+        self.check_for_plan(&command, &context).await?;
+        Ok(PreparedCall::new(Plan::effect(effect), async move {
+            self.command(command, &caller, &context).await.map(|_snapshot| Empty {})
+        }))
+    }
+
+    /// For a plan: returns the refusal that the log would give to a command.
+    async fn check_for_plan(&self, command: &Command, context: &CallContext) -> Result<(), Failure> {
+        if context.is_plan {
+            self.local_voter.has_begun()?;
+            self.newest(context).await?;
+            self.replica.read(|state| state.check_command(command.clone(), wall_now()))?;
+        }
+        Ok(())
     }
 
     /// Returns the membership with all confirmed changes. A token may just have been created on another controller, for
@@ -216,8 +244,8 @@ fn quorum_methods(router: &mut Router, app: &Arc<App>) {
     routes.once::<api::GetQuorum, _>(quorum::get);
     routes.once::<api::Transfer, _>(quorum::transfer);
     routes.once::<api::SetVoters, _>(quorum::set_voters);
-    routes.once::<api::PlanUpgrade, _>(upgrade::plan);
-    routes.once::<api::Upgrade, _>(upgrade::upgrade);
+    routes.once::<api::GetFeatureLevel, _>(upgrade::level);
+    routes.planned::<api::Upgrade, _>(upgrade::upgrade);
     routes.once::<api::Recover, _>(recovery::recover);
     routes.once::<api::Backup, _>(recovery::backup);
     routes.once::<api::Restore, _>(recovery::restore);
@@ -232,15 +260,14 @@ fn membership_methods(router: &mut Router, app: &Arc<App>) {
     routes.once::<api::RenewCertificate, _>(admission::renew);
     routes.once::<api::Leave, _>(nodes::leave);
     routes.once::<api::ListNodes, _>(node_list::list);
-    routes.once::<api::RemoveNode, _>(nodes::remove);
-    routes.once::<api::PlanRemove, _>(nodes::plan_remove);
-    routes.once::<api::Rename, _>(members::rename);
-    routes.once::<api::Readdress, _>(members::readdress);
-    routes.once::<api::AssignDomain, _>(members::assign_domain);
-    routes.once::<api::Park, _>(members::park);
-    routes.once::<api::Unpark, _>(members::unpark);
+    routes.planned::<api::RemoveNode, _>(nodes::remove);
+    routes.planned::<api::Rename, _>(members::rename);
+    routes.planned::<api::Readdress, _>(members::readdress);
+    routes.planned::<api::AssignDomain, _>(members::assign_domain);
+    routes.planned::<api::Park, _>(members::park);
+    routes.planned::<api::Unpark, _>(members::unpark);
     routes.once::<api::ListRoles, _>(members::list_roles);
-    routes.once::<api::SetRole, _>(members::set_role);
+    routes.planned::<api::SetRole, _>(members::set_role);
     routes.once::<api::ListRequests, _>(requests::list);
     routes.once::<api::Approve, _>(requests::approve);
     routes.once::<api::Reject, _>(requests::reject);
@@ -253,10 +280,12 @@ fn secret_methods(router: &mut Router, app: &Arc<App>) {
     let mut routes = router.with(app);
     routes.once::<api::CreateToken, _>(secrets::create_token);
     routes.once::<api::ListTokens, _>(secrets::list_tokens);
-    routes.once::<api::RevokeToken, _>(secrets::revoke_token);
+    routes.planned::<api::RevokeToken, _>(secrets::revoke_token);
     routes.once::<api::CreateKey, _>(secrets::create_key);
     routes.once::<api::ListKeys, _>(secrets::list_keys);
-    routes.once::<api::RevokeKey, _>(secrets::revoke_key);
+    routes.planned::<api::RevokeKey, _>(secrets::revoke_key);
+    routes.planned::<api::Delegate, _>(delegations::delegate);
+    routes.once::<api::EndDelegation, _>(delegations::end);
     routes.once::<api::GetAccessList, _>(accounts::access_list);
     routes.once::<api::ListAccounts, _>(accounts::list);
     routes.once::<api::ChangeAccount, _>(accounts::change);

@@ -160,6 +160,7 @@ mod tests {
             keys: Vec::new(),
             epoch: String::new(),
             roles: Vec::new(),
+            delegations: Vec::new(),
         }
     }
 

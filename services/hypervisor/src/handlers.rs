@@ -1,5 +1,8 @@
 //! API methods of `acp.hypervisor`. Most of them forward the request to the owner task.
 
+mod planned;
+
+use acp_base::Uid;
 use std::time::{Duration, Instant};
 
 use acp_base::{Change, Code, Failure, Name};
@@ -10,15 +13,12 @@ use acp_wire_api::{
     Empty, Method,
     cluster::{Get, GetRequest, Update, UpdateRequest},
     hypervisor::{
-        AdaptSystem, AdaptSystemReply, CommitMigration, DeleteSystem, DeleteSystemRequest, FetchDisks, FreezePart,
-        GetNode, GetNodeReply, MoveDisk, MoveSystem, MoveSystemRequest, PauseSystem, PlanMove, PlanMoveReply,
-        ReceiveSystem, RecordReplica, RecordReplicaRequest, ResetSystem, RestartGuests, RestartSystem, ResumeSystem,
-        RevertSystem, RevertSystemRequest, ShutdownGuests, ShutdownSystem, ShutdownSystemRequest, StartSystem,
-        StopSystem, TakeRestorePoint, TakeRestorePointRequest, TakeSnapshot, TakeSnapshotRequest, TransferFirmware,
-        TransferPart,
+        AdaptSystem, AdaptSystemReply, CheckMove, CheckMoveReply, CommitMigration, FetchDisks, FreezePart, GetNode,
+        GetNodeReply, MoveSystemRequest, ReceiveSystem, RecordReplica, RecordReplicaRequest, RestartGuests,
+        RevertSystemRequest, ShutdownGuests, ShutdownSystemRequest, TakeRestorePoint, TakeRestorePointRequest,
+        TransferFirmware, TransferPart,
     },
     jobs::{JobRequest, StartedJob, Watch},
-    vmm,
 };
 use acp_wire_model::{Kind, system::SystemSpec};
 use serde_json::json;
@@ -67,18 +67,8 @@ impl Handlers {
 
     /// Registers the methods of `acp.hypervisor`.
     pub(crate) fn routes(&self, router: &mut Router) {
-        self.power_routes(router);
+        self.planned_routes(router);
         let mut routes = router.with(self);
-        routes.once::<DeleteSystem, _>(|this, call| this.delete(call.request, call.caller.actor()));
-        routes.once::<TakeSnapshot, _>(|this, call| {
-            let TakeSnapshotRequest { name, snapshot, keep_ms, memory } = call.request;
-            let (by, event) = (call.caller.actor(), format!("snapshot {snapshot} taken"));
-            let (own, keep) = (this, keep_ms.map(Duration::from_millis));
-            async move {
-                let deed = snapshots::LayerOperation::Take { snapshot, keep, memory, schedule: None };
-                own.change_and_audit(&name, deed, &by, &event).await.map(|_outcome| Empty {})
-            }
-        });
         routes.stream::<TakeRestorePoint, _>(|this, call, sink| this.take_restore_point(call.request, sink));
         routes.once::<RecordReplica, _>(|this, call| async move {
             let RecordReplicaRequest { system, node, exists } = call.request;
@@ -88,15 +78,17 @@ impl Handlers {
         routes.stream::<FetchDisks, _>(|this, call, sink| {
             crate::operations::fetching::fetch(this.context.client.clone(), call.request, sink)
         });
-        routes.once::<RevertSystem, _>(|this, call| this.revert(call.request, call.caller.actor()));
         routes.once::<GetNode, _>(|this, _call| this.node());
-        routes.once::<MoveSystem, _>(|this, call| this.move_system(call.request, call.caller.actor()));
-        routes.once::<MoveDisk, _>(|this, call| async move {
-            let message = |reply| Message::MoveDisk { request: call.request.clone(), by: call.caller.actor(), reply };
-            this.ask_owner(&call.request.name, message).await
-        });
         routes.once::<AdaptSystem, _>(|this, call| this.adapt(call.request.name, call.caller.actor()));
-        routes.once::<PlanMove, _>(|this, call| this.plan_move(call.request));
+        routes.once::<CheckMove, _>(|this, call| this.plan_move(call.request));
+        routes.once::<ShutdownGuests, _>(|this, call| async move {
+            let (reply, answer) = oneshot::channel();
+            this.tell(Message::ShutdownGuests { force: call.request.force, reply }).await?;
+            answer.await.map_err(|_dropped| given_up())
+        });
+        routes.once::<RestartGuests, _>(|this, _call| async move {
+            this.tell(Message::RestartGuests).await.map(|()| Empty {})
+        });
         let mut routes = router.with(&self.arrivals);
         routes.stream::<ReceiveSystem, _>(|arrivals, call, sink| arrivals.receive(call, sink));
         routes.upgrade::<TransferPart, _, _, _>(|arrivals, call| arrivals.connect_stream(call));
@@ -120,48 +112,6 @@ impl Handlers {
         reading.cancelled().await;
         let text = format!("system {name} is being migrated or deleted: try again afterwards");
         Err(Failure::new(Code::Conflict, text))
-    }
-
-    fn power_routes(&self, router: &mut Router) {
-        let mut routes = router.with(self);
-        routes.once::<StartSystem, _>(|this, call| async move {
-            this.set_hold(&call.request.name, call.request.hold, false, &call.caller).await?;
-            this.ask(call.request.name, Task::Start, call.caller.actor()).await
-        });
-        routes.once::<StopSystem, _>(|this, call| this.ask(call.request.name, Task::Stop, call.caller.actor()));
-        routes.once::<ShutdownSystem, _>(|this, call| this.shutdown(call.request, false, call.caller.actor()));
-        routes.once::<RestartSystem, _>(|this, call| async move {
-            this.set_hold(&call.request.name, false, true, &call.caller).await?;
-            this.shutdown(call.request, true, call.caller.actor()).await
-        });
-        routes.once::<ShutdownGuests, _>(|this, call| async move {
-            let (reply, answer) = oneshot::channel();
-            this.tell(Message::ShutdownGuests { force: call.request.force, reply }).await?;
-            answer.await.map_err(|_dropped| given_up())
-        });
-        routes.once::<RestartGuests, _>(|this, _call| async move {
-            this.tell(Message::RestartGuests).await.map(|()| Empty {})
-        });
-        routes.once::<ResetSystem, _>(|this, call| async move {
-            this.press::<vmm::Reset>(call.request.name, None, call.caller.actor(), "reset").await?;
-            Ok(StartedJob::default())
-        });
-        routes.once::<PauseSystem, _>(|this, call| async move {
-            this.press::<vmm::Pause>(call.request.name, Some(true), call.caller.actor(), "paused").await?;
-            Ok(StartedJob::default())
-        });
-        routes.once::<ResumeSystem, _>(|this, call| async move {
-            let resumed = this.press::<vmm::Resume>(call.request.name, Some(false), call.caller.actor(), "resumed");
-            let reason = resumed.await?.reason;
-            Ok(StartedJob { notes: Some(reason).filter(|reason| !reason.is_empty()).into_iter().collect(), job: None })
-        });
-    }
-
-    async fn delete(self, request: DeleteSystemRequest, by: String) -> Result<StartedJob, Failure> {
-        if request.force {
-            self.clone().stop(&request.name, &by).await?;
-        }
-        self.ask(request.name, Task::Delete, by).await
     }
 
     /// Reverts a system in a task of its own. So a system that was stopped for the revert starts again even if the
@@ -259,14 +209,6 @@ impl Handlers {
         }
     }
 
-    async fn move_system(self, request: MoveSystemRequest, by: String) -> Result<StartedJob, Failure> {
-        let MoveSystemRequest { name, to, reason } = request;
-        let reason = reason.unwrap_or_else(|| format!("requested by {by}"));
-        let message =
-            |reply| Message::Move { name: name.clone(), to: to.clone(), by: by.clone(), reason: reason.clone(), reply };
-        self.ask_owner(&name, message).await
-    }
-
     async fn adapt(self, name: Name, by: String) -> Result<AdaptSystemReply, Failure> {
         let cluster = self.context.client.service("cluster").by(&by);
         let object = cluster.call::<Get>(declared(&name)).await?.object;
@@ -300,14 +242,14 @@ impl Handlers {
         Ok(AdaptSystemReply { notes })
     }
 
-    async fn plan_move(self, request: MoveSystemRequest) -> Result<PlanMoveReply, Failure> {
+    async fn plan_move(self, request: MoveSystemRequest) -> Result<CheckMoveReply, Failure> {
         let MoveSystemRequest { name, to, .. } = request;
-        let message = |reply| Message::PlanMove { name: name.clone(), to: to.clone(), reply };
+        let message = |reply| Message::CheckMove { name: name.clone(), to: to.clone(), reply };
         let (journey, obstacles) = self.ask_owner(&name, message).await?;
         journey.plan(obstacles).await
     }
 
-    async fn shutdown(self, request: ShutdownSystemRequest, again: bool, by: String) -> Result<StartedJob, Failure> {
+    async fn shutdown_task(&self, request: &ShutdownSystemRequest, again: bool) -> Result<Task, Failure> {
         let stop_time = |reply| Message::AskStopTime { name: request.name.clone(), reply };
         let timeout = match request.within_ms {
             Some(within_ms) => Duration::from_millis(within_ms),
@@ -317,20 +259,24 @@ impl Handlers {
             let (given, most) = (timeout.as_millis(), policy::SHUTDOWN_MAX.as_millis());
             return Err(Failure::invalid(format!("within_ms: {given} is above the limit of {most}")));
         }
-        let task = Task::Shutdown { timeout, force: request.force, again };
-        self.ask(request.name, task, by).await
+        Ok(Task::Shutdown { timeout, force: request.force, again })
     }
 
-    /// Puts a container on hold for its next start, or ends its hold. Services start a system as it is. The log is only
-    /// needed for a change.
-    async fn set_hold(&self, name: &Name, hold: bool, is_restart: bool, caller: &Caller) -> Result<(), Failure> {
+    /// Returns the change that puts a container on hold for its next start, or ends its hold; `None` if it needs none.
+    /// Services start a system as it is.
+    async fn hold_change(
+        &self,
+        name: &Name,
+        hold: bool,
+        is_restart: bool,
+        caller: &Caller,
+    ) -> Result<Option<UpdateRequest>, Failure> {
         if caller.daemon().is_some() {
-            return Ok(());
+            return Ok(None);
         }
-        let ask = async || self.ask_owner(name, |reply| Message::AskHold { name: name.clone(), reply }).await;
-        let (uid, is_held, has_guest) = ask().await?;
+        let (uid, is_held, has_guest) = self.ask_hold(name).await?;
         if is_held == hold {
-            return Ok(());
+            return Ok(None);
         }
         if has_guest && !is_restart {
             return Err(Failure::precondition(match hold {
@@ -343,11 +289,19 @@ impl Handlers {
             }));
         }
         let runtime = Some(json!({ "hold": hold }));
-        let request = UpdateRequest { kind: Kind::System, uid, patch: json!({}), runtime, if_version: None };
-        self.context.client.service("cluster").by(&caller.actor()).call::<Update>(request).await?;
+        Ok(Some(UpdateRequest { kind: Kind::System, uid, patch: json!({}), runtime, if_version: None }))
+    }
+
+    async fn ask_hold(&self, name: &Name) -> Result<(Uid, bool, bool), Failure> {
+        self.ask_owner(name, |reply| Message::AskHold { name: name.clone(), reply }).await
+    }
+
+    /// Writes the hold of a container, and waits until this node has it.
+    async fn set_hold(&self, name: &Name, hold: bool, change: UpdateRequest, by: &str) -> Result<(), Failure> {
+        self.context.client.service("cluster").by(by).call::<Update>(change).await?;
         let has_arrived = || async {
             let late = || Failure::unavailable(format!("this node has not received the hold of {name} yet: try again"));
-            if ask().await?.1 == hold { Ok(()) } else { Err(late()) }
+            if self.ask_hold(name).await?.1 == hold { Ok(()) } else { Err(late()) }
         };
         let (limit, pause) = (tokio::time::Instant::now() + KNOWN_MAX, KNOWN_PAUSE);
         acp_io_rpc::until(limit, pause, "the hold of a container", has_arrived).await

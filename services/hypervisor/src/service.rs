@@ -62,6 +62,8 @@ pub(crate) use disk_moves::LeftoverState;
 pub(crate) use disks::Disks;
 pub(crate) use hotplug::HotplugState;
 pub(crate) use power::PowerSync;
+pub(crate) use requests::Check;
+pub(crate) use snapshots::missing_part;
 pub(crate) use work::{Active, WaitingCall};
 use work::{Cancel, PendingCall};
 
@@ -79,6 +81,10 @@ pub(crate) enum Message {
     /// Asks whether the guest can be reset, paused or resumed now. The reply contains the ID of the system, and whether
     /// this changes its state.
     AskButton { name: Name, pauses: Option<bool>, reply: oneshot::Sender<Result<(Uid, bool), Failure>> },
+    /// Asks whether a call would be accepted now. The reply contains the ID of the system, and whether the call has an effect.
+    Check { name: Name, check: Check, reply: oneshot::Sender<Result<(Uid, bool), Failure>> },
+    /// Asks for the disks of a system, if a snapshot can be taken.
+    CheckSnapshot { name: Name, memory: bool, reply: oneshot::Sender<Result<DiskChains, Failure>> },
     /// Request to test the virtio driver of a guest.
     ProbeVirtio { name: Name, reply: hotplug::ProbeReply },
     /// Asks for the ID of a system, whether a user has put it on hold, and whether its guest runs.
@@ -120,7 +126,7 @@ pub(crate) enum Message {
     /// Request to migrate a system to another node.
     Move { name: Name, to: Name, by: String, reason: String, reply: StartedReply },
     /// Asks for the data and the obstacles of a migration.
-    PlanMove { name: Name, to: Name, reply: oneshot::Sender<Result<(MigrationPlan, Vec<String>), Failure>> },
+    CheckMove { name: Name, to: Name, reply: oneshot::Sender<Result<(MigrationPlan, Vec<String>), Failure>> },
     /// Asks for the disks of a system, with the spec of its next start.
     PlanRevert { name: Name, reply: oneshot::Sender<Result<DiskChains, Failure>> },
     /// Result of a migration to another node.
@@ -267,6 +273,8 @@ impl Owner {
                 let entry = self.find(&name).ok_or_else(|| self.unknown(&name));
                 drop(reply.send(entry.map(|entry| (entry.uid, entry.runtime.hold, entry.system.has_guest()))));
             }
+            Message::Check { name, check, reply } => drop(reply.send(self.check(&name, &check))),
+            Message::CheckSnapshot { name, memory, reply } => drop(reply.send(self.check_snapshot(&name, memory))),
             Message::ProbeVirtio { name, reply } => self.probe_virtio(&name, reply),
             Message::AskNode { reply } => drop(reply.send(self.node())),
             Message::DisksSeen { uid, missing, result } => self.disks_seen(uid, missing, result),
@@ -294,7 +302,7 @@ impl Owner {
             }
             Message::DiskMoved { uid, disk, ended } => self.disk_moved(uid, disk, ended),
             Message::LeftoverDeleted { uid, problem } => self.leftover_deleted(uid, problem),
-            Message::PlanMove { name, to, reply } => drop(reply.send(self.plan_move(&name, to))),
+            Message::CheckMove { name, to, reply } => drop(reply.send(self.plan_move(&name, to))),
             Message::PlanRevert { name, reply } => drop(reply.send(self.disks_of_next_run(&name))),
             Message::Reverted { uid, outcome } => self.reverted(uid, &outcome),
             Message::Moved { uid, end } => self.moved(uid, end),

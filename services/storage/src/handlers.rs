@@ -12,15 +12,15 @@ use crate::{
 pub(crate) fn routes(router: &mut Router, api: &Api) {
     let mut routes = router.with(api);
     routes.once::<wire::CreateVolume, _>(|own, call| volumes::create(own.for_call(&call.context), call));
-    routes.once::<wire::CloneVolume, _>(|own, call| volumes::clone(own.for_call(&call.context), call));
-    routes.once::<wire::CopyVolume, _>(|own, call| volumes::copy(own.for_call(&call.context), call));
+    routes.planned::<wire::CloneVolume, _>(|own, call| volumes::clone(own.for_call(&call.context), call));
+    routes.planned::<wire::CopyVolume, _>(|own, call| volumes::copy(own.for_call(&call.context), call));
     routes.upgrade::<wire::WriteVolume, _, _, _>(|own, call| sending::taken(own.for_call(&call.context), call));
     routes.upgrade::<wire::ReadVolume, _, _, _>(|own, call| sending::volume(own.for_call(&call.context), call));
     routes.stream::<wire::CopyLayers, _>(|own, call, sink| {
         volumes::copy_layers(own.for_call(&call.context), call.request, sink)
     });
     routes.once::<wire::ExpandVolume, _>(|own, call| volumes::expand(own.for_call(&call.context), call));
-    routes.once::<wire::DeleteVolume, _>(|own, call| volumes::delete(own.for_call(&call.context), call));
+    routes.planned::<wire::DeleteVolume, _>(|own, call| volumes::delete(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenVolume, _>(|own, call| volumes::open(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenShare, _>(|own, call| shares::open_share(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenFirmware, _>(|own, call| firmware::open(own.for_call(&call.context), call.request));
@@ -33,7 +33,7 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<wire::KeepLayer, _>(|own, call| snapshots::keep(own.for_call(&call.context), call));
     routes.once_fds::<wire::FindMerge, _>(|own, call| snapshots::find_merge(own.for_call(&call.context), call));
     routes.once::<wire::EndMerge, _>(|own, call| snapshots::end_merge(own.for_call(&call.context), call));
-    routes.once::<wire::DeleteSnapshot, _>(|own, call| snapshots::delete(own.for_call(&call.context), call));
+    routes.planned::<wire::DeleteSnapshot, _>(|own, call| snapshots::delete(own.for_call(&call.context), call));
     routes.once::<wire::ListLayers, _>(|own, call| restore_points::list(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenLayer, _>(|own, call| restore_points::open(own.for_call(&call.context), call));
     routes.upgrade::<wire::WriteLayer, _, _, _>(|own, call| restore_points::write(own.for_call(&call.context), call));
@@ -49,5 +49,5 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once_fds::<wire::OpenImage, _>(|own, call| images::open(own.for_call(&call.context), call));
     routes.once::<wire::FetchImage, _>(|own, call| images::fetch(own.for_call(&call.context), call));
     routes.upgrade::<wire::ReadImage, _, _, _>(|own, call| sending::image(own.for_call(&call.context), call));
-    routes.once::<wire::DeleteImage, _>(|own, call| images::delete(own.for_call(&call.context), call));
+    routes.planned::<wire::DeleteImage, _>(|own, call| images::delete(own.for_call(&call.context), call));
 }

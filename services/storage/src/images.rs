@@ -1,5 +1,7 @@
 //! Handlers for images: import, open, delete.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name, Uid};
@@ -208,7 +210,7 @@ fn copy_of(
 
 /// Deletes an image that nothing depends on: first its object, which the cluster refuses while a spec names it, then its file. The other
 /// nodes notice that and remove their files. A record ensures that the file is removed even if this daemon stops in between.
-pub(crate) async fn delete(api: Api, call: Call<DeleteImage>) -> Result<Empty, Failure> {
+pub(crate) async fn delete(api: Api, call: Call<DeleteImage>) -> Result<PreparedCall<Empty>, Failure> {
     let Image { uid, name, spec } = api.image(&call.request.name).await?;
     let mut sees_all = false;
     if api.look(|view| view.pools.get(&spec.pool).is_some()) {
@@ -226,6 +228,12 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteImage>) -> Result<Empty, F
         sleep(REPORTS_PAUSE).await;
     };
     check_unused(&name, &[own, others].concat())?;
+    let request = DeleteRequest { kind: Kind::Image, uid };
+    let plan = if call.context.is_plan { api.cluster().plan::<Delete>(request).await? } else { Plan::default() };
+    Ok(PreparedCall::new(plan, remove(api, Image { uid, name, spec })))
+}
+
+async fn remove(api: Api, Image { uid, name, spec }: Image) -> Result<Empty, Failure> {
     if let Err(error) = api.records.plan_removal(uid, &api.pool_id(&spec.pool)) {
         // The record may exist in spite of the error.
         api.records.forget_removal(uid);

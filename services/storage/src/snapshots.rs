@@ -1,5 +1,7 @@
 //! Snapshots: frozen layers with the same label, one for each disk of a system.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
 use std::{
     collections::{BTreeMap, BTreeSet},
     os::fd::OwnedFd,
@@ -189,7 +191,7 @@ fn layer(info: &FileInfo) -> Option<(Name, LayerId)> {
 }
 
 /// Deletes a snapshot. Its layers are merged or removed later.
-pub(crate) async fn delete(api: Api, call: Call<DeleteSnapshot>) -> Result<Empty, Failure> {
+pub(crate) async fn delete(api: Api, call: Call<DeleteSnapshot>) -> Result<PreparedCall<Empty>, Failure> {
     let DeleteSnapshotRequest { mut system, snapshot } = call.request;
     let declared = api.find_here(Kind::System, &system).await?;
     if let Some(name) = declared.as_ref().and_then(|system| system.name.parse().ok()) {
@@ -218,26 +220,30 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteSnapshot>) -> Result<Empty
         }
     }
     let view = api.view();
-    let mut is_there = false;
+    let is_its = |label: &Label| {
+        label.replica.is_none() && label.snapshot.as_ref() == Some(&snapshot) && *system_of(&view, label) == system
+    };
+    let mut parts = Vec::new();
     for (pool, found) in view.pools.iter() {
-        let mut is_here = false;
         for info in found.status.files() {
-            let Some((label, (volume, layer))) = info.label.as_ref().zip(layer(info)) else { continue };
-            if label.replica.is_none()
-                && label.snapshot.as_ref() == Some(&snapshot)
-                && *system_of(&view, label) == system
-            {
-                relabel(&api, pool, (&volume, layer), label, label.without_snapshot()).await?;
-                is_here = true;
-            }
-        }
-        if is_here {
-            is_there = true;
-            api.changed(pool).await;
+            let part = info.label.clone().filter(is_its).zip(layer(info));
+            parts.extend(part.map(|(label, (volume, layer))| (pool.clone(), volume, layer, label)));
         }
     }
-    let text = || format!("there is no snapshot {system}/{snapshot} here; to list all: acpctl snapshot list");
-    if is_there { Ok(Empty {}) } else { Err(Failure::not_found(text())) }
+    if parts.is_empty() {
+        return Err(Failure::not_found(format!(
+            "there is no snapshot {system}/{snapshot} here; to list all: acpctl snapshot list"
+        )));
+    }
+    Ok(PreparedCall::new(Plan::effect(format!("snapshot {system}/{snapshot} is deleted")), async move {
+        for of_pool in parts.chunk_by(|one, other| one.0 == other.0) {
+            for (pool, volume, layer, label) in of_pool {
+                relabel(&api, pool, (volume, *layer), label, label.without_snapshot()).await?;
+            }
+            api.changed(&of_pool[0].0).await;
+        }
+        Ok(Empty {})
+    }))
 }
 
 /// Rejects the deletion while the system moves to another node. The move transfers the snapshots that existed when it began, so the deleted

@@ -1,5 +1,7 @@
 //! Handlers for volumes: create, clone, copy, expand, delete, open.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
 use std::os::fd::OwnedFd;
 
 use acp_base::{Code, Failure, Name, Uid};
@@ -71,7 +73,7 @@ async fn backing(api: &Api, request: &mut CreateVolumeRequest) -> Result<Option<
 }
 
 /// Clones a volume: a linked clone immediately, a full clone with a job.
-pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<StartedJob, Failure> {
+pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<PreparedCall<StartedJob>, Failure> {
     let mut request = call.request;
     let pool = api.fresh_pool(&request.pool).await?;
     request.pool = api.pool_name(&request.pool);
@@ -83,27 +85,35 @@ pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<StartedJo
         let text = format!("volume {} already exists in pool {}: choose another name", request.target, request.pool);
         return Err(Failure::new(Code::AlreadyExists, text));
     }
-    if request.linked {
-        let order = worker_api::CreateRequest {
-            name: request.target.to_string(),
-            format: DiskFormat::Qcow2,
-            size_bytes: None,
-            backing: Some(volume_file(&request.volume)),
-            owner: None,
-            has_files: false,
-            reserve: false,
-        };
-        let worker = api.worker(&request.pool);
-        api.await_reply(&request.pool, worker.call::<worker_api::Create>(order)).await?;
-        api.changed(&request.pool).await;
-        return Ok(StartedJob::default());
-    }
-    let detail = CloneDetail { pool: api.pool_id(&request.pool), source: request.volume, target: request.target };
-    jobs::start_clone(&api, detail)
+    let plan =
+        Plan::effect(format!("volume {0}/{1} is cloned to {0}/{2}", request.pool, request.volume, request.target));
+    Ok(PreparedCall::new(
+        plan.without_checking("whether a guest writes to it, and the free space of the pool"),
+        async move {
+            if request.linked {
+                let order = worker_api::CreateRequest {
+                    name: request.target.to_string(),
+                    format: DiskFormat::Qcow2,
+                    size_bytes: None,
+                    backing: Some(volume_file(&request.volume)),
+                    owner: None,
+                    has_files: false,
+                    reserve: false,
+                };
+                let worker = api.worker(&request.pool);
+                api.await_reply(&request.pool, worker.call::<worker_api::Create>(order)).await?;
+                api.changed(&request.pool).await;
+                return Ok(StartedJob::default());
+            }
+            let detail =
+                CloneDetail { pool: api.pool_id(&request.pool), source: request.volume, target: request.target };
+            jobs::start_clone(&api, detail)
+        },
+    ))
 }
 
 /// Starts a job that copies or moves a volume to another pool or node.
-pub(crate) async fn copy(api: Api, call: Call<CopyVolume>) -> Result<StartedJob, Failure> {
+pub(crate) async fn copy(api: Api, call: Call<CopyVolume>) -> Result<PreparedCall<StartedJob>, Failure> {
     let CopyVolumeRequest { pool, volume, to, target_pool, target, is_moved } = call.request;
     let found = api.fresh_pool(&pool).await?;
     let (pool, target_pool) = (api.pool_name(&pool), api.pool_name(&target_pool));
@@ -127,8 +137,16 @@ pub(crate) async fn copy(api: Api, call: Call<CopyVolume>) -> Result<StartedJob,
             return Err(Failure::precondition(text));
         }
     }
+    api.jobs.admit(Kind::Volume, &format!("{pool}/{volume}"))?;
+    let plan = Plan::effect(format!(
+        "volume {pool}/{volume} is {} to {target_pool}/{target} on {to}",
+        if is_moved { "moved" } else { "copied" }
+    ));
     let (pool, target_pool) = (api.pool_id(&pool), api.pool_id(&target_pool));
-    jobs::start_copy(&api, CopyDetail { pool, volume, to, target_pool, target, is_moved, is_there: false })
+    let detail = CopyDetail { pool, volume, to, target_pool, target, is_moved, is_there: false };
+    Ok(PreparedCall::new(plan.without_checking("whether the target can store it under this name"), async move {
+        jobs::start_copy(&api, detail)
+    }))
 }
 
 /// Copies a volume with its snapshots to another pool. Fails if the source worker ends, because its successor may merge
@@ -177,12 +195,16 @@ pub(crate) async fn expand(api: Api, call: Call<ExpandVolume>) -> Result<VolumeR
 }
 
 /// Deletes a volume that nothing depends on.
-pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<Empty, Failure> {
+pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<PreparedCall<Empty>, Failure> {
     let mut request = call.request;
     let pool = api.fresh_pool(&request.pool).await?;
     request.pool = api.pool_name(&request.pool);
     if pool.volume(&request.volume).is_none() {
-        return if request.if_exists { Ok(Empty {}) } else { Err(no_volume(&api, &request.pool, &request.volume)) };
+        return if request.if_exists {
+            Ok(PreparedCall::unchanged(Empty {}))
+        } else {
+            Err(no_volume(&api, &request.pool, &request.volume))
+        };
     }
     let name = format!("{}/{}", request.pool, request.volume);
     if let Some(job) = api.jobs.running_on(Kind::Volume, &name) {
@@ -194,12 +216,17 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<Empty, 
     }
     let order = FileRequest { file: volume_file(&request.volume) };
     let worker = api.worker(&request.pool);
-    if request.only_check {
-        return api.await_reply(&request.pool, worker.call::<worker_api::CheckRemove>(order)).await;
+    if request.only_check || call.context.is_plan {
+        api.await_reply(&request.pool, worker.call::<worker_api::CheckRemove>(order.clone())).await?;
     }
-    api.await_reply(&request.pool, worker.call::<worker_api::Remove>(order)).await?;
-    api.changed(&request.pool).await;
-    Ok(Empty {})
+    if request.only_check {
+        return Ok(PreparedCall::unchanged(Empty {}));
+    }
+    Ok(PreparedCall::new(Plan::effect(format!("volume {name} is deleted with its data")), async move {
+        api.await_reply(&request.pool, worker.call::<worker_api::Remove>(order)).await?;
+        api.changed(&request.pool).await;
+        Ok(Empty {})
+    }))
 }
 
 /// Returns a failure if the volume is in the spec of a system.

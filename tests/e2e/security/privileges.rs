@@ -24,5 +24,6 @@ const TELEMETRY: u32 = BASE + 13;
 const BACKUP: u32 = BASE + 17;
 const MONITOR: u32 = BASE + 12;
 const AUTH: u32 = BASE + 18;
+const ORCHESTRATOR: u32 = BASE + 19;
 /// First user ID of systems.
 const SYSTEMS: u32 = BASE + 1_000;

@@ -54,10 +54,11 @@ impl Objects<'_> {
 
     /// Returns the cluster's plan for a new object, or for the object with this uid.
     pub(crate) async fn plan(self, uid: Option<&str>, given: &Value) -> Result<Value, Failure> {
-        match uid {
-            Some(uid) => self.api.send(Method::PUT, &self.path(uid, "?plan=true")?, Some(&spec(given))).await,
-            None => self.post("plan=true", given).await,
-        }
+        let mut plan = match uid {
+            Some(uid) => self.api.send(Method::PUT, &self.path(uid, "?plan=true")?, Some(&spec(given))).await?,
+            None => self.post("plan=true", given).await?,
+        };
+        Ok(plan.pointer_mut("/changes/0").map(Value::take).unwrap_or_default())
     }
 
     async fn post(self, query: &str, given: &Value) -> Result<Value, Failure> {

@@ -33,6 +33,8 @@ pub fn in_words(command: &Value) -> String {
         "revoke_token" => format!("revoked token {}", at("/uid")),
         "create_key" => format!("created key {} with scope {}", at("/name"), at("/scope")),
         "revoke_key" => format!("revoked key {}", at("/name")),
+        "delegate" => format!("started job {} ({})", at("/delegation/job"), at("/delegation/procedure")),
+        "end_delegation" => format!("ended job {}", at("/job")),
         "prune" => "removed expired tokens, requests and nodes".to_owned(),
         "" => "changed the membership".to_owned(),
         other => format!("changed the membership: {}", other.replace('_', " ")),

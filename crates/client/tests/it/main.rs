@@ -115,6 +115,10 @@ fn job(state: JobState) -> Job {
         started_ms: 0,
         ended_ms: None,
         error: None,
+        request_id: None,
+        actor: None,
+        steps: Vec::new(),
+        result: None,
     }
 }
 

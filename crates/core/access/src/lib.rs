@@ -4,6 +4,10 @@
 //!
 //! **Invariants**: a key never has a higher scope than its owner. An additional grant never lowers a scope.
 
+use acp_wire_api::{
+    delegation::Delegation,
+    principal::{Principal, PrincipalKind},
+};
 use std::fmt;
 
 use acp_base::{Name, Uid};
@@ -35,6 +39,18 @@ pub enum Denial {
     /// The session has expired or was ended.
     #[error("the session has ended; sign in again")]
     SessionEnded,
+    /// The job has no delegation for this node, or that has expired.
+    #[error("the job has no delegation, or it has expired")]
+    NoDelegation,
+    /// The API key that has started a job was revoked.
+    #[error("the key was revoked")]
+    KeyRevoked,
+    /// The account of the user who has started a job was reset.
+    #[error("the account of the user was reset")]
+    AccountReset,
+    /// The caller of a job could no longer start it.
+    #[error("the caller no longer has the scope write")]
+    Demoted,
     /// The user does not exist.
     #[error("the user was deleted")]
     Deleted,
@@ -144,6 +160,34 @@ pub fn key_scope(users: &Users, key: &Key, now: DecisionTime) -> Result<Scope, D
     }
     let limit = key.owner.map_or(Ok(Scope::Admin), |owner| find(users, owner, now).map(|(_user, scope)| scope))?;
     Ok(key.scope.min(limit))
+}
+
+/// Returns the principal for which a job acts, with its current scope.
+pub fn job_principal(
+    users: &Users,
+    keys: &[Key],
+    delegation: &Delegation,
+    now: DecisionTime,
+) -> Result<Principal, Denial> {
+    let (name, user, scope) = match (delegation.principal_kind, delegation.principal) {
+        _ if now.wall_ms >= delegation.expires_ms => return Err(Denial::NoDelegation),
+        (PrincipalKind::Root, _) => (None, None, Scope::Admin),
+        (PrincipalKind::Key, Some(uid)) => {
+            let key = keys.iter().find(|key| key.uid == uid).ok_or(Denial::KeyRevoked)?;
+            (Some(key.name.clone()), key.owner, key_scope(users, key, now)?)
+        }
+        (PrincipalKind::User, Some(uid)) => match find(users, uid, now)? {
+            (user, _scope) if delegation.generation < user.generation => return Err(Denial::AccountReset),
+            (user, scope) => (Some(user.name.to_string()), Some(uid), scope),
+        },
+        _ => return Err(Denial::NoDelegation),
+    };
+    // Every procedure needs this scope.
+    if scope < Scope::Write {
+        return Err(Denial::Demoted);
+    }
+    let (uid, scope, job) = (delegation.principal, Some(scope), Some(delegation.job));
+    Ok(Principal { uid, name, scope, user, is_delegated: true, job, ..Principal::of_kind(delegation.principal_kind) })
 }
 
 #[cfg(test)]

@@ -52,6 +52,8 @@ impl State {
             Command::RevokeToken { uid } => self.revoke_token(uid),
             Command::CreateKey(key) => self.create_key(key, now_ms),
             Command::RevokeKey { name } => self.revoke_key(name),
+            Command::Delegate { delegation } => self.delegate(delegation, now_ms),
+            Command::EndDelegation { job } => Ok(self.end_delegations(|delegation| delegation.job == job)),
             Command::Prune => Ok(self.prune(now_ms)),
         }
     }
@@ -76,6 +78,7 @@ impl State {
         self.spare(node)?;
         let key = self.members.remove(&node).map(|member| member.key);
         self.keys.remove(&root_key_name(&name));
+        self.delegations.retain(|_job, delegation| delegation.node != node);
         let until_ms = now_ms.saturating_add(CERTIFICATE_LIFETIME_MAX_MS + CLOCK_SLACK_MS);
         self.removed.insert(node, RemovedNode { name, until_ms, key });
         self.revision += 1;
@@ -169,7 +172,8 @@ impl State {
             self.directory_changed();
         }
         let aside = (tokens, requests) != (self.tokens.len(), self.requests.len());
-        if directory || aside { Outcome::Changed } else { Outcome::Unchanged }
+        let delegations = self.end_delegations(|delegation| delegation.expires_ms <= now_ms);
+        if directory || aside || delegations == Outcome::Changed { Outcome::Changed } else { Outcome::Unchanged }
     }
 }
 

@@ -156,6 +156,16 @@ pub enum Command {
         /// Name of the key.
         name: String,
     },
+    /// Lets a job act for its caller, or replaces the caller of a job.
+    Delegate {
+        /// The delegation.
+        delegation: acp_wire_api::delegation::Delegation,
+    },
+    /// Ends the delegation of a job, if it has one.
+    EndDelegation {
+        /// ID of the job.
+        job: Uid,
+    },
     /// Deletes expired data.
     Prune,
 }

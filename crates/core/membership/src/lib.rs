@@ -21,6 +21,7 @@
 mod admission;
 mod apply;
 mod command;
+mod delegations;
 mod digest;
 mod disaster_restore;
 mod filter;

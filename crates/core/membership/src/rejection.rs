@@ -226,6 +226,19 @@ pub enum Rejection {
         /// The ID.
         uid: Uid,
     },
+    /// Another procedure works on one of the objects.
+    #[error("job {job} ({procedure}) is working on this object; to wait for it: acpctl job watch {job}")]
+    ObjectBusy {
+        /// ID of the other job.
+        job: Uid,
+        /// Its verb.
+        procedure: String,
+    },
+    /// There are too many delegations, or they have too many objects.
+    #[error(
+        "the cluster runs the maximum number of procedures, or on the maximum number of objects: wait for some of them"
+    )]
+    DelegationsFull,
     /// There are too many API keys.
     #[error("there are already {KEYS_MAX} API keys, the maximum: revoke some")]
     KeysFull,
@@ -267,7 +280,9 @@ impl Rejection {
             | Self::KeyNameTaken { .. }
             | Self::SecretTaken
             | Self::UidTaken { .. } => Code::AlreadyExists,
+            Self::ObjectBusy { .. } => Code::Conflict,
             Self::MembersFull
+            | Self::DelegationsFull
             | Self::NodesFull
             | Self::TokensFull
             | Self::KeysFull

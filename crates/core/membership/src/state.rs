@@ -35,6 +35,9 @@ pub struct State {
     /// Desired number of voters.
     #[serde(default = "voters_wanted")]
     pub(crate) voters_wanted: u32,
+    /// Delegations by the IDs of their jobs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) delegations: BTreeMap<Uid, acp_wire_api::delegation::Delegation>,
 }
 
 impl Default for State {
@@ -51,6 +54,7 @@ impl Default for State {
             requests: BTreeMap::new(),
             roles: roles::built_in(),
             voters_wanted: voters_wanted(),
+            delegations: BTreeMap::new(),
         }
     }
 }
@@ -287,6 +291,7 @@ impl State {
             epoch: String::new(),
             roles: self.described_roles(),
             users: api::Users::default(),
+            delegations: self.delegations(),
         })
     }
 

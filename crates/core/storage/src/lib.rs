@@ -19,6 +19,7 @@ mod layer_cleanup;
 mod pool;
 mod pool_file;
 mod raw;
+mod reference;
 mod size;
 mod source;
 mod sums;
@@ -39,6 +40,7 @@ pub use pool::{
 };
 pub use pool_file::{LayerId, PoolFile, PoolFileError};
 pub use raw::RawKind;
+pub use reference::{Reference, image_pool};
 pub use size::{DISK_BYTES_MAX, DISK_BYTES_MIN, SECTOR_BYTES, SizeError, check_expansion, check_size};
 pub use source::{Source, SourceError, URL_BYTES_MAX, is_outside};
 pub use sums::listed;

@@ -92,7 +92,7 @@ pub(crate) fn job(number: u32, percent: u64) -> SlotReport {
 /// Returns the time to receive all objects, in milliseconds.
 async fn list(client: &Client) -> Result<f64> {
     let started = Instant::now();
-    let request = ListRequest { kind: Some(Kind::Job), selectors: Vec::new(), min_index: None, here: None };
+    let request = ListRequest { kind: Some(Kind::Job), selectors: Vec::new(), min_index: None, local: None };
     let mut replies = client.service("cluster").stream::<List>(request).await?;
     let mut count = 0;
     while let Some(reply) = replies.next().await {
@@ -109,7 +109,7 @@ async fn watch(client: &Client, publisher: &mut Publisher) -> Result<Vec<f64>> {
         kinds: vec![Kind::Job],
         cursor: None,
         without_stats: false,
-        here: None,
+        local: None,
         on_node: false,
         uids: false,
     };

@@ -72,6 +72,7 @@ const SOCKETS: &[&str] = &[
     "monitor",
     "auth",
     "telemetry",
+    "orchestrator",
 ];
 
 /// Configuration of the machines.

@@ -1,5 +1,6 @@
 //! Identifies callers and checks their permissions.
 
+use acp_wire_api::delegation::DELEGABLE_METHODS;
 use std::collections::BTreeMap;
 
 use acp_base::{Code, Failure, Uid};
@@ -84,6 +85,19 @@ impl Caller {
         self.principal.as_ref()
     }
 
+    /// Returns whether the orchestrator calls with the rights of its own caller.
+    pub fn is_delegated(&self) -> bool {
+        self.principal.as_ref().is_some_and(|principal| principal.is_delegated)
+    }
+
+    /// Rejects a method that the orchestrator may not call with anybody's rights.
+    pub(crate) fn check_delegable(&self, method: &str) -> Result<(), Failure> {
+        match !self.is_delegated() || DELEGABLE_METHODS.contains(&method) {
+            true => Ok(()),
+            false => Err(Failure::new(Code::PermissionDenied, format!("a job may not call {method}"))),
+        }
+    }
+
     /// Returns the node that calls with its own certificate. When it renews the certificate, the certificate may have
     /// expired.
     pub fn node(&self) -> Option<Uid> {
@@ -166,7 +180,7 @@ impl Caller {
 
 /// Whether the permissions of a principal are a scope.
 const fn has_scope(principal: &Principal) -> bool {
-    matches!(principal.kind, PrincipalKind::Key | PrincipalKind::User)
+    matches!(principal.kind, PrincipalKind::Key | PrincipalKind::User | PrincipalKind::Root)
 }
 
 fn actor_of(principal: &Principal) -> String {
@@ -178,6 +192,7 @@ fn actor_of(principal: &Principal) -> String {
     match principal.kind {
         PrincipalKind::Key => format!("key {name}{from}"),
         PrincipalKind::User => format!("user {name}{from}"),
+        PrincipalKind::Root => "root".to_owned(),
         PrincipalKind::Node | PrincipalKind::Renewal => format!("node {name}"),
         PrincipalKind::JoiningNode => "joining_node".to_owned(),
     }
@@ -189,7 +204,7 @@ fn actor_of(principal: &Principal) -> String {
 fn allows(principal: &Principal, access: Access) -> bool {
     let is_named = principal.daemon.as_deref().is_none_or(|noun| access.callers.contains(&noun));
     let word = match principal.kind {
-        PrincipalKind::Key | PrincipalKind::User => {
+        PrincipalKind::Key | PrincipalKind::User | PrincipalKind::Root => {
             let scope = principal.scope.unwrap_or(Scope::Read);
             return access.scope != Scope::Internal && access.scope <= scope;
         }
@@ -239,6 +254,9 @@ mod tests {
             user: None,
             session: None,
             from: None,
+            handle: None,
+            is_delegated: false,
+            job: None,
         };
         caller.act_for(principal).expect("nobody before");
         caller
@@ -281,7 +299,10 @@ mod tests {
                     fingerprint: None,
                     user: None,
                     session: None,
-                    from: None
+                    from: None,
+                    handle: None,
+                    is_delegated: false,
+                    job: None
                 })
                 .is_err(),
             "nobody changes sides"

@@ -84,9 +84,13 @@ impl Jobs {
         detail: Value,
         cancellable: bool,
     ) -> Result<JobHandle, Failure> {
-        self.admit(kind, name)?;
-        let job = Job {
-            id: new_uid(),
+        self.begin_job(Job { cancellable, ..self.draft(new_uid(), verb, kind, name) }, detail)
+    }
+
+    /// Describes a job that has not begun.
+    pub fn draft(&self, id: Uid, verb: &str, kind: Kind, name: &str) -> Job {
+        Job {
+            id,
             verb: verb.to_owned(),
             owner: self.shared.owner.clone(),
             object_kind: kind,
@@ -94,11 +98,19 @@ impl Jobs {
             state: JobState::Running,
             step: String::new(),
             percent: None,
-            cancellable,
+            cancellable: true,
             started_ms: wall_now().0,
             ended_ms: None,
             error: None,
-        };
+            request_id: acp_io_rpc::current_request().map(|id| id.to_string()).filter(|id| !id.is_empty()),
+            actor: None,
+            steps: Vec::new(),
+            result: None,
+        }
+    }
+
+    pub(crate) fn begin_job(&self, job: Job, detail: Value) -> Result<JobHandle, Failure> {
+        self.admit(job.object_kind, &job.object_name)?;
         let record = Record { job, detail };
         if let Err(failure) = self.store(&record) {
             // The record may have been written in spite of the error. Delete it, so that the rejected job is not
@@ -106,7 +118,7 @@ impl Jobs {
             self.discard(record.job.id);
             return Err(failure);
         }
-        tracing::info!(job = %record.job.id, verb, object = name, "job started");
+        tracing::info!(job = %record.job.id, verb = record.job.verb, object = record.job.object_name, "job started");
         Ok(self.insert(record))
     }
 
@@ -117,9 +129,10 @@ impl Jobs {
         Some(JobHandle { jobs: self.clone(), id: *id, cancel: live.cancel.clone() })
     }
 
-    /// Returns all jobs, oldest first.
+    /// Returns all jobs without their results, oldest first.
     pub fn list(&self) -> Vec<Job> {
-        let mut jobs: Vec<Job> = self.shared.live.lock().values().map(|live| live.record.job.clone()).collect();
+        let mut jobs: Vec<Job> =
+            self.shared.live.lock().values().map(|live| without_result(&live.record.job)).collect();
         jobs.sort_by_key(|job| (job.started_ms, job.id));
         jobs
     }
@@ -152,10 +165,13 @@ impl Jobs {
     pub(crate) fn change(&self, id: Uid, change: impl FnOnce(&mut Job)) {
         let mut live = self.shared.live.lock();
         let Some(entry) = live.get_mut(&id).filter(|live| !live.record.job.state.is_final()) else { return };
-        let before = entry.record.job.step.clone();
+        let before = entry.record.job.clone();
         change(&mut entry.record.job);
         let job = &entry.record.job;
-        if is_next_step(&before, &job.step) {
+        if *job == before {
+            return;
+        }
+        if is_next_step(&before.step, &job.step) {
             tracing::info!(job = %id, step = job.step, "job step");
         }
         entry.changed.send_replace(job.clone());
@@ -170,6 +186,10 @@ impl Jobs {
         point("jobs.detail.recorded")?;
         entry.record = record;
         Ok(())
+    }
+
+    pub(crate) fn store_job(&self, id: Uid) -> Result<(), Failure> {
+        self.store(&self.shared.live.lock().get(&id).ok_or_else(|| no_job(id))?.record)
     }
 
     pub(crate) fn end(&self, id: Uid, result: Result<(), Failure>) {
@@ -205,7 +225,11 @@ impl Jobs {
         self.forget_old();
     }
 
-    fn admit(&self, kind: Kind, name: &str) -> Result<(), Failure> {
+    /// Checks that a job can begin on an object.
+    ///
+    /// # Errors
+    /// `Conflict` if another job works on it, `ResourceExhausted` if too many jobs run.
+    pub fn admit(&self, kind: Kind, name: &str) -> Result<(), Failure> {
         let live = self.shared.live.lock();
         let running = live.values().filter(|live| !live.record.job.state.is_final());
         if running.count() >= RUNNING_MAX {
@@ -254,7 +278,7 @@ impl Jobs {
     }
 
     fn publish(&self, job: &Job) {
-        self.shared.reporter.put(Kind::Job, job.id, Some(job.id.to_string()), Facet::Status, job);
+        self.shared.reporter.put(Kind::Job, job.id, Some(job.id.to_string()), Facet::Status, &without_result(job));
     }
 
     fn forget_old(&self) {
@@ -275,6 +299,11 @@ impl Jobs {
             }
         }
     }
+}
+
+/// Copies a job without its result, which can be too large for lists and slots.
+fn without_result(job: &Job) -> Job {
+    Job { result: None, ..job.clone() }
 }
 
 fn works_on(job: &Job, kind: Kind, name: &str) -> bool {

@@ -9,9 +9,15 @@ use crate::{Jobs, registry::no_job};
 /// Adds the methods of `acp.jobs` for these jobs.
 pub fn routes(router: &mut Router, jobs: Jobs) {
     let mut routes = router.with(&jobs);
+    routes.once::<Cancel, _>(|own, call| std::future::ready(own.cancel(call.request.id).map(|job| JobReply { job })));
+    queries(router, jobs);
+}
+
+/// Adds the methods of `acp.jobs` except `Cancel`.
+pub fn queries(router: &mut Router, jobs: Jobs) {
+    let mut routes = router.with(&jobs);
     routes.once::<List, _>(|own, _call| std::future::ready(Ok(ListReply { jobs: own.list() })));
     routes.once::<Get, _>(|own, call| std::future::ready(get(&own, call.request.id)));
-    routes.once::<Cancel, _>(|own, call| std::future::ready(own.cancel(call.request.id).map(|job| JobReply { job })));
     router.stream::<Watch, _, _>(move |call, sink| watch(jobs.clone(), call.request.id, sink));
 }
 

@@ -1,5 +1,7 @@
 //! Finds services by name, on this node or another one, and reuses their connections.
 
+use acp_base::Uid;
+use acp_wire_api::delegation::JobAccess;
 use std::{
     path::{Path, PathBuf},
     sync::{
@@ -29,6 +31,7 @@ pub struct Client {
     node: Option<Name>,
     key: Option<Key>,
     pub(crate) sink: Option<Sink>,
+    pub(crate) is_planning: bool,
 }
 
 #[derive(Debug)]
@@ -81,7 +84,7 @@ impl Client {
             root_key_path: OnceCell::new(),
             next_id: AtomicU64::new(1),
         };
-        Self { shared: Arc::new(shared), request_id: None, node: None, key: None, sink: None }
+        Self { shared: Arc::new(shared), request_id: None, node: None, key: None, sink: None, is_planning: false }
     }
 
     /// Returns a client whose calls carry this request ID. Without it, calls carry the ID of the request that the
@@ -116,6 +119,25 @@ impl Client {
     #[must_use]
     pub fn with_root_key(&self) -> Self {
         Self { key: Some(Key::RootElsewhere), ..self.clone() }
+    }
+
+    /// For the orchestrator: returns a client whose calls have the rights of the caller with this handle.
+    #[must_use]
+    pub fn on_behalf(&self, handle: Uid) -> Self {
+        Self { key: Some(Key::Handle(handle)), ..self.clone() }
+    }
+
+    /// For the orchestrator: returns a client whose calls have the rights of a job.
+    #[must_use]
+    pub fn for_job(&self, access: JobAccess) -> Self {
+        Self { key: Some(Key::Job(access)), ..self.clone() }
+    }
+
+    /// Returns a client that changes nothing. A call that would change something asks for its plan instead, and fails
+    /// with the error of the plan, or with [`Plan::into_interruption`](acp_wire_api::plan::Plan::into_interruption).
+    #[must_use]
+    pub fn planning(&self) -> Self {
+        Self { is_planning: true, ..self.clone() }
     }
 
     /// Returns a client that reports each answered call, and the path that the call took, to `sink`.
@@ -153,13 +175,15 @@ impl Client {
     pub fn own(&self, noun: &str) -> ServiceClient {
         let service = noun.to_owned();
         let (instance, node, key) = (None, None, self.key.clone().filter(|_key| self.is_remote()));
-        let route = Route { service, instance, node, key, bulk: false, controller: false, own: true };
+        let route =
+            Route { service, instance, node, key, bulk: false, controller: false, own: true, needs_handle: false };
         ServiceClient::new(self.clone(), route)
     }
 
     fn along(&self, noun: &str, instance: Option<String>) -> ServiceClient {
         let (service, node, key) = (noun.to_owned(), self.node.clone(), self.key.clone());
-        let route = Route { service, instance, node, key, bulk: false, controller: false, own: false };
+        let route =
+            Route { service, instance, node, key, bulk: false, controller: false, own: false, needs_handle: false };
         ServiceClient::new(self.clone(), route)
     }
 

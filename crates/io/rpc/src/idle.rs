@@ -68,7 +68,16 @@ mod tests {
 
     fn route(number: usize) -> Arc<Route> {
         let (service, instance) = ("vmm".to_owned(), Some(number.to_string()));
-        Arc::new(Route { service, instance, node: None, key: None, bulk: false, controller: false, own: false })
+        Arc::new(Route {
+            service,
+            instance,
+            node: None,
+            key: None,
+            bulk: false,
+            controller: false,
+            own: false,
+            needs_handle: false,
+        })
     }
 
     #[tokio::test]

@@ -32,7 +32,7 @@ mod trace;
 mod unit;
 mod verb;
 
-pub use acp_io_varlink::{Trace, UpgradedStream};
+pub use acp_io_varlink::{Trace, UpgradedStream, current_request};
 pub use backoff::{Backoff, persistently, until, while_passing};
 pub use client::Client;
 pub use conversation::Conversation;

@@ -56,7 +56,18 @@ impl ServiceClient {
 
     async fn try_open(&self, begun: CallInProgress) -> Result<Conversation, Failure> {
         match &self.route.key {
-            None => self.open_with(None, begun).await,
+            None | Some(Key::Handle(_) | Key::Job(_)) => self.open_with(None, begun).await,
+            Some(Key::RootElsewhere) if self.route.needs_handle => {
+                // With the key, the job can also work on other nodes. Root needs no valid key for this node.
+                let key = root_key(self.root_key_path(begun).await?)?;
+                let is_local = self.route.node.as_ref().is_none_or(|node| self.client.shared.here() == Some(node));
+                match self.open_with(key.as_ref(), begun).await {
+                    Err(failure) if failure.code == Code::PermissionDenied && key.is_some() && is_local => {
+                        self.open_with(None, begun).await
+                    }
+                    opened => opened,
+                }
+            }
             Some(Key::Always(secret)) => self.open_with(Some(secret), begun).await,
             Some(Key::RootElsewhere) if self.route.node.is_some() => {
                 let path = self.root_key_path(begun).await?;
@@ -127,7 +138,10 @@ impl ServiceClient {
             controller: self.route.controller,
             key: key.map(|secret| secret.expose().to_owned()),
             from: key.and_then(Secret::address),
+            on_behalf: if let Some(Key::Handle(handle)) = self.route.key { Some(handle) } else { None },
+            job: if let Some(Key::Job(access)) = self.route.key { Some(access) } else { None },
             bulk: self.route.bulk,
+            needs_handle: self.route.needs_handle,
         }
     }
 }

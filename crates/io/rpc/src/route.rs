@@ -1,5 +1,7 @@
 //! Target and credentials of a conversation.
 
+use acp_base::Uid;
+use acp_wire_api::{delegation::JobAccess, orchestrator::ORCHESTRATOR};
 use std::{
     fmt,
     net::IpAddr,
@@ -46,6 +48,10 @@ pub(crate) enum Key {
     /// The API key of this node's root user, used only for calls to other nodes. On this node, root does not need a
     /// key.
     RootElsewhere,
+    /// For the orchestrator: the handle of its caller.
+    Handle(Uid),
+    /// For the orchestrator: the delegation of a job.
+    Job(JobAccess),
 }
 
 /// Target and credentials of a conversation. Conversations with the same route are interchangeable.
@@ -60,6 +66,8 @@ pub(crate) struct Route {
     pub(crate) controller: bool,
     /// Whether the target is the daemon on this node, even if the service exists once in the cluster.
     pub(crate) own: bool,
+    /// Whether the service needs a handle of the caller, which only the agent gives.
+    pub(crate) needs_handle: bool,
 }
 
 impl Route {
@@ -68,10 +76,15 @@ impl Route {
         if self.own {
             return false;
         }
-        if matches!(self.key, Some(Key::Always(_))) {
+        if self.needs_handle || matches!(self.key, Some(Key::Always(_) | Key::Handle(_) | Key::Job(_))) {
             return true;
         }
         self.node.as_ref().map_or_else(|| self.is_anywhere(), |node| Some(node) != here)
+    }
+
+    /// Returns whether a change needs another route, because this one may lead to the orchestrator's own socket.
+    pub(crate) fn lacks_handle(&self) -> bool {
+        self.service == ORCHESTRATOR && !self.own && !self.needs_handle
     }
 
     /// Returns whether any controller can answer. The controller that answers can change.
@@ -108,7 +121,16 @@ mod tests {
 
     fn route(service: &str, node: Option<&str>, key: Option<Key>) -> Route {
         let node = node.map(|node| node.parse().expect("a name"));
-        Route { service: service.to_owned(), instance: None, node, key, bulk: false, controller: false, own: false }
+        Route {
+            service: service.to_owned(),
+            instance: None,
+            node,
+            key,
+            bulk: false,
+            controller: false,
+            own: false,
+            needs_handle: false,
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Calls to one service.
 
+use acp_wire_api::plan::Plan;
 use std::{os::fd::OwnedFd, path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 
 use acp_base::{Change, Code, Failure};
@@ -110,6 +111,35 @@ impl ServiceClient {
         Ok((read(verb, &reply, M::read_reply)?, fds))
     }
 
+    /// Returns the plan of a call. Changes nothing.
+    ///
+    /// # Errors
+    /// The error that the call would have.
+    pub async fn plan<M: Method>(&self, request: M::Request) -> Result<Plan, Failure> {
+        self.plan_written(Verb::of::<M>(), M::write_request(&request)).await
+    }
+
+    /// Does the same, but also returns a plan that has obstacles.
+    pub async fn plan_with_obstacles<M: Method>(&self, request: M::Request) -> Result<Plan, Failure> {
+        self.plan::<M>(request).await.or_else(|failure| Plan::in_failure(&failure).ok_or(failure))
+    }
+
+    async fn plan_written(&self, verb: Verb, request: serde_json::Result<Box<RawValue>>) -> Result<Plan, Failure> {
+        if !verb.has_plan {
+            return Err(verb.no_plan());
+        }
+        let (reply, _fds) = self.call_written(verb.planned(), request, Vec::new()).await?;
+        read(verb, &reply, |text| serde_json::from_str(text))
+    }
+
+    /// Rejects a stream that could change something if the client only plans.
+    fn check_stream(&self, verb: Verb) -> Result<(), Failure> {
+        match self.client.is_planning && verb.is_change {
+            true => Err(verb.no_plan()),
+            false => Ok(()),
+        }
+    }
+
     /// Lists objects of the cluster service.
     pub async fn list(&self, request: ListRequest) -> Result<Vec<Object>, Failure> {
         let (mut replies, mut objects) = (self.stream::<List>(request).await?.bounded(), Vec::new());
@@ -122,7 +152,14 @@ impl ServiceClient {
     /// Calls a method by its description, with its request and reply as JSON.
     pub async fn call_described(&self, method: &MethodDescription, request: &Value) -> Result<Value, Failure> {
         let is_question = method.access.scope == Scope::Read;
-        let verb = Verb { name: method.name, flavor: method.flavor, is_question };
+        let verb = Verb {
+            name: method.name,
+            flavor: method.flavor,
+            is_question,
+            is_change: method.is_change(),
+            has_plan: method.has_plan,
+            is_plan: false,
+        };
         let (reply, _fds) = self.call_written(verb, to_raw_value(request), Vec::new()).await?;
         read(verb, &reply, |text| serde_json::from_str(text))
     }
@@ -135,6 +172,13 @@ impl ServiceClient {
         fds: Vec<OwnedFd>,
     ) -> ReplyFuture<'_> {
         Box::pin(async move {
+            if self.client.is_planning && verb.is_change && !verb.is_plan {
+                return Err(self.plan_written(verb, request).await?.into_interruption());
+            }
+            if verb.is_change && self.route.lacks_handle() {
+                let route = Arc::new(Route { needs_handle: true, ..Route::clone(&self.route) });
+                return Self { route, ..self.clone() }.call_written(verb, request, fds).await;
+            }
             let request = written(verb, request)?;
             let begun = self.begin();
             let mut pause = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
@@ -188,6 +232,7 @@ impl ServiceClient {
         fds: Vec<OwnedFd>,
     ) -> Pin<Box<dyn Future<Output = Result<WrittenReplies, Failure>> + Send + '_>> {
         Box::pin(async move {
+            self.check_stream(verb)?;
             let begun = self.begin();
             let conversation = self.ask(verb, &request, &fds, begun).await?;
             let again = (verb.is_question && fds.is_empty()).then(|| (self.clone(), request));
@@ -219,6 +264,7 @@ impl ServiceClient {
     /// this call can have a long deadline. Connecting to the service is still limited to the default time limit.
     pub async fn upgrade<M: Method>(&self, request: M::Request) -> Result<(M::Reply, UpgradedStream), Failure> {
         let verb = Verb::of::<M>();
+        self.check_stream(verb)?;
         let begun = self.begin();
         let mut pause = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         loop {

@@ -1,5 +1,6 @@
 //! `acp.agent`: cluster membership of this node, and connections to other nodes.
 
+use crate::delegation::{JobAccess, ListDelegationsReply};
 use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -24,9 +25,7 @@ interface! {
     /// restores a cluster.
     Once Introduce(IntroduceRequest) -> Newcomer, Internal, ["hub"];
     /// Joins this node to the cluster of the given member.
-    Once JoinCluster(JoinClusterRequest) -> JoinReply, Admin, [], node;
-    /// Checks what [`JoinCluster`] would do. Changes nothing.
-    Once PlanJoin(JoinClusterRequest) -> JoinPlan, Admin, [], node;
+    Once JoinCluster(JoinClusterRequest) -> JoinReply | JoinPlan, Admin, [], node;
     /// Requests membership without a token, and waits until an operator of the cluster has approved or rejected it. The
     /// first reply contains the fingerprint of the cluster's authority, for comparison.
     Stream RequestJoin(RequestJoinRequest) -> RequestJoinReply, Admin, [], node;
@@ -40,6 +39,10 @@ interface! {
     Upgrade Open(OpenRequest) -> OpenReply, Read, [], node;
     /// Returns the owner of an API key or a session token. Fails if it is not valid.
     Once Authenticate(AuthenticateRequest) -> AuthenticateReply, Internal, ["api"];
+    /// Returns the current rights of a job of this node. Fails with `PermissionDenied` if it has lost them.
+    Once CheckDelegation(JobAccess) -> AuthenticateReply, Internal, ["orchestrator"];
+    /// Lists the delegations of all jobs that this node knows.
+    Once ListDelegations(Empty) -> ListDelegationsReply, Read, [], cluster;
     /// Lists the members that this node knows, also without the control plane.
     Once ListMembers(Empty) -> ListMembersReply, Read, [], cluster;
     /// Returns this node's name and the units that its roles exclude, and again after every change. Sends nothing while
@@ -229,6 +232,15 @@ pub struct OpenRequest {
     /// Secret of an API key, or the token of a session. The connection gets its permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// Whether the orchestrator may act for this caller while the connection is open. Starting a procedure needs it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_handle: bool,
+    /// For the orchestrator: the handle of its caller. The connection gets the permissions of that caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_behalf: Option<Uid>,
+    /// For the orchestrator: one of its jobs. The connection gets the current permissions of the job's caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobAccess>,
     /// Whether much data will be transferred. The call then uses its own connection.
     #[serde(default)]
     pub bulk: bool,

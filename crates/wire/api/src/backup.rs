@@ -31,24 +31,21 @@ interface! {
     /// a reported object of kind `backup`.
     "acp.backup";
     /// Backs up a system now. The backup is kept until you delete it, or for the given time.
-    Once CreateBackup(CreateBackupRequest) -> StartedJob, Operate, [], backup repository system
+    Once CreateBackup(CreateBackupRequest) -> StartedJob | crate::Empty, Operate, [], backup repository system
         => POST createBackup "/backups/{repository}/{system}/create" "backup create";
     /// Lists the complete backups of a system, in the order in which they were made.
     Once ListBackups(BackupsRequest) -> ListBackupsReply, Read, [], backup repository system
         => GET listBackups "/backups/{repository}/{system}";
     /// Restores a backup. If the system exists, its disks are restored in place, and their current state is kept as
     /// snapshot `before-revert` for a week. Otherwise, or with a new name, a system is created on this node.
-    Once RestoreBackup(RestoreBackupRequest) -> StartedJob, Write, [], backup repository system
+    Once RestoreBackup(RestoreBackupRequest) -> StartedJob | RestorePlan, Write, [], backup repository system
         => POST restoreBackup "/backups/{repository}/{system}/restore";
-    /// Returns what a restore would do with each disk. Changes nothing.
-    Once PlanRestore(RestoreBackupRequest) -> RestorePlan, Read, [], backup repository system
-        => POST planRestore "/backups/{repository}/{system}/plan";
     /// Fetches a backup of a system whose node has failed to this node. The data is kept for a day, and the system does
     /// not change until you take it over.
     Once FetchBackup(FetchBackupRequest) -> StartedJob, Admin, [], backup repository system
         => POST fetchBackup "/backups/{repository}/{system}/fetch";
     /// Deletes a backup.
-    Once DeleteBackup(DeleteBackupRequest) -> crate::Empty, Write, [], backup repository system
+    Once DeleteBackup(DeleteBackupRequest) -> crate::Empty | crate::Empty, Write, [], backup repository system
         => POST deleteBackup "/backups/{repository}/{system}/delete" "--yes backup delete";
     /// Lists a directory in a backup or a snapshot. A small virtual machine reads the disks, which needs libguestfs.
     Once ListFiles(FilesRequest) -> ListFilesReply, Write, [], system system => POST listFiles "/systems/{name}/files";
@@ -65,12 +62,9 @@ interface! {
         => DELETE deleteReplica "/replicas/{target}/{system}" "--yes replica delete";
     /// Stores a part of a file to import, whose bytes follow. The last message is an `ImportPartEnd` in JSON.
     Upgrade UploadImportPart(ImportPartRequest) -> crate::Empty, Write, [], node;
-    /// Returns the system that the import of an uploaded virtual machine would create. Changes nothing. The first MiB of the
-    /// file is enough to read its description.
-    Once PlanImport(ImportMachineRequest) -> ImportPlan, Write, [], node => POST planImport "/imports/{upload}/plan";
     /// Creates a system from an uploaded virtual machine: an OVA, a backup of Proxmox VE, or a disk file. The upload is deleted
     /// when the system exists.
-    Once StartImport(ImportMachineRequest) -> StartedJob, Write, [], node => POST startImport "/imports/{upload}/start";
+    Once StartImport(ImportMachineRequest) -> StartedJob | ImportPlan, Write, [], node => POST startImport "/imports/{upload}/start";
     /// Deletes an upload. The node does this by itself a day after the last part.
     Once DiscardUpload(UploadRequest) -> crate::Empty, Write, [], node => DELETE discardUpload "/imports/{upload}";
 }
@@ -161,7 +155,7 @@ pub struct RestoreBackupRequest {
     pub isolated: bool,
 }
 
-/// See [`PlanRestore`].
+/// Details of the plan of [`RestoreBackup`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RestorePlan {

@@ -21,7 +21,7 @@ use zlink::introspect::Type;
 
 use crate::{Empty, daemons::OWNERS, framework::HostPackages, hypervisor::MoveSystemRequest};
 
-pub use balance::{BALANCE_REASON, BalanceMove, BalancePlan, NodeLoad, PlanBalanceRequest};
+pub use balance::{BALANCE_REASON, BalanceMove, BalancePlan, FindMigrationsRequest, NodeLoad};
 pub use domain::{
     AskRelayRequest, DatagramRoute, Domain, DomainLink, DomainPeer, RejectedDatagrams, RelayPosition, RelayReply,
     RelayRequest,
@@ -32,7 +32,7 @@ pub use failover::{
 pub use history::{GetAtReply, GetAtRequest, ListAtReply, ListAtRequest, PastObject, UndoRequest};
 pub use log::{LogEntry, ReadLogReply, ReadLogRequest, VerifyLogReply};
 pub use maintenance::{
-    Drain, DrainNodeRequest, GetDrainRequest, MaintenanceReply, PlanRebootRequest, RebootNodeRequest, RebootPlan,
+    CheckRebootRequest, Drain, DrainNodeRequest, GetDrainRequest, MaintenanceReply, RebootNodeRequest, RebootPlan,
     RemainingSystem, RestoreSystemRequest, UndrainNodeRequest,
 };
 pub use placement::{
@@ -55,17 +55,17 @@ interface! {
     /// Cluster database: declared objects from the cluster log, and slots with the status that services report.
     "acp.cluster";
     /// Creates an object. The reply contains generated values such as MAC and IP addresses.
-    Once Create(CreateRequest) -> WriteReply, Write, ["auth", "backup", "ingress", "monitor", "storage"], object name;
+    Once Create(CreateRequest) -> WriteReply | Empty, Write, ["auth", "backup", "ingress", "monitor", "storage"], object name;
     /// Changes fields of an object's spec with a JSON merge patch.
-    Once Update(UpdateRequest) -> WriteReply, Write, ["auth", "backup", "hypervisor", "ingress", "monitor", "storage"], object uid;
+    Once Update(UpdateRequest) -> WriteReply | Empty, Write, ["auth", "backup", "hypervisor", "ingress", "monitor", "storage"], object uid;
     /// Replaces an object's spec. Omitted fields return to their defaults, except for those that the cluster has set.
-    Once Replace(ReplaceRequest) -> WriteReply, Write, [], object uid;
+    Once Replace(ReplaceRequest) -> WriteReply | Empty, Write, [], object uid;
     /// Returns the results that changes would have, or the error of the first one that would fail. Changes nothing.
     Once Plan(PlanRequest) -> PlanReply, Write, [], cluster;
     /// Renames a declared object and updates all references to it.
-    Once Rename(RenameRequest) -> WriteReply, Write, [], object uid;
+    Once Rename(RenameRequest) -> WriteReply | Empty, Write, [], object uid;
     /// Deletes a declared object.
-    Once Delete(DeleteRequest) -> DeleteReply, Write, ["hypervisor", "monitor", "storage"], object uid;
+    Once Delete(DeleteRequest) -> DeleteReply | Empty, Write, ["hypervisor", "monitor", "storage"], object uid;
     /// Records in the log that something happened to an object, for example `started`. Changes nothing.
     Once Note(NoteRequest) -> DeleteReply, Internal, ["hypervisor"];
     /// Assigns a system on this node to another node, together with the right to run it. With this node as the target,
@@ -73,11 +73,11 @@ interface! {
     Once AssignSystem(AssignSystemRequest) -> WriteReply, Internal, ["hypervisor"];
     /// Records that a floating system should run or not. Its node follows as soon as it can, or the system fails over.
     /// `off` cuts the power of the guest.
-    Once RequestPower(RequestPowerRequest) -> Power, Operate, [], system name;
+    Once RequestPower(RequestPowerRequest) -> Power | Empty, Operate, [], system name;
     /// Records the power intent that a floating system has on this node.
     Once ReportPower(ReportPowerRequest) -> Empty, Internal, ["hypervisor"];
     /// Gives up deleting the unused copy that the move of a disk has left in a lost pool.
-    Once ForgetStaleCopy(ForgetStaleCopyRequest) -> Empty, Write, [], system name
+    Once ForgetStaleCopy(ForgetStaleCopyRequest) -> Empty | Empty, Write, [], system name
         => POST forgetStaleCopy "/systems/{name}/disks/{disk}/forget-copy" "system forget-copy";
     /// Returns one object.
     Once Get(GetRequest) -> GetReply, Read, [], rows;
@@ -96,7 +96,7 @@ interface! {
     /// replies except the last one are marked as continued.
     Stream ListAt(ListAtRequest) -> ListAtReply, Read, [], rows;
     /// Reverses a log entry: restores the fields of the spec that it changed. Fails if they have changed since.
-    Once Undo(UndoRequest) -> WriteReply, Write, [], cluster;
+    Once Undo(UndoRequest) -> WriteReply | Empty, Write, [], cluster;
     /// Sends log entries, or a snapshot and then entries, to a replica that has fallen behind.
     Stream Follow(FollowRequest) -> FollowReply, Internal, ["cluster", "node"];
     /// Switches to the log of the cluster that this node has joined, and declares this node's own objects there. Repeat
@@ -111,42 +111,40 @@ interface! {
     /// nothing.
     Once WhatIf(WhatIfRequest) -> WhatIfReply, Read, [], cluster => POST askWhatIf "/what-if";
     /// Returns migrations that satisfy placement rules or relieve busy nodes, each with its reason. Changes nothing.
-    Once PlanBalance(PlanBalanceRequest) -> BalancePlan, Read, [], cluster => POST planBalance "/balance/plan";
+    Once FindMigrations(FindMigrationsRequest) -> BalancePlan, Read, [], cluster;
     /// Migrates a floating system of this node while a window with the task `balance` is open. Replies when that is done.
     Once BalanceSystem(MoveSystemRequest) -> Empty, Internal, ["cluster", "node"];
     /// Drains a node: it migrates all its systems to other nodes, and gets no new ones. The reply does not wait for the
     /// systems.
-    Once DrainNode(DrainNodeRequest) -> MaintenanceReply, Write, [], node node => POST drainNode "/nodes/{node}/drain";
+    Once DrainNode(DrainNodeRequest) -> MaintenanceReply | Empty, Write, [], node node => POST drainNode "/nodes/{node}/drain";
     /// Ends the drain of a node, or cancels its reboot or shutdown. Systems that were shut down for it start again.
-    Once UndrainNode(UndrainNodeRequest) -> MaintenanceReply, Write, [], node node => POST undrainNode "/nodes/{node}/undrain";
+    Once UndrainNode(UndrainNodeRequest) -> MaintenanceReply | Empty, Write, [], node node => POST undrainNode "/nodes/{node}/undrain";
     /// Reboots the host of a node. Its floating systems are migrated first; the others are shut down and start again. The
     /// reply does not wait for this.
-    Once RebootNode(RebootNodeRequest) -> MaintenanceReply, Admin, [], node node => POST rebootNode "/nodes/{node}/reboot";
+    Once RebootNode(RebootNodeRequest) -> MaintenanceReply | RebootPlan, Admin, [], node node => POST rebootNode "/nodes/{node}/reboot";
     /// Powers off the host of a node. Its floating systems are migrated first; the others are shut down, and start when
     /// the host is switched on. The reply does not wait for this.
-    Once ShutdownNode(RebootNodeRequest) -> MaintenanceReply, Admin, [], node node => POST shutdownNode "/nodes/{node}/shutdown";
+    Once ShutdownNode(RebootNodeRequest) -> MaintenanceReply | RebootPlan, Admin, [], node node => POST shutdownNode "/nodes/{node}/shutdown";
     /// Returns the effects of a reboot or shutdown of this node. Changes nothing.
-    Once PlanReboot(PlanRebootRequest) -> RebootPlan, Read, [], node => GET planReboot "/reboot-plan";
+    Once CheckReboot(CheckRebootRequest) -> RebootPlan, Internal, ["cluster", "node"];
     /// Starts a system of this node or migrates it back, if the ending maintenance of a node lists it. Replies when that
     /// is done.
     Once RestoreSystem(RestoreSystemRequest) -> Empty, Internal, ["cluster", "node"];
     /// Returns the progress of migrating the systems of this node for its maintenance.
     Once GetDrain(GetDrainRequest) -> Drain, Read, [], node;
-    /// Plans a rolling upgrade. Each online node fetches and checks the package, but installs nothing.
-    Once PlanUpgrade(UpgradeRequest) -> PlannedUpgrade, Admin, [], cluster => POST planUpgrade "/upgrade/plan";
     /// Starts a rolling upgrade, unless its plan names an obstacle. The reply does not wait for the nodes: the object
     /// `upgrade/cluster` shows the progress.
-    Once StartUpgrade(UpgradeRequest) -> UpgradeReply, Admin, [], cluster => POST startUpgrade "/upgrade/start";
+    Once StartUpgrade(UpgradeRequest) -> UpgradeReply | PlannedUpgrade, Admin, [], cluster => POST startUpgrade "/upgrade/start";
     /// Pauses the upgrade. The current node finishes its turn.
-    Once PauseUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST pauseUpgrade "/upgrade/pause";
+    Once PauseUpgrade(Empty) -> UpgradeReply | Empty, Admin, [], cluster => POST pauseUpgrade "/upgrade/pause";
     /// Continues a paused or aborted upgrade. A node that has failed gets another turn.
-    Once ResumeUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST resumeUpgrade "/upgrade/resume";
+    Once ResumeUpgrade(Empty) -> UpgradeReply | Empty, Admin, [], cluster => POST resumeUpgrade "/upgrade/resume";
     /// Leaves a node out of the upgrade.
-    Once SkipUpgradeNode(SkipUpgradeNodeRequest) -> UpgradeReply, Admin, [], cluster => POST skipUpgradeNode "/upgrade/skip";
+    Once SkipUpgradeNode(SkipUpgradeNodeRequest) -> UpgradeReply | Empty, Admin, [], cluster => POST skipUpgradeNode "/upgrade/skip";
     /// Ends the upgrade early. The current node finishes its turn, and upgraded nodes keep the new version.
-    Once AbortUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST abortUpgrade "/upgrade/abort";
+    Once AbortUpgrade(Empty) -> UpgradeReply | Empty, Admin, [], cluster => POST abortUpgrade "/upgrade/abort";
     /// Installs the previous package of ACP on all upgraded nodes, one after the other. Updates of hosts stay.
-    Once RollBackUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST rollBackUpgrade "/upgrade/rollback";
+    Once RollBackUpgrade(Empty) -> UpgradeReply | Empty, Admin, [], cluster => POST rollBackUpgrade "/upgrade/rollback";
     /// Stores a part of a package on this node. After the last part, upgrades can name the package by its SHA-256.
     Once UploadPackage(UploadPackageRequest) -> Empty, Admin, [], node;
     /// Returns a part of a package that this node has.

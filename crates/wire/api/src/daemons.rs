@@ -158,6 +158,15 @@ pub const DAEMONS: &[Daemon] = &[
         ..PLAIN
     },
     Daemon {
+        noun: "orchestrator",
+        purpose: "procedures such as update, clone and the start of a stack, as jobs with the rights of their callers",
+        user: 19,
+        after: &["agent"],
+        has_objects: true,
+        has_jobs: true,
+        ..PLAIN
+    },
+    Daemon {
         noun: "api",
         purpose: "REST API on loopback: OpenAPI, event streams",
         user: 10,

@@ -27,6 +27,9 @@ pub struct Parameters {
     /// The operation that keeps the object busy, like `leave`, if that is why the call was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_with: Option<String>,
+    /// The plan with all obstacles, if they are why the call was refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<serde_json::Value>,
 }
 
 /// Returns the error name for a code, for example `acp.error.NotFound`.
@@ -46,6 +49,7 @@ pub fn to_failure(name: &str, parameters: &serde_json::Value) -> Failure {
             failure.changed = serde_json::from_value(field("changed")).unwrap_or(failure.changed);
             failure.retry = serde_json::from_value(field("retry")).unwrap_or(failure.retry);
             failure.busy_with = serde_json::from_value(field("busy_with")).unwrap_or_default();
+            failure.plan = serde_json::from_value(field("plan")).unwrap_or_default();
             failure
         }
         None => {
@@ -73,6 +77,9 @@ pub fn parameters(failure: &Failure) -> serde_json::Value {
     if let Some(operation) = &failure.busy_with {
         parameters["busy_with"] = serde_json::json!(operation);
     }
+    if let Some(plan) = &failure.plan {
+        parameters["plan"] = serde_json::json!(plan);
+    }
     parameters
 }
 
@@ -83,14 +90,16 @@ const fn text(name: &'static str) -> idl::Field<'static> {
 /// Describes this interface.
 pub fn interface() -> Interface {
     static MESSAGE: idl::Field<'static> = text("message");
-    static BLAME: idl::Field<'static> = text("responsible");
+    static RESPONSIBLE: idl::Field<'static> = text("responsible");
     static CHANGED: idl::Field<'static> = text("changed");
     static RETRY: idl::Field<'static> = text("retry");
     static STRING: idl::Type<'static> = idl::Type::String;
     static OPTIONAL: idl::Type<'static> = idl::Type::Optional(idl::TypeRef::new(&STRING));
     static BUSY_WITH: idl::Field<'static> =
         idl::Field::new(FieldName::from_static_str_unchecked("busy_with"), &OPTIONAL, &[]);
-    static FIELDS: [&idl::Field<'static>; 5] = [&MESSAGE, &BLAME, &CHANGED, &RETRY, &BUSY_WITH];
+    static PLAN: idl::Field<'static> =
+        idl::Field::new(FieldName::from_static_str_unchecked("plan"), <Option<serde_json::Value> as Type>::TYPE, &[]);
+    static FIELDS: [&idl::Field<'static>; 6] = [&MESSAGE, &RESPONSIBLE, &CHANGED, &RETRY, &BUSY_WITH, &PLAN];
     let errors = Code::ALL
         .into_iter()
         .map(|code| idl::Error::new(TypeName::from_static_str_unchecked(code.name()), &FIELDS, &[]))

@@ -9,6 +9,10 @@ mod quorum;
 mod rings;
 mod session;
 
+use crate::{
+    delegation::{DelegateRequest, Delegation, JobAccess},
+    jobs::JobRequest,
+};
 use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -23,7 +27,7 @@ pub use datagrams::{SyncKey, SyncKeysReply, SyncKeysRequest};
 pub use keys::{CreateKeyReply, CreateKeyRequest, Key, KeyRequest, ListKeysReply};
 pub use node_watch::{NodeChange, NodeEvent, NodeFilter, NodePresence, WatchNodesReply};
 pub use nodes::{
-    DEFAULT_DOMAIN, DomainRequest, JoinAnswer, JoinOutcome, ListRequestsReply, ListRolesReply, NodePlan, NodeRequest,
+    DEFAULT_DOMAIN, DomainRequest, JoinAnswer, JoinOutcome, ListRequestsReply, ListRolesReply, NodeRequest,
     PendingJoinRequest, ReaddressRequest, RejoinReply, RenameRequest, RequestJoinRequest, Role, RoleRequest, Verdict,
 };
 pub use quorum::{
@@ -65,12 +69,11 @@ interface! {
     Once Transfer(TransferRequest) -> QuorumStatus, Admin, [], cluster => POST transferLeadership "/quorum/transfer" "hub transfer";
     /// Sets the maximum number of voters: 1, 3 or 5.
     Once SetVoters(VotersRequest) -> QuorumStatus, Admin, [], cluster => POST setVoters "/quorum/voters" "cluster voters";
-    /// Asks every member which feature level it supports, and returns the highest possible one and the obstacles.
-    /// Changes nothing.
-    Once PlanUpgrade(Empty) -> UpgradePlan, Read, [], cluster;
+    /// Returns the feature level, and whether it can be raised.
+    Once GetFeatureLevel(Empty) -> UpgradePlan, Read, [], cluster;
     /// Raises the cluster's feature level to the newest one of the hub that replies. Fails if a member has an older
     /// version. Older versions cannot be used afterwards.
-    Once Upgrade(Empty) -> UpgradePlan, Admin, [], cluster;
+    Once Upgrade(Empty) -> UpgradePlan | UpgradePlan, Admin, [], cluster;
     /// Starts a new epoch with this node as the only voter, after the majority was lost for good. Changes that only the
     /// lost voters had are lost.
     Once Recover(RecoverRequest) -> QuorumStatus, Admin, ["cluster"], cluster;
@@ -98,22 +101,20 @@ interface! {
     /// Rejects a join request.
     Once Reject(TokenRequest) -> Empty, Admin, [], request uid => POST rejectRequest "/requests/{uid}/reject" "node reject";
     /// Renames a node, also in all references to it.
-    Once Rename(RenameRequest) -> Empty, Admin, [], node name => POST renameNode "/nodes/{node}/rename" "node rename";
+    Once Rename(RenameRequest) -> Empty | Empty, Admin, [], node name => POST renameNode "/nodes/{node}/rename" "node rename";
     /// Sets the address for connections to a member. The node itself may also call this.
-    Once Readdress(ReaddressRequest) -> Empty, Admin, ["agent", "node"], node name => POST readdressNode "/nodes/{node}/readdress" "node readdress";
+    Once Readdress(ReaddressRequest) -> Empty | Empty, Admin, ["agent", "node"], node name => POST readdressNode "/nodes/{node}/readdress" "node readdress";
     /// Assigns a member to a domain: the nodes that receive each other's datagrams. Status of other domains is received
     /// through relays.
-    Once AssignDomain(DomainRequest) -> Empty, Admin, [], node name => POST assignDomain "/nodes/{node}/domain" "domain assign";
+    Once AssignDomain(DomainRequest) -> Empty | Empty, Admin, [], node name => POST assignDomain "/nodes/{node}/domain" "domain assign";
     /// Marks a member as away on purpose. It is not a voter, and nothing waits for it.
-    Once Park(NodeRequest) -> Empty, Admin, [], node name => POST parkNode "/nodes/{node}/park" "node park";
+    Once Park(NodeRequest) -> Empty | Empty, Admin, [], node name => POST parkNode "/nodes/{node}/park" "node park";
     /// Marks a parked member as active again.
-    Once Unpark(NodeRequest) -> Empty, Admin, [], node name => POST unparkNode "/nodes/{node}/unpark" "node unpark";
-    /// Returns what removing a node would do. Changes nothing.
-    Once PlanRemove(NodeRequest) -> NodePlan, Admin, [], node name => GET planRemoval "/nodes/{node}/removal";
+    Once Unpark(NodeRequest) -> Empty | Empty, Admin, [], node name => POST unparkNode "/nodes/{node}/unpark" "node unpark";
     /// Lists the roles.
     Once ListRoles(Empty) -> ListRolesReply, Read, [], cluster => GET listRoles "/roles" "role list";
     /// Sets the units and the nodes of a role.
-    Once SetRole(RoleRequest) -> Empty, Admin, [], role name => POST setRole "/roles/{name}" "role set";
+    Once SetRole(RoleRequest) -> Empty | Empty, Admin, [], role name => POST setRole "/roles/{name}" "role set";
     /// Creates a new cluster with this node as its first member. Fails if there is one.
     Once InitCluster(InitClusterRequest) -> AdmissionReply, Internal, ["agent"];
     /// Admits a node with a join token. A repeated call with the same key gets the same answer.
@@ -133,13 +134,13 @@ interface! {
     /// in between.
     Stream WatchNodes(NodeFilter) -> WatchNodesReply, Read, ["node"], cluster;
     /// Removes a member from the cluster. All nodes then reject its certificate and the key of its root user.
-    Once RemoveNode(NodeRequest) -> Empty, Admin, [], node name => DELETE removeNode "/nodes/{node}" "--yes node remove";
+    Once RemoveNode(NodeRequest) -> Empty | Empty, Admin, [], node name => DELETE removeNode "/nodes/{node}" "--yes node remove";
     /// Creates a join token.
     Once CreateToken(CreateTokenRequest) -> CreateTokenReply, Admin, [], cluster => POST createToken "/tokens" "node token create";
     /// Lists the valid join tokens, without their secrets.
     Once ListTokens(Empty) -> ListTokensReply, Admin, [], cluster => GET listTokens "/tokens" "node token list";
     /// Revokes a join token.
-    Once RevokeToken(TokenRequest) -> Empty, Admin, [], token uid => DELETE revokeToken "/tokens/{uid}" "node token revoke";
+    Once RevokeToken(TokenRequest) -> Empty | Empty, Admin, [], token uid => DELETE revokeToken "/tokens/{uid}" "node token revoke";
     /// Creates an API key. Only this reply contains its secret. Needs the scope admin, or the session of a user who has
     /// the scope of the key.
     Once CreateKey(CreateKeyRequest) -> CreateKeyReply, Send, [], key name => POST createKey "/keys" "key create";
@@ -147,9 +148,13 @@ interface! {
     Once ListKeys(Empty) -> ListKeysReply, Send, [], cluster => GET listKeys "/keys" "key list";
     /// Revokes an API key. Each node rejects it as soon as it learns about this. Admins can revoke all keys, other users
     /// their own.
-    Once RevokeKey(KeyRequest) -> Empty, Send, [], key name => DELETE revokeKey "/keys/{key}" "key revoke";
+    Once RevokeKey(KeyRequest) -> Empty | Empty, Send, [], key name => DELETE revokeKey "/keys/{key}" "key revoke";
     /// Returns the API keys and the permissions of users, also on a node without a cluster.
     Once GetAccessList(Empty) -> AccessList, Internal, ["agent", "auth"];
+    /// Lets a job act with the rights of this caller. Only the orchestrator can call it, with the handle of its caller.
+    Once Delegate(DelegateRequest) -> JobAccess | Empty, Write, [], cluster;
+    /// Ends the delegation of a job. An orchestrator can end those of its own node.
+    Once EndDelegation(JobRequest) -> Empty, Admin, ["orchestrator", "node"], cluster;
     /// Lists users with their accounts, from this hub's copy of the log. Needs no quorum.
     Once ListAccounts(ListAccountsRequest) -> ListAccountsReply, Internal, ["auth"];
     /// Changes the account of a user.
@@ -218,6 +223,9 @@ pub struct Directory {
     /// Permissions of the users.
     #[serde(default)]
     pub users: Users,
+    /// Delegations of running jobs; at most 1,000.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub delegations: Vec<Delegation>,
 }
 
 /// A member.
@@ -308,6 +316,7 @@ impl std::fmt::Debug for JoinRequest {
 
 /// See [`PlanJoin`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct JoinPlan {
     /// The cluster.
     pub cluster: Cluster,
@@ -315,6 +324,9 @@ pub struct JoinPlan {
     pub nodes: u64,
     /// Obstacles, as sentences; empty: the node can join.
     pub obstacles: Vec<String>,
+    /// Error code of the first obstacle, as in `acp.error`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
     /// Whether root of the node would get a key with the scope admin.
     pub root_key: bool,
 }

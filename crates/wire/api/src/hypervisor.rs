@@ -11,31 +11,36 @@ use zlink::introspect::Type;
 
 use crate::{Empty, jobs::StartedJob};
 
+/// Name of the snapshot that is taken automatically before a revert. Later ones also have a number.
+pub const BEFORE_REVERT: &str = "before-revert";
+/// Maximum number of these snapshots per system: each needs a layer.
+pub const REVERTS_MAX: usize = 8;
+
 interface! {
     /// Virtual machines and containers of a node. Read them as objects of kind `system`.
     "acp.hypervisor";
     /// Starts a system. It also starts again with its node.
-    Once StartSystem(StartSystemRequest) -> StartedJob, Operate, ["backup", "cluster"], system name => POST startSystem "/systems/{name}/start" "system start";
+    Once StartSystem(StartSystemRequest) -> StartedJob | Empty, Operate, ["backup", "cluster"], system name => POST startSystem "/systems/{name}/start" "system start";
     /// Powers off a system at once, like pulling the plug. Data that the guest has not written to its disks is lost.
-    Once StopSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST stopSystem "/systems/{name}/stop" "--yes system stop";
+    Once StopSystem(SystemRequest) -> StartedJob | Empty, Operate, [], system name => POST stopSystem "/systems/{name}/stop" "--yes system stop";
     /// Shuts down a system, by asking its guest to power off.
-    Once ShutdownSystem(ShutdownSystemRequest) -> StartedJob, Operate, ["cluster"], system name
+    Once ShutdownSystem(ShutdownSystemRequest) -> StartedJob | Empty, Operate, ["cluster"], system name
         => POST shutdownSystem "/systems/{name}/shutdown" "system shutdown";
     /// Restarts a system, by asking its guest to shut down. A system that is off is started.
-    Once RestartSystem(ShutdownSystemRequest) -> StartedJob, Operate, [], system name
+    Once RestartSystem(ShutdownSystemRequest) -> StartedJob | Empty, Operate, [], system name
         => POST restartSystem "/systems/{name}/restart" "system restart";
     /// Resets a system at once, like pressing the reset button. Data that the guest has not written to its disks is lost.
-    Once ResetSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST resetSystem "/systems/{name}/reset" "--yes system reset";
+    Once ResetSystem(SystemRequest) -> StartedJob | Empty, Operate, [], system name => POST resetSystem "/systems/{name}/reset" "--yes system reset";
     /// Pauses a system. It stays in memory.
-    Once PauseSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST pauseSystem "/systems/{name}/pause" "system pause";
+    Once PauseSystem(SystemRequest) -> StartedJob | Empty, Operate, [], system name => POST pauseSystem "/systems/{name}/pause" "system pause";
     /// Resumes a paused system. The guest agent sets the clock of the guest; without the agent, the clock is behind.
-    Once ResumeSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST resumeSystem "/systems/{name}/resume" "system resume";
+    Once ResumeSystem(SystemRequest) -> StartedJob | Empty, Operate, [], system name => POST resumeSystem "/systems/{name}/resume" "system resume";
     /// Deletes a system. This also deletes the disks that were created for it.
-    Once DeleteSystem(DeleteSystemRequest) -> StartedJob, Write, [], system name
+    Once DeleteSystem(DeleteSystemRequest) -> StartedJob | Empty, Write, [], system name
         => DELETE deleteSystem "/systems/{name}" "--yes system delete";
     /// Takes a snapshot of all disks of a system. A running guest continues. The snapshot includes unwritten data if it
     /// contains the memory, or if the guest agent has flushed it.
-    Once TakeSnapshot(TakeSnapshotRequest) -> Empty, Operate, [], system name => POST takeSnapshot "/systems/{name}/snapshot" "system snapshot";
+    Once TakeSnapshot(TakeSnapshotRequest) -> Empty | Empty, Operate, [], system name => POST takeSnapshot "/systems/{name}/snapshot" "system snapshot";
     /// Takes a snapshot of all disks as the base of a backup or a replica. Replies when it is taken. Then its layers can
     /// be read until the caller ends the call, or until the call fails because something else needs the system.
     Stream TakeRestorePoint(TakeRestorePointRequest) -> Empty, Internal, ["backup"], system name;
@@ -46,18 +51,18 @@ interface! {
     Stream FetchDisks(FetchDisksRequest) -> FetchDisksReply, Internal, ["backup"];
     /// Reverts the disks of a system to a snapshot. The current state is kept as `before-revert` for seven days. If the
     /// snapshot contains the guest's memory, this also starts the system, which continues at that moment.
-    Once RevertSystem(RevertSystemRequest) -> StartedJob, Write, ["backup"], system name
+    Once RevertSystem(RevertSystemRequest) -> StartedJob | Empty, Write, ["backup"], system name
         => POST revertSystem "/systems/{name}/revert" "--yes system revert";
     /// Migrates a system with its disks to another node. A running guest is migrated live.
-    Once MoveSystem(MoveSystemRequest) -> StartedJob, Write, ["cluster"], system name => POST moveSystem "/systems/{name}/move" "system move";
+    Once MoveSystem(MoveSystemRequest) -> StartedJob | CheckMoveReply, Write, ["cluster"], system name => POST moveSystem "/systems/{name}/move" "system move";
     /// Moves a disk of a system to another pool, with its snapshots. A running guest continues.
-    Once MoveDisk(MoveDiskRequest) -> StartedJob, Write, [], system name => POST moveDisk "/systems/{name}/move-disk" "system move-disk";
+    Once MoveDisk(MoveDiskRequest) -> StartedJob | Empty, Write, [], system name => POST moveDisk "/systems/{name}/move-disk" "system move-disk";
     /// Switches the SATA disks of a running system to virtio with its next restart. Fails unless its guest has a working
     /// virtio driver.
     Once AdaptSystem(SystemRequest) -> AdaptSystemReply, Write, [], system name => POST adaptSystem "/systems/{name}/adapt" "system adapt";
     /// Returns everything that prevents the migration of a system to another node. Changes nothing. Fails if the system is busy with an operation
     /// that can take hours.
-    Once PlanMove(MoveSystemRequest) -> PlanMoveReply, Read, ["node"], system name => POST planMove "/systems/{name}/move-plan";
+    Once CheckMove(MoveSystemRequest) -> CheckMoveReply, Internal, ["cluster", "node"];
     /// Prepares this node for a system that is migrated to it. The first reply lists obstacles. The second one says
     /// that the disks, and the memory of a running guest, can be sent. If the caller disconnects before [`CommitMigration`]
     /// has replied, the received data is deleted.
@@ -267,7 +272,7 @@ pub struct GetNodeReply {
     pub stats: NodeStats,
 }
 
-/// See [`MoveSystem`] and [`PlanMove`].
+/// See [`MoveSystem`] and [`CheckMove`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
@@ -302,10 +307,10 @@ pub struct MoveDiskRequest {
     pub to: Name,
 }
 
-/// See [`PlanMove`].
+/// See [`CheckMove`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct PlanMoveReply {
+pub struct CheckMoveReply {
     /// Obstacles, as sentences; empty: the system can be migrated.
     pub obstacles: Vec<String>,
     /// Whether the guest keeps running (live migration). Otherwise the system is off, and only its disks are copied.

@@ -145,8 +145,12 @@ pub trait Method: Send + Sync + 'static {
     const TARGET: Target;
     /// Its operation in the REST API, if it has one.
     const VERB: Option<Verb>;
+    /// Whether a caller can ask for its [`Plan`](crate::plan::Plan) instead of its effect.
+    const HAS_PLAN: bool;
     /// Its documentation.
     const DOC: &'static [&'static str];
+    /// Type of `details` in its plan.
+    type Details: Serialize + DeserializeOwned + 'static;
     /// Parameters of the call.
     type Request: Serialize + DeserializeOwned + Type + Send + Sync + std::fmt::Debug + 'static;
     /// Parameters of a reply.
@@ -168,7 +172,7 @@ pub trait Method: Send + Sync + 'static {
 #[cfg(feature = "openapi")]
 pub trait Visitor {
     /// Receives a method.
-    fn visit<M: Method<Request: utoipa::ToSchema, Reply: utoipa::ToSchema>>(&mut self);
+    fn visit<M: Method<Request: utoipa::ToSchema, Reply: utoipa::ToSchema, Details: utoipa::ToSchema>>(&mut self);
 }
 
 /// Request or reply without parameters.
@@ -190,6 +194,8 @@ pub struct MethodDescription {
     pub target: Target,
     /// Its operation in the REST API, if it has one.
     pub verb: Option<Verb>,
+    /// Whether it has a plan.
+    pub has_plan: bool,
     /// Documentation.
     pub doc: &'static [&'static str],
     /// Checks whether a text is a valid request, as a daemon would.
@@ -207,6 +213,7 @@ impl MethodDescription {
             access: M::ACCESS,
             target: M::TARGET,
             verb: M::VERB,
+            has_plan: M::HAS_PLAN,
             doc: M::DOC,
             reads: |text| M::read_request(text).map(drop),
             input: <M::Request as Type>::TYPE,
@@ -228,6 +235,11 @@ impl MethodDescription {
     /// Whether only controllers accept a call, because it concerns several nodes.
     pub fn is_for_controllers(&self) -> bool {
         self.service() == "cluster" && self.access.scope != Scope::Read
+    }
+
+    /// Whether a call can change anything. Some methods need a higher scope than `read`, and still only read.
+    pub fn is_change(&self) -> bool {
+        is_change(self.name, self.access, self.verb)
     }
 
     /// Returns the fields of the request.
@@ -291,6 +303,11 @@ impl MethodDescription {
     }
 }
 
+/// See [`MethodDescription::is_change`].
+pub fn is_change(name: &str, access: Access, verb: Option<Verb>) -> bool {
+    access.scope != Scope::Read && name != crate::cluster::Plan::NAME && verb.is_none_or(|verb| verb.http != "GET")
+}
+
 fn fields(ty: &'static idl::Type<'static>) -> Vec<idl::Parameter<'static>> {
     match ty {
         idl::Type::Object(fields) => fields.iter().cloned().collect(),
@@ -329,17 +346,25 @@ macro_rules! visit {
     };
 }
 
+/// Expands to the first of some types.
+macro_rules! first_type {
+    ($first:ty $(, $others:ty)*) => {
+        $first
+    };
+}
+
 /// Declares an interface: its methods as types implementing [`Method`], and `interface()` that describes it.
 ///
 /// A line contains the type of reply, name, request, reply, scope and callers, then the [`Target`], and optionally the
 /// REST operation with the words of the command: `..., node name => POST parkNode "/nodes/{node}/park" "node park";`
+/// A method with a plan has the type of its details after the reply: `-> StartedJob | Empty`.
 macro_rules! interface {
     (
         $(#[doc = $interface_doc:expr])*
         $interface:literal;
         $(
             $(#[doc = $doc:expr])*
-            $flavor:ident $method:ident($request:ty) -> $reply:ty, $scope:ident, $callers:expr
+            $flavor:ident $method:ident($request:ty) -> $reply:ty $(| $details:ty)?, $scope:ident, $callers:expr
                 $(, $target:ident $($field:ident)*)?
                 $(=> $http:ident $id:ident $path:literal $($command:literal)?)?;
         )*
@@ -364,6 +389,8 @@ macro_rules! interface {
                     command: concat!($($command)?),
                 }),)? None][0];
                 const DOC: &'static [&'static str] = &[$($doc),*];
+                const HAS_PLAN: bool = !stringify!($($details)?).is_empty();
+                type Details = first_type!($($details,)? $crate::Empty);
                 type Request = $request;
                 type Reply = $reply;
 

@@ -16,6 +16,7 @@ pub mod block_pool;
 pub mod cluster;
 pub mod daemon;
 pub mod daemons;
+pub mod delegation;
 pub mod error;
 pub mod framework;
 pub mod hub;
@@ -23,7 +24,9 @@ pub mod hypervisor;
 pub mod jobs;
 pub mod monitor;
 pub mod network;
+pub mod orchestrator;
 pub mod pipeline;
+pub mod plan;
 pub mod principal;
 pub mod routing;
 pub mod storage;
@@ -34,7 +37,7 @@ pub mod worker;
 
 #[cfg(feature = "openapi")]
 pub use interface::Visitor;
-pub use interface::{Access, Empty, Flavor, Interface, Method, MethodDescription, Scope, Target, Verb};
+pub use interface::{Access, Empty, Flavor, Interface, Method, MethodDescription, Scope, Target, Verb, is_change};
 #[doc(hidden)]
 pub use layout::lay_out;
 
@@ -55,6 +58,7 @@ pub fn all() -> Vec<Interface> {
         jobs::interface(),
         monitor::interface(),
         network::interface(),
+        orchestrator::interface(),
         pipeline::interface(),
         storage::interface(),
         telemetry::interface(),
@@ -80,6 +84,7 @@ pub fn visit(visitor: &mut impl Visitor) {
     jobs::visit(visitor);
     monitor::visit(visitor);
     network::visit(visitor);
+    orchestrator::visit(visitor);
     pipeline::visit(visitor);
     storage::visit(visitor);
     telemetry::visit(visitor);

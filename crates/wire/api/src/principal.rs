@@ -16,6 +16,8 @@ pub enum PrincipalKind {
     Key,
     /// A user with the token of a session.
     User,
+    /// Root of this node without an API key. Only the orchestrator and its jobs have such callers.
+    Root,
     /// A member with its certificate.
     Node,
     /// A member that renews its certificate, which may have expired.
@@ -59,6 +61,15 @@ pub struct Principal {
     /// Address of a caller outside the cluster, as the node that accepted the connection reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
+    /// For the orchestrator: lets it act for this caller while the connection is open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handle: Option<Uid>,
+    /// Whether the orchestrator calls for this principal. It can then only call the delegable methods.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_delegated: bool,
+    /// The job that calls for this principal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<Uid>,
 }
 
 impl Principal {
@@ -75,6 +86,9 @@ impl Principal {
             user: None,
             session: None,
             from: None,
+            handle: None,
+            is_delegated: false,
+            job: None,
         }
     }
 }

@@ -48,9 +48,9 @@ interface! {
     /// returns it and changes nothing.
     Once CreateVolume(CreateVolumeRequest) -> VolumeReply, Write, ["hypervisor"], volume pool volume => POST createVolume "/volumes" "volume create";
     /// Clones a volume in its pool: as a full copy, or immediately as a linked clone.
-    Once CloneVolume(CloneVolumeRequest) -> StartedJob, Write, ["hypervisor"], volume pool volume => POST cloneVolume "/volumes/{pool}/{volume}/clone";
+    Once CloneVolume(CloneVolumeRequest) -> StartedJob | Empty, Write, ["hypervisor"], volume pool volume => POST cloneVolume "/volumes/{pool}/{volume}/clone";
     /// Copies or moves an unused volume to another pool or node.
-    Once CopyVolume(CopyVolumeRequest) -> StartedJob, Write, [], volume pool volume => POST copyVolume "/volumes/{pool}/{volume}/copy";
+    Once CopyVolume(CopyVolumeRequest) -> StartedJob | Empty, Write, [], volume pool volume => POST copyVolume "/volumes/{pool}/{volume}/copy";
     /// Uploads a new volume in parts without holes, in the format of `acp-io-sparse-transfer`. The last message is a
     /// `WriteVolumeEnd` in JSON.
     Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["backup", "storage", "node"], volume pool volume;
@@ -60,7 +60,7 @@ interface! {
     Once ExpandVolume(ExpandVolumeRequest) -> VolumeReply, Write, ["hypervisor"], volume pool volume
         => POST expandVolume "/volumes/{pool}/{volume}/expand" "volume expand";
     /// Deletes a volume that no system uses and nothing depends on.
-    Once DeleteVolume(DeleteVolumeRequest) -> Empty, Write, ["backup", "hypervisor"], volume pool volume
+    Once DeleteVolume(DeleteVolumeRequest) -> Empty | Empty, Write, ["backup", "hypervisor"], volume pool volume
         => DELETE deleteVolume "/volumes/{pool}/{volume}" "--yes volume delete";
     /// Deletes the TPM that is stored with a boot disk, so that its system gets a new one. Encrypted disks then need their
     /// recovery key. The system must be off.
@@ -97,7 +97,7 @@ interface! {
     /// Completes a merge: the lower layer, which now contains the data of both, gets the name of the upper one.
     Once EndMerge(EndMergeRequest) -> Empty, Internal, ["hypervisor"];
     /// Deletes a snapshot of a system. Data that other snapshots and clones need is kept.
-    Once DeleteSnapshot(DeleteSnapshotRequest) -> Empty, Write, ["hypervisor"], snapshot system snapshot
+    Once DeleteSnapshot(DeleteSnapshotRequest) -> Empty | Empty, Write, ["hypervisor"], snapshot system snapshot
         => DELETE deleteSnapshot "/systems/{name}/snapshots/{snapshot}" "--yes snapshot delete";
     /// Lists the frozen layers of a system that have a label, with their restore points.
     Once ListLayers(ListLayersRequest) -> ListLayersReply, Internal, ["backup", "cluster", "hypervisor", "node"];
@@ -140,7 +140,7 @@ interface! {
     /// others are served.
     Upgrade ReadImage(ReadImageRequest) -> Empty, Internal, ["storage", "node"];
     /// Deletes an image that no volume or system uses, with its copies on all nodes.
-    Once DeleteImage(ImageRequest) -> Empty, Write, [], image name => DELETE deleteImage "/images/{name}" "--yes image delete";
+    Once DeleteImage(ImageRequest) -> Empty | Empty, Write, [], image name => DELETE deleteImage "/images/{name}" "--yes image delete";
 }
 
 /// Which volume.

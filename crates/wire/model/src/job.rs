@@ -20,6 +20,8 @@ pub const DISK_MOVE: &str = "system-disk-move";
 pub enum JobState {
     /// Running.
     Running,
+    /// Waiting for an operator, because it has lost its rights or cannot undo a step. The error says what to do.
+    Paused,
     /// Successful.
     Succeeded,
     /// Failed. All its changes are undone unless the error says otherwise.
@@ -31,7 +33,7 @@ pub enum JobState {
 impl JobState {
     /// Whether the job has ended.
     pub const fn is_final(self) -> bool {
-        !matches!(self, Self::Running)
+        !matches!(self, Self::Running | Self::Paused)
     }
 }
 
@@ -65,9 +67,50 @@ pub struct Job {
     /// End time in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<u64>,
-    /// Error of a failed job.
+    /// Error of a failed or paused job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<JobError>,
+    /// ID of the request that has started it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<String>,
+    /// Of a procedure: the caller whose rights it has, like `user ops`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<String>,
+    /// Of a procedure: its steps in their order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<JobStep>,
+    /// Of a procedure: the outputs of its steps, with a sentence in `summary`. Lists of jobs leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
+    pub result: Option<serde_json::Value>,
+}
+
+/// A step of a procedure.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct JobStep {
+    /// Name of the step, like `set image`.
+    pub name: String,
+    /// State of the step.
+    pub state: StepState,
+}
+
+/// State of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum StepState {
+    /// Not started.
+    Pending,
+    /// Started. A restart repeats it.
+    Running,
+    /// Done.
+    Done,
+    /// Failed or cancelled. The job has the error.
+    Failed,
+    /// Done, and undone afterwards.
+    Undone,
 }
 
 /// Error of a job: an [`acp_base::Failure`] in JSON.

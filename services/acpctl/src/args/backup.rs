@@ -129,6 +129,9 @@ pub struct TestArgs {
     /// Save the screen of the guest as a PNG file
     #[arg(long, value_name = "FILE")]
     pub screenshot: Option<PathBuf>,
+    /// Return at once and print the job, which continues in the background
+    #[arg(long, conflicts_with = "screenshot")]
+    pub no_wait: bool,
     /// Node for the copy [default: this one]
     #[arg(long, value_name = "NODE")]
     pub on: Option<Name>,

@@ -136,6 +136,7 @@ fn describe(verb: &'static str, method: &MethodDescription) -> Command {
     let flags = options(method).map(|field| flag(field, false, &Limits::default()).required(!is_optional(field)));
     let name = Arg::new(METHOD).long(METHOD).hide(true).default_value(method.name);
     let command = Command::new(verb).args(positional).args(flags).arg(name);
+    let command = if method.has_plan { command.arg(super::plan::flag()) } else { command };
     let command = if details.is_empty() { command } else { command.after_help(details.to_owned()) };
     let conditions = Arg::new(WHERE).long("where").value_name("CONDITIONS").action(ArgAction::Append);
     let conditions = conditions.help("All matching systems, like 'state=running node=n2'");

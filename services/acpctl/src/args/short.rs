@@ -18,7 +18,7 @@ pub(super) fn forms() -> [Arg; 5] {
             .help("Image for the boot disk, or an image in a registry, like nginx:1.27, which is fetched if necessary"),
         port.action(ArgAction::Append).help("Forward a port of the node to the system, like 8080:80 or 53:53/udp"),
         network.action(ArgAction::Append).help("Connect the system to this network; short for --nic NETWORK"),
-        start.help("Start the system once it is created").conflicts_with("no_wait"),
+        start.help("Start the system once it is created"),
         Arg::new("password_file").long("password-file").value_name("FILE").help(
             "File with the console password for the image's user; - reads standard input, or asks for it on a terminal",
         ),

@@ -22,6 +22,9 @@ pub struct UpdateArgs {
     /// Return to the image and the disks from before the last update, within 7 days
     #[arg(long, alias = "back", conflicts_with = "image")]
     pub rollback: bool,
+    /// Whether to wait.
+    #[command(flatten)]
+    pub wait: Wait,
 }
 
 /// Commands for systems.
@@ -33,9 +36,6 @@ pub enum SystemVerb {
         name: Name,
         /// The target node [default: the best one, as `acpctl why` shows it]
         node: Option<Name>,
-        /// Show what would prevent it, and change nothing
-        #[arg(long)]
-        plan: bool,
         /// Whether to wait.
         #[command(flatten)]
         wait: Wait,
@@ -48,6 +48,9 @@ pub enum SystemVerb {
         /// The image [default: the one from which the system was created]
         #[arg(long)]
         image: Option<Name>,
+        /// Whether to wait.
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Clone a system with its disks; the data is shared, and either can be deleted
     Clone {
@@ -62,6 +65,9 @@ pub enum SystemVerb {
         /// Use the replica on this node, for a test there without networks and shares
         #[arg(long, value_name = "NODE", conflicts_with = "snapshot")]
         from_replica: Option<Name>,
+        /// Whether to wait.
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Import a virtual machine from VMware, Proxmox VE, libvirt, VirtualBox or Hyper-V (V2V)
     Import(Box<ImportArgs>),

@@ -111,7 +111,10 @@ fn commands(kind: Kind, is_selected: Selection<'_>) -> Vec<Command> {
                 all.splice(..0, with_spec(about));
             }
             all.retain(|verb| common(kind).contains(&verb.get_name()));
-            all
+            let with_plan = |verb: Command| {
+                if matches!(verb.get_name(), "list" | "show") { verb } else { verb.arg(super::plan::flag()) }
+            };
+            all.into_iter().map(with_plan).collect()
         }
         None => {
             let names = Arg::new("name").value_name("NAME").required(true).num_args(1..).help(format!("The {kind}s"));

@@ -6,11 +6,9 @@ mod takeover;
 
 use acp_base::{Failure, Name, Uid, WallTime};
 use acp_client::{Connection, home};
+use acp_wire_api::plan::Plan;
 use acp_wire_api::{
-    backup::{
-        BackupsRequest, DiskAction, ListBackups, PlanRestore, RestoreBackup, RestoreBackupRequest, RestorePlan,
-        STEP_RUNNING,
-    },
+    backup::{BackupsRequest, DiskAction, ListBackups, RestoreBackup, RestoreBackupRequest, RestorePlan, STEP_RUNNING},
     jobs::{JobRequest, Watch},
 };
 use acp_wire_model::{
@@ -134,18 +132,23 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
     let is_free = is_free || home::is_offline(session.acp(), &system).await;
     let acp = if is_free { session.acp().clone() } else { session.home_of(&system).await };
     let acp = session.patiently(&acp);
-    let planned = acp.call::<PlanRestore>(BACKUP, request.clone()).await?;
+    let planned = acp.service(BACKUP)?.plan::<RestoreBackup>(request.clone()).await;
+    let planned = match planned {
+        Ok(plan) => plan.details::<RestoreBackup>()?,
+        // The system can be taken over from a failed node.
+        Err(failure) => {
+            let details = Plan::in_failure(&failure).and_then(|plan| plan.details::<RestoreBackup>().ok());
+            details.filter(|details| details.failed_node.is_some()).ok_or(failure)?
+        }
+    };
     planned.notes.iter().for_each(|note| say(note));
     if let Some(failed) = planned.failed_node.as_ref().filter(|_failed| plan || on.is_none()) {
         let text = format!(
             "system {system} is on node {failed}, which is offline; to restore it on another node, add --on NODE"
         );
-        match (plan, &on) {
-            (false, _) => return Err(Failure::precondition(text)),
-            (true, None) => say(&text),
-            (true, Some(node)) => {
-                say(&format!("{node} would take over system {system} from {failed}, which is offline"))
-            }
+        match &on {
+            None => return Err(Failure::precondition(text)),
+            Some(node) => say(&format!("{node} would take over system {system} from {failed}, which is offline")),
         }
     }
     if plan {

@@ -68,7 +68,7 @@ pub(super) async fn declare(
 
 /// Replaces secrets of the form `@FILE` with the content of the file. This keeps them out of the process list and the
 /// shell history. Only for values from the command line: others may come from a spec that somebody else has written.
-fn with_secrets(kind: Kind, mut spec: Value) -> Result<Value, Failure> {
+pub(super) fn with_secrets(kind: Kind, mut spec: Value) -> Result<Value, Failure> {
     for pointer in secret_pointers(kind, &spec) {
         let Some(value) = spec.pointer_mut(&pointer) else { continue };
         let Some(file) = value.as_str().and_then(|text| text.strip_prefix('@')) else { continue };

@@ -1,5 +1,6 @@
 //! `acpctl image`: imports, publishes and manages images.
 
+use acp_wire_api::orchestrator::{PublishSystem, PublishSystemRequest};
 use std::{
     fs::File,
     io::{self, BufRead as _, Read as _},
@@ -66,10 +67,9 @@ pub(super) async fn run(session: &mut Session, verb: ImageVerb) -> Result<u8, Fa
             wait::conclude(session, "storage", started, wait, &done).await
         }
         ImageVerb::Publish { name, from: SystemAtSnapshot { system, snapshot }, wait } => {
-            session.go_to_system(&system).await?;
-            let done = format!("image {name} is made of system {system}");
-            let started = session.patient().systems().publish(&system, snapshot, name).await?;
-            wait::conclude(session, "storage", started, wait, &done).await
+            let (home, request) =
+                (session.home_of(&system).await, PublishSystemRequest { name: system, image: name, snapshot });
+            super::procedure::run::<PublishSystem>(session, &home, request, wait).await
         }
     }
 }

@@ -20,8 +20,11 @@ pub(super) async fn in_turn<T: Display>(
     let (mut status, place) = (crate::DONE, session.place());
     session.out.gather();
     for one in all {
-        let ended = match run(session, one).await {
-            Err(failure) if Writer::is_closed_early(&failure) => return Err(failure),
+        let result = run(session, one).await;
+        let ended = match crate::plan::show_if_made(session, result) {
+            Err(failure) if Writer::is_closed_early(&failure) || super::procedure::is_interrupted(&failure) => {
+                return Err(failure);
+            }
             Err(failure) => {
                 let code = failure.code.exit_status();
                 error::say(&format!("error: {}", failure.about(&format!("{kind} {one}"))));

@@ -9,10 +9,11 @@ mod reboot;
 mod watch;
 
 use acp_base::{Code, Failure, Name, listed};
+use acp_wire_api::plan::Plan;
 use acp_wire_api::{
     Empty,
     agent::{GetStatus, ListMembers},
-    hub::{NodeFilter, NodePlan, NodeRequest, Park, PlanRemove, RemoveNode},
+    hub::{NodeFilter, NodeRequest, Park, RemoveNode},
 };
 use acp_wire_model::{Kind, maintenance::MaintenanceAction, merge, notes::NOTES};
 use serde_json::{Value, json};
@@ -97,7 +98,7 @@ async fn remove(session: &mut Session, names: &[Name]) -> Result<u8, Failure> {
         if let Some(obstacle) = super::replica::stranded_by_removal(session, name).await {
             return Err(Failure::precondition(format!("cannot remove node {name}: {obstacle}")));
         }
-        effects.extend(session.call::<PlanRemove>(HUB, NodeRequest { name: name.clone() }).await?.effects);
+        effects.extend(session.service(HUB)?.plan::<RemoveNode>(NodeRequest { name: name.clone() }).await?.effects);
     }
     session.confirm(&format!(
         "remove node {all} from the cluster, and revoke the key of its root user; {}",
@@ -111,14 +112,14 @@ async fn remove(session: &mut Session, names: &[Name]) -> Result<u8, Failure> {
 }
 
 async fn plan_remove(session: &mut Session, name: &Name) -> Result<u8, Failure> {
-    let mut plan = session.call::<PlanRemove>(HUB, NodeRequest { name: name.clone() }).await?;
+    let mut plan = session.service(HUB)?.plan_with_obstacles::<RemoveNode>(NodeRequest { name: name.clone() }).await?;
     plan.obstacles.extend(super::replica::stranded_by_removal(session, name).await);
     session.out.done(render(name, &plan).trim_end(), &to_value(&plan)?)?;
     Ok(if plan.obstacles.is_empty() { crate::DONE } else { CANNOT })
 }
 
 /// Renders the plan of a removal, with the obstacles first.
-fn render(name: &Name, plan: &NodePlan) -> String {
+fn render(name: &Name, plan: &Plan) -> String {
     let obstacles = plan.obstacles.iter().map(|obstacle| format!("cannot remove {name}: {obstacle}\n"));
     let effects = plan.effects.iter().map(|effect| format!("{effect}\n"));
     let text: String = obstacles.chain(effects).collect();

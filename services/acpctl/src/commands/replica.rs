@@ -1,4 +1,4 @@
-//! `acpctl replica promote`, and clones of replicas.
+//! `acpctl replica promote`.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,7 +10,6 @@ use acp_wire_api::{
 use acp_wire_model::{Kind, Object, replica::ReplicaStatus};
 use serde_json::json;
 
-use super::declare;
 use crate::{
     args::Wait,
     error::say,
@@ -24,15 +23,6 @@ const DISKS_LIMIT: Duration = Duration::from_secs(120);
 
 /// Maximum number of nodes in the question: all other voters, and the system's node.
 const NAMES_MAX: usize = 5;
-
-/// Creates a system from a replica, on the node that stores it.
-pub(super) async fn clone(session: &mut Session, name: &Name, to: Name, node: Name) -> Result<u8, Failure> {
-    let written = session.patient().systems().copy_replica(name, to.clone(), node.clone()).await?;
-    declare::settle(session, Kind::System, written.uid, written.index, true).await?;
-    let done = format!("system {to} is created on {node} from the replica of {name}, without networks and shares");
-    session.out.done(&done, &declare::fields(&to, &written))?;
-    Ok(crate::DONE)
-}
 
 /// Assigns a system to the node with its replica, and starts it there.
 pub(super) async fn promote(

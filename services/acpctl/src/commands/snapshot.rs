@@ -1,16 +1,10 @@
-//! Commands of systems that use snapshots: clones and reinstallations.
+//! Notes about snapshots.
 
-use acp_base::{Failure, Name, Uid};
-use acp_client::RebuildResult;
-use acp_wire_api::{
-    cluster::{Selector, SelectorOp},
-    storage::{DeleteSnapshot, DeleteSnapshotRequest},
-};
-use acp_wire_model::{Kind, notes::without_notes, system::SystemSpec};
-use serde::Deserialize as _;
-use serde_json::json;
+use acp_base::Uid;
 
-use super::declare;
+use acp_wire_api::cluster::{Selector, SelectorOp};
+use acp_wire_model::Kind;
+
 use crate::session::Session;
 
 /// Maximum number of snapshots in a suggested command.
@@ -28,31 +22,4 @@ pub(super) async fn left_by(session: &Session, schedule: Uid) -> String {
         1..=NAMED_MAX => format!("; its snapshots stay; to delete them: acpctl snapshot delete {}", names.join(" ")),
         count => format!("; its {count} snapshots stay; to see them: acpctl snapshot list --where schedule={schedule}"),
     }
-}
-
-pub(super) async fn clone(session: &mut Session, name: &Name, to: Name, snapshot: Option<Name>) -> Result<u8, Failure> {
-    session.go_to_system(name).await?;
-    let is_taken_for_it = snapshot.is_none();
-    let written = session.patient().systems().copy(name, to.clone(), snapshot).await?;
-    declare::settle(session, Kind::System, written.uid, written.index, true).await?;
-    // Delete the temporary snapshot. The clone's disks are based on it and keep the data that they need. If this fails,
-    // the snapshot is deleted automatically within the hour.
-    let spec = SystemSpec::deserialize(&*without_notes(&written.spec)).ok().filter(|_spec| is_taken_for_it);
-    if let Some(frozen) = spec.and_then(|spec| spec.disks.0.into_values().find_map(|disk| disk.snapshot)) {
-        let request = DeleteSnapshotRequest { system: name.clone(), snapshot: frozen.snapshot };
-        drop(session.call::<DeleteSnapshot>("storage", request).await);
-    }
-    session.out.done(&format!("system {to} is created with the disks of {name}"), &declare::fields(&to, &written))?;
-    Ok(crate::DONE)
-}
-
-pub(super) async fn rebuild(session: &mut Session, name: &Name, image: Option<Name>) -> Result<u8, Failure> {
-    session.go_to_system(name).await?;
-    let RebuildResult { written, image, before } = session.acp().systems().rebuild(name, image).await?;
-    declare::settle(session, Kind::System, written.uid, written.index, true).await?;
-    let sentence = format!(
-        "system {name} starts from {image} next time; its old disk is kept as volume {before}; to delete it: acpctl volume delete {before}"
-    );
-    session.out.done(&sentence, &json!({ "name": name, "image": image, "before": before }))?;
-    Ok(crate::DONE)
 }

@@ -1,26 +1,30 @@
 //! `acpctl system`: creates and controls virtual machines and containers.
 
+use super::procedure;
+use acp_client::Connection;
+use acp_core_storage::Reference;
+use acp_wire_api::orchestrator::{
+    CloneSystem, CloneSystemRequest, LaunchSystem, LaunchSystemRequest, RebuildSystem, RebuildSystemRequest,
+};
+use acp_wire_model::job::Job;
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name};
 use acp_wire_api::{
     framework::{ReadLog, ReadLogRequest},
-    hypervisor::{MoveSystem, StartSystem},
+    hypervisor::MoveSystem,
     vmm::{ReadConsole, ReadConsoleRequest},
 };
 use acp_wire_model::{Kind, Object, program::Program, system::SystemStatus};
 use anstream::adapter::StripStr;
 use serde_json::{Map, json};
 
-use super::{container, declare, guest_login, import, in_turn, method, per_node, replica, service, snapshot, why};
+use super::{container, declare, guest_login, import, in_turn, method, per_node, service, why};
 use crate::{
     args::{MethodCalls, ServiceVerb, SystemVerb, UnitArg, Verb, Wait},
     console, error,
     session::Session,
-    wait,
 };
-
-const HYPERVISOR: &str = "hypervisor";
 
 /// Default timeout for programs in a guest.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(3600);
@@ -54,26 +58,39 @@ pub(super) async fn run(session: &mut Session, verb: SystemVerb) -> Result<u8, F
 /// Runs a command. Commands that change a system are executed on its node. Reading works on every node.
 async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure> {
     match verb {
-        SystemVerb::Move { name, node, plan, wait } => {
+        SystemVerb::Move { name, node, wait } => {
             let node = match node {
                 Some(node) => node,
                 None => why::best_other(session, &name).await?,
             };
-            if plan {
-                return plan_move(session, &name, &node).await;
-            }
+
             session.acp().nodes().check_online(&node).await?;
             let fields = Map::from_iter([("to".to_owned(), json!(node))]);
             method::run(session, MethodCalls::of::<MoveSystem>(&[name], &fields, wait)).await
         }
-        SystemVerb::Rebuild { systems, image } => {
-            let rebuild =
-                async |session: &mut Session, name: &Name| snapshot::rebuild(session, name, image.clone()).await;
+        SystemVerb::Rebuild { systems, image, wait } => {
+            let rebuild = async |session: &mut Session, name: &Name| {
+                let (home, request) =
+                    (session.home_of(name).await, RebuildSystemRequest { name: name.clone(), image: image.clone() });
+                let Some(job) = procedure::perform::<RebuildSystem>(session, &home, request, wait).await? else {
+                    return Ok(crate::DONE);
+                };
+                let fields = json!({ "name": name, "image": procedure::output(&job, "image"), "before": procedure::output(&job, "before") });
+                session.out.done(procedure::summary(&job), &fields).map(|()| crate::DONE)
+            };
             in_turn(session, Kind::System, &systems.names, rebuild).await
         }
-        SystemVerb::Clone { name, to, from_replica: Some(node), .. } => replica::clone(session, &name, to, node).await,
-        SystemVerb::Clone { name, to, snapshot, from_replica: None } => {
-            snapshot::clone(session, &name, to, snapshot).await
+        SystemVerb::Clone { name, to, snapshot, from_replica, wait } => {
+            // The node of the original may be lost.
+            let acp = if from_replica.is_some() { session.acp().clone() } else { session.home_of(&name).await };
+            let job = procedure::perform::<CloneSystem>(
+                session,
+                &acp,
+                CloneSystemRequest { name, to, snapshot, from_replica },
+                wait,
+            )
+            .await?;
+            show_new(session, &acp, job).await
         }
         SystemVerb::Import(args) => import::run(session, *args).await,
         SystemVerb::Console { name, screen: true, .. } => console::print(session, &name).await,
@@ -121,7 +138,23 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
 /// Creates or changes systems.
 pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Failure> {
     match verb {
-        Verb::Create { name, mut spec, is_waiting, is_started } => {
+        Verb::Create { name, mut spec, is_waiting, is_started: true } => {
+            if !spec["disks"]["root"]["image"].as_str().is_some_and(Reference::is_one) {
+                guest_login::prepare(session, &name, &mut spec).await?;
+            }
+            if let Some(node) = session.acp().node().filter(|_| spec["node"].is_null()) {
+                spec["node"] = json!(node);
+            }
+            let request = LaunchSystemRequest {
+                name,
+                spec: declare::with_secrets(Kind::System, spec)?,
+                timeout_ms: session.timeout_ms(),
+            };
+            let acp = session.acp().clone();
+            let job = procedure::perform::<LaunchSystem>(session, &acp, request, Wait { no_wait: !is_waiting }).await?;
+            show_new(session, &acp, job).await
+        }
+        Verb::Create { name, mut spec, is_waiting, is_started: false } => {
             if container::image::resolve(session, &mut spec).await? {
                 // Programs of such images expect a network.
                 if spec.get("nics").is_none() {
@@ -136,18 +169,6 @@ pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Fail
             // Name the node if the cluster has chosen it.
             let place = written.spec["node"].as_str().filter(|_| is_placed).map(|node| format!(" on {node}"));
             let place = place.unwrap_or_default();
-            if is_started {
-                let done = format!("system {name} is running{place}");
-                if written.spec["type"] == "container" {
-                    let started = container::start(session, &name).await;
-                    let state = started.map_err(|failure| failure.context(format!("system {name} is created")))?;
-                    session.out.done(&format!("system {name} {state}{place}"), &declare::fields(&name, &written))?;
-                    return Ok(crate::DONE);
-                }
-                let started = start(session, &name, &done).await;
-                return started
-                    .map_err(|failure| failure.context(format!("system {name} is created, but not started")));
-            }
             session.out.done(&format!("system {name} is created{place}"), &declare::fields(&name, &written))?;
             Ok(crate::DONE)
         }
@@ -171,11 +192,14 @@ pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Fail
     }
 }
 
-/// Starts a new system on its node.
-async fn start(session: &mut Session, name: &Name, done: &str) -> Result<u8, Failure> {
-    session.go_to_system(name).await?;
-    let started = session.acp().systems().act::<StartSystem>(name).await?;
-    wait::conclude(session, HYPERVISOR, started, Wait::default(), done).await
+/// Prints the system that a job has created.
+async fn show_new(session: &mut Session, acp: &Connection, job: Option<Job>) -> Result<u8, Failure> {
+    let Some(job) = job else { return Ok(crate::DONE) };
+    let system =
+        acp.objects().get(Kind::System, procedure::output(&job, "system").as_str().unwrap_or_default()).await?;
+    per_node::note_overcommit(session, &system.spec).await;
+    let fields = json!({ "name": system.name, "uid": system.uid, "version": system.version, "spec": system.spec });
+    session.out.done(procedure::summary(&job), &fields).map(|()| crate::DONE)
 }
 
 /// Describes the settings that a running guest only gets with its next start, with the present values.
@@ -196,22 +220,6 @@ fn pending_changes(status: &SystemStatus) -> String {
 /// Returns the template of the unit in which a system runs.
 fn template(system: &Object) -> &'static str {
     if system.spec["type"] == "container" { "container" } else { "qemu" }
-}
-
-/// Prints all obstacles of a migration. The exit status says whether there are any.
-async fn plan_move(session: &mut Session, name: &Name, to: &Name) -> Result<u8, Failure> {
-    let plan = match session.home_of(name).await.systems().plan_move(name, to).await {
-        Ok(plan) => plan,
-        Err(failure) => return Err(session.acp().systems().explain(name, failure).await),
-    };
-    if !plan.obstacles.is_empty() {
-        let text = format!("system {name} cannot go to {to}:\n  {}", plan.obstacles.join("\n  "));
-        return Err(Failure::precondition(text));
-    }
-    let how = if plan.is_running { "while it runs" } else { "as it is off" };
-    let sentence = format!("system {name} can go to {to} {how}, with {} of disks", plan.disk_bytes);
-    session.out.done(&sentence, &crate::output::to_value(&plan)?)?;
-    Ok(crate::DONE)
 }
 
 /// Runs a program in a guest and passes on its output and exit status.

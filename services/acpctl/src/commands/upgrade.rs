@@ -10,7 +10,7 @@ use acp_client::home::CLUSTER;
 use acp_wire_api::{
     Empty, Method,
     cluster::{
-        AbortUpgrade, PACKAGE_PART_BYTES_MAX, PackagePart, PauseUpgrade, PlanUpgrade, PlannedUpgrade, ResumeUpgrade,
+        AbortUpgrade, PACKAGE_PART_BYTES_MAX, PackagePart, PauseUpgrade, PlannedUpgrade, ResumeUpgrade,
         RollBackUpgrade, SkipUpgradeNode, SkipUpgradeNodeRequest, StartUpgrade, UpgradeReply, UpgradeRequest,
         UploadPackage, UploadPackageRequest,
     },
@@ -109,8 +109,13 @@ async fn plan(session: &Session, what: UpgradeArgs) -> Result<(UpgradeRequest, P
     let request =
         UpgradeRequest { sha256, version: to, keep_version, host, reboot, move_all, stop, first, skip, watch_s };
     progress.say("the nodes fetch and check the packages");
-    let plan = order::<PlanUpgrade>(session, request.clone()).await?;
-    Ok((request, plan))
+    let plan = session
+        .patient()
+        .service(CLUSTER)?
+        .of_controller()
+        .plan_with_obstacles::<StartUpgrade>(request.clone())
+        .await?;
+    Ok((request, plan.details::<StartUpgrade>()?))
 }
 
 /// Uploads a package, and returns its SHA-256.

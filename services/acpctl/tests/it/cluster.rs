@@ -150,7 +150,7 @@ async fn leave_and_remove_require_confirmation() {
         assert_eq!(run.status, Some(64), "{line}");
         assert!(run.err.contains("give --yes"), "{line}: {}", run.err);
     }
-    let plan = (hub::PlanRemove::NAME, json!({ "name": "n2" }));
+    let plan = (hub::RemoveNode::NAME, json!({ "name": "n2" }));
     assert_eq!(bench.heard.take(), std::slice::from_ref(&plan), "the question says what is lost");
     assert_eq!(bench.run("node remove n2 -y").await.success(), "node n2 is removed\n");
     assert!(bench.root_key().exists());

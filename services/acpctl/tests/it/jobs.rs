@@ -38,6 +38,10 @@ fn job(number: u128, state: JobState, error: Option<JobError>) -> Job {
         started_ms: 0,
         ended_ms: None,
         error,
+        request_id: None,
+        actor: None,
+        steps: Vec::new(),
+        result: None,
     }
 }
 

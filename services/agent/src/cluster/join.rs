@@ -1,5 +1,8 @@
 //! Joins a cluster through any of its members.
 
+use acp_base::Code;
+use acp_wire_api::agent::JoinCluster;
+use acp_wire_api::plan::Plan;
 use std::{net::SocketAddr, sync::Arc};
 
 use acp_base::Failure;
@@ -8,7 +11,7 @@ use acp_io_node_link::{Class, Link, dial_to_join};
 use acp_io_pki::Fingerprint;
 use acp_wire_api::{
     agent::{JoinClusterRequest, JoinReply},
-    hub::{AdmissionReply, Join, JoinPlan, JoinRequest, Newcomer, PlanJoin},
+    hub::{AdmissionReply, Join, JoinRequest, Newcomer, PlanJoin},
 };
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -38,16 +41,19 @@ impl Token {
 }
 
 /// Returns what joining would do.
-pub(crate) async fn plan(node: Arc<Node>, request: JoinClusterRequest) -> Result<JoinPlan, Failure> {
+pub(crate) async fn plan(node: &Arc<Node>, request: &JoinClusterRequest) -> Result<Plan, Failure> {
     let token = Token::read(&request.token)?;
     check_hash(request.root_key_hash.as_ref())?;
     if node.member().is_some() {
-        must_be_alone(&node).await?;
+        must_be_alone(node).await?;
     }
-    let port = port(&node);
-    let mut asking = ask(&node, &token, &request, port).await?;
+    let mut asking = ask(node, &token, request, port(node)).await?;
     let request = JoinRequest { token: token.secret, node: asking.newcomer };
-    asking.hub.call::<PlanJoin>(&request, "plan-join", HUB_LIMIT).await
+    let found = asking.hub.call::<PlanJoin>(&request, "plan-join", HUB_LIMIT).await?;
+    let code = found.code.as_deref().and_then(Code::from_name).unwrap_or(Code::FailedPrecondition);
+    let plan = Plan::effect(format!("this node joins cluster {} of {} nodes", found.cluster.name, found.nodes));
+    let plan = Plan { obstacles: found.obstacles.clone(), ..plan }.with_details::<JoinCluster>(&found);
+    plan.check(|obstacles| Failure::new(code, obstacles.join("; ")))
 }
 
 /// Joins a cluster. If this node has already joined with the same token, it returns the same reply.

@@ -2,6 +2,8 @@
 //! have one. They share the directory, and each can be silent, report that it cannot make changes, or return its own
 //! directory.
 
+mod presence;
+
 use std::{
     collections::BTreeMap,
     path::Path,
@@ -246,7 +248,7 @@ impl Hub {
     /// Returns the API keys. Without a cluster, there are none.
     fn keys(&self) -> api::AccessList {
         let keys = self.0.state.lock().directory.iter().flat_map(|directory| directory.keys.clone()).collect();
-        api::AccessList { keys, users: api::Users::default(), authority: String::new() }
+        api::AccessList { keys, users: api::Users::default(), authority: String::new(), delegations: Vec::new() }
     }
 
     pub(crate) fn revoke_key(&self, name: &str) {
@@ -313,8 +315,9 @@ impl Hub {
         let authority = hexadecimal(self.authority_of(cluster.uid).certificate());
         let (nodes, removed, keys) = (vec![], vec![], vec![]);
         let (epoch, roles, users) = ("1-aaaa".to_owned(), vec![], api::Users::default());
-        let directory = Directory { cluster, revision: 0, authority, nodes, removed, keys, epoch, roles, users };
-        state.directory = Some(directory);
+        let (revision, delegations) = (0, Vec::new());
+        state.directory =
+            Some(Directory { cluster, revision, authority, nodes, removed, keys, epoch, roles, users, delegations });
         drop(state);
         self.admit(&request.node, true)
     }
@@ -333,7 +336,13 @@ impl Hub {
         let is_taken = directory.nodes.iter().any(|member| member.name == request.node.name);
         let obstacles = if is_taken { vec![format!("there is a node {}", request.node.name)] } else { vec![] };
         let nodes = u64::try_from(directory.nodes.len()).expect("few");
-        Ok(JoinPlan { cluster: directory.cluster, nodes, obstacles, root_key: request.node.root_key_hash.is_some() })
+        Ok(JoinPlan {
+            cluster: directory.cluster,
+            nodes,
+            obstacles,
+            root_key: request.node.root_key_hash.is_some(),
+            code: None,
+        })
     }
 
     fn admit(&self, node: &Newcomer, controller: bool) -> Result<AdmissionReply, Failure> {
@@ -462,7 +471,7 @@ impl Hub {
         sink: Sink<api::WatchDirectory>,
     ) -> Result<WatchDirectoryReply, Failure> {
         let node = self.caller(&call.caller);
-        let _presence = Presence::of(&self, node);
+        let _presence = presence::Presence::of(&self, node);
         let (mut news, mut known) = (self.0.news.subscribe(), (call.request.epoch, call.request.known));
         loop {
             news.borrow_and_update();
@@ -478,22 +487,5 @@ impl Hub {
                 return Err(Failure::unavailable("the hub ends"));
             }
         }
-    }
-}
-
-/// Registration of a node with a session.
-struct Presence(Hub, Uid);
-
-impl Presence {
-    fn of(hub: &Hub, node: Uid) -> Self {
-        *hub.1.watching.lock().entry(node).or_default() += 1;
-        Self(hub.clone(), node)
-    }
-}
-
-impl Drop for Presence {
-    fn drop(&mut self) {
-        let mut watching = self.0.1.watching.lock();
-        *watching.entry(self.1).or_default() -= 1;
     }
 }

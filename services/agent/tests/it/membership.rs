@@ -19,7 +19,8 @@ async fn nodes_join_through_any_member_and_keep_their_identity_after_a_restart()
     let token = n1.hub.token();
     let hash = Fingerprint::of(b"a secret").to_string();
     let asked = JoinClusterRequest { root_key_hash: Some(hash), ..n3.joining(&others[0], &token) };
-    let plan = n3.agent().call::<api::PlanJoin>(asked.clone()).await.expect("a plan");
+    let plan = n3.agent().plan::<api::JoinCluster>(asked.clone()).await.expect("a plan");
+    let plan = plan.details::<api::JoinCluster>().expect("details");
     assert!(plan.nodes == 2 && plan.obstacles.is_empty() && plan.root_key, "{plan:?}");
     assert!(n3.status().await.cluster.is_none(), "a plan changes nothing");
     let joined = n3.agent().call::<api::JoinCluster>(asked.clone()).await.expect("joined through n2");
@@ -80,7 +81,7 @@ async fn a_second_membership_and_bad_tokens_are_refused() {
     assert_eq!(gone.expect_err("in none").code, Code::FailedPrecondition);
     assert!(alone.status().await.cluster.is_none());
     let named = |name: &str| JoinClusterRequest { name: name.parse().ok(), ..alone.joining(&n1, &good) };
-    let taken = alone.agent().call::<api::PlanJoin>(named("n2")).await.expect("a plan").obstacles;
+    let taken = alone.agent().plan_with_obstacles::<api::JoinCluster>(named("n2")).await.expect("a plan").obstacles;
     assert_eq!(taken, ["there is a node n2"]);
     let joined = alone.agent().call::<api::JoinCluster>(named("west")).await.expect("a refusal leaves nothing behind");
     assert_eq!((joined.node.name.as_str(), alone.status().await.name.as_str()), ("west", "west"));

@@ -229,6 +229,9 @@ pub(crate) fn wanted(service: &str, node: Option<&Host>, key: Option<&str>) -> O
         node: node.map(|node| node.name.clone()),
         key: key.map(str::to_owned),
         bulk: false,
+        needs_handle: false,
+        on_behalf: None,
+        job: None,
     }
 }
 

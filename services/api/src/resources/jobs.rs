@@ -3,6 +3,11 @@
 use acp_base::{Code, Failure, Uid};
 use acp_client::until_end;
 use acp_wire_api::{
+    Method,
+    jobs::JobReply,
+    orchestrator::{AbandonJob, ORCHESTRATOR, ResumeJob},
+};
+use acp_wire_api::{
     cluster,
     daemons::with_jobs,
     framework::{ReadLog, ReadLogRequest},
@@ -44,6 +49,8 @@ pub(super) fn operations() -> Vec<Operation> {
         )
         .calls::<ReadLog>(),
         Operation::of::<Cancel, _, _, _>(cancel),
+        Operation::of::<ResumeJob, _, _, _>(decide::<ResumeJob>),
+        Operation::of::<AbandonJob, _, _, _>(decide::<AbandonJob>),
         Operation::get("/jobs/{uid}/watch", "watchJob", "Streams the progress of a job until it has finished.", watch)
             .watch()
             .calls::<Watch>(),
@@ -74,11 +81,22 @@ async fn cancel(mut call: Call, request: JobRequest) -> Result<OkResponse<Job>, 
     ended.unwrap_or(Ok(job)).map(OkResponse)
 }
 
+/// Resumes or abandons a procedure, and returns the job without waiting for it.
+async fn decide<M: Method<Request = JobRequest, Reply = JobReply>>(
+    mut call: Call,
+    request: JobRequest,
+) -> Result<OkResponse<Job>, Failure> {
+    if find(&mut call).await?.0 != ORCHESTRATOR {
+        return Err(Failure::precondition(format!("job {} is not a procedure: it can only be cancelled", request.id)));
+    }
+    call.ask::<M>(request).await.map(|reply| OkResponse(reply.job))
+}
+
 async fn watch(mut call: Call) -> Result<Events, Failure> {
     let permit = call.app.watches.open(call.identity.as_deref())?;
     let (owner, job) = find(&mut call).await?;
     let replies = call.service(owner).stream::<Watch>(JobRequest { id: job.id }).await?;
-    let render = |reply: &acp_wire_api::jobs::JobReply, out: &mut EventText| {
+    let render = |reply: &JobReply, out: &mut EventText| {
         out.event("job", None, &reply.job);
         if reply.job.state.is_final() {
             out.event("ended", None, &reply.job.state);

@@ -6,7 +6,7 @@ use acp_base::{Code, Failure, Name};
 use acp_wire_api::{
     Empty,
     agent::{LeaveCluster, LeaveClusterRequest, ListMembers},
-    cluster::{self, GetDrain, GetDrainRequest, PlanReboot, PlanRebootRequest},
+    cluster::{self, GetDrain, GetDrainRequest},
     hub::{ListNodes, Liveness, Member, NodeFilter, NodePresence, RoleRequest, SetRole, Verdict},
 };
 use acp_wire_model::{
@@ -21,7 +21,6 @@ use crate::{
     derived::{Response, respond},
     limits::PRESENCE_TIMEOUT,
     operation::Operation,
-    parameter,
     response::{List, NoContent, OkResponse},
 };
 
@@ -37,7 +36,6 @@ pub(super) fn operations() -> Vec<Operation> {
         )
         .calls::<LeaveCluster>(),
         Operation::of::<SetRole, _, _, _>(set_role),
-        Operation::of::<PlanReboot, _, _, _>(plan_reboot).takes(&[&parameter::MOVE_ALL]),
     ];
     let about = "Returns how a node reaches the other nodes, with problems.";
     all.push(Operation::get("/domain", "getDomain", about, domain).calls::<cluster::GetDomain>().of_node());
@@ -61,11 +59,6 @@ fn drains() -> [Operation; 2] {
             true,
         ),
     ]
-}
-
-async fn plan_reboot(call: Call, _request: PlanRebootRequest) -> Result<Response<PlanReboot>, Failure> {
-    let move_all = call.query("move_all")?.unwrap_or(false);
-    respond::<PlanReboot>(call, PlanRebootRequest { move_all }).await
 }
 
 /// A member of the cluster.

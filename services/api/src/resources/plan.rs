@@ -1,67 +1,54 @@
-//! The parameter `plan` of operations that change declared objects.
+//! The parameter `plan`. A request with it runs as usual, with a client that ends it at its first change.
 
 use std::sync::Arc;
 
-use acp_base::Failure;
-use acp_wire_api::cluster::{ObjectPlan, Plan, PlanAction, PlanRequest, PlanStep};
-use acp_wire_model::Kind;
+use acp_wire_api::plan::Plan;
 use axum::http::StatusCode;
-use serde_json::Value;
-use utoipa::openapi::schema::OneOfBuilder;
+use utoipa::openapi::{AllOfBuilder, ObjectBuilder};
 
-use super::declared::{NewName, NewObject};
 use crate::{
     call::Call,
     operation::Operation,
     parameter,
-    response::{JSON, Reply, ResponseSpec, collect, json, reference},
+    response::{JSON, ResponseSpec, TypeSchema, collect, json, reference},
 };
 
 impl Operation {
-    /// Adds the parameter `plan` to an operation that makes this change.
-    pub(super) fn plans(mut self, action: PlanAction, kind: Kind) -> Self {
+    /// Adds the parameter `plan`. `details` is the type of this field in the plan, if it has one.
+    pub(crate) fn plans(mut self, details: Option<TypeSchema>) -> Self {
         let change = Arc::clone(&self.handler);
         self.handler = Arc::new(move |call: Call| match call.query("plan") {
             Ok(None | Some(false)) => change(call),
-            Ok(Some(true)) => Box::pin(plan(call, action, kind)),
+            Ok(Some(true)) => {
+                let changed = change(Call { client: call.client.planning(), ..call });
+                Box::pin(async move {
+                    let plan = changed.await.map(|_nothing_to_do| Plan::default());
+                    json(StatusCode::OK, None, &plan.or_else(|failure| Plan::of_interruption(&failure).ok_or(failure))?)
+                })
+            }
             Err(failure) => Box::pin(std::future::ready(Err(failure))),
         });
-        self.schemas.push(collect::<ObjectPlan>);
+        self.schemas.push(collect::<Plan>);
+        let mut plan = reference::<Plan>();
+        if let Some(details) = details {
+            let field = ObjectBuilder::new().property("details", details.reference());
+            plan = AllOfBuilder::new().item(plan).item(field).into();
+            let others = self.response_schemas;
+            self.response_schemas = Box::new(move |schemas| {
+                others(schemas);
+                details.collect(schemas);
+            });
+        }
         let usual = self.possible.iter().position(|possible| possible.status == StatusCode::OK);
         let (about, schema) = match usual.and_then(|at| self.possible.remove(at).content) {
-            Some((_media_type, object)) => {
-                let either = OneOfBuilder::new().item(object).item(reference::<ObjectPlan>());
-                ("The present state; with `plan`, what would happen.", either.into())
+            Some((_media_type, result)) => {
+                let either = utoipa::openapi::schema::AnyOfBuilder::new().item(result).item(plan);
+                ("The result; with `plan`, what would happen.", either.into())
             }
-            None => ("With `plan`: what would happen.", reference::<ObjectPlan>()),
+            None => ("With `plan`: what would happen.", plan),
         };
         let content = Some((JSON, schema));
         self.possible.push(ResponseSpec { status: StatusCode::OK, about, content, has_location: false });
         self.takes(&[&parameter::PLAN])
     }
-}
-
-async fn plan(call: Call, action: PlanAction, kind: Kind) -> Result<Reply, Failure> {
-    let steps = vec![step(&call, action, kind)?];
-    let plan = call.order::<Plan>(PlanRequest { steps }).await?.plans.pop();
-    json(StatusCode::OK, None, &plan.ok_or_else(|| Failure::internal("the cluster service returned no plan"))?)
-}
-
-/// Converts a request into a step of a plan.
-fn step(call: &Call, action: PlanAction, kind: Kind) -> Result<PlanStep, Failure> {
-    let named = || call.path("name").map(|name| PlanStep::new(action, kind, name));
-    Ok(match action {
-        PlanAction::Create => {
-            let NewObject { name, mut spec } = call.read_body()?;
-            if let Some(node) = call.node.as_ref().filter(|_| kind == Kind::System) {
-                spec.entry("node").or_insert_with(|| node.as_str().into());
-            }
-            PlanStep { spec: Some(Value::Object(spec)), ..PlanStep::new(action, kind, name) }
-        }
-        PlanAction::Replace | PlanAction::Update => {
-            PlanStep { spec: Some(call.read_body()?), if_version: call.if_version()?, ..named()? }
-        }
-        PlanAction::Rename => PlanStep { to: Some(call.read_body::<NewName>()?.name), ..named()? },
-        PlanAction::Delete => PlanStep { force: call.query("force")?.unwrap_or(false), ..named()? },
-    })
 }

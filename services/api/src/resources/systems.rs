@@ -5,26 +5,21 @@ use std::time::Duration;
 use acp_base::{Failure, Name};
 use acp_wire_api::{
     Method,
-    cluster::{Create, PlanAction, Update},
     hypervisor::{
         DeleteSystem, DeleteSystemRequest, MoveSystem, MoveSystemRequest, StartSystem, StopSystem, SystemRequest,
     },
     jobs::StartedJob,
-    storage::ImportImage,
     vmm::TakeScreenshot,
 };
-use acp_wire_model::{Kind, system::SystemSpec};
-use serde::Deserialize;
-use utoipa::ToSchema;
+use acp_wire_model::Kind;
 
-use super::{declared::written, views::ObjectView};
 use crate::{
     call::Call,
     derived::{Response, respond},
     limits::{WIDTH_MAX, WIDTH_MIN},
     operation::Operation,
     parameter, picture,
-    response::{AcceptedResponse, CreatedResponse, DeleteResponse, OkResponse, Picture},
+    response::{AcceptedResponse, DeleteResponse, Picture},
 };
 
 const HYPERVISOR: &str = "hypervisor";
@@ -35,33 +30,10 @@ const ELSEWHERE_MAX: Duration = Duration::from_secs(20);
 
 pub(super) fn operations() -> Vec<Operation> {
     let all = vec![
-        Operation::of::<DeleteSystem, _, _, _>(delete)
-            .takes(&[&parameter::FORCE])
-            .plans(PlanAction::Delete, Kind::System),
+        Operation::of::<DeleteSystem, _, _, _>(delete).takes(&[&parameter::FORCE]),
         Operation::of::<StartSystem, _, _, _>(power::<StartSystem>),
         Operation::of::<StopSystem, _, _, _>(power::<StopSystem>),
         Operation::of::<MoveSystem, _, _, _>(move_system),
-        Operation::post(
-            "/systems/{name}/rebuild",
-            "rebuildSystem",
-            "Reinstalls a stopped system from an image. Its previous disk is kept as a volume.",
-            rebuild,
-        )
-        .calls::<Update>(),
-        Operation::post(
-            "/systems/{name}/clone",
-            "cloneSystem",
-            "Clones a system with its disks, from their current state or from a snapshot.",
-            clone,
-        )
-        .calls::<Create>(),
-        Operation::post(
-            "/systems/{name}/publish",
-            "publishSystem",
-            "Creates an image from the system's boot disk.",
-            publish,
-        )
-        .calls::<ImportImage>(),
         Operation {
             details: "With its ETag in the header If-None-Match, the response is 304 while the screen stays the same."
                 .to_owned(),
@@ -100,77 +72,6 @@ where
 async fn move_system(call: Call, request: MoveSystemRequest) -> Result<Response<MoveSystem>, Failure> {
     call.acp().nodes().check_online(&request.to).await?;
     respond::<MoveSystem>(call, request).await
-}
-
-/// Source of a reinstallation.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct RebuildOptions {
-    /// The image; absent: the image from which the system was created.
-    #[serde(default)]
-    image: Option<Name>,
-}
-
-async fn rebuild(
-    call: Call,
-    RebuildOptions { image }: RebuildOptions,
-) -> Result<OkResponse<ObjectView<SystemSpec>>, Failure> {
-    let (name, wait): (Name, bool) = (call.path("name")?, call.wait()?);
-    let mut home = call.home(&name).await;
-    let rebuilt = loop {
-        match home.call.acp().systems().rebuild(&name, image.clone()).await {
-            Err(failure) if home.has_moved(&failure).await => {}
-            rebuilt => break rebuilt?,
-        }
-    };
-    Ok(OkResponse(ObjectView::whole(&written(&home.call, Kind::System, name, rebuilt.written.index, wait).await?)))
-}
-
-/// The clone of a system.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct CloneOptions {
-    /// The new system.
-    name: Name,
-    /// Snapshot to clone; absent: the present content of the disks.
-    #[serde(default)]
-    snapshot: Option<Name>,
-}
-
-async fn clone(call: Call, new: CloneOptions) -> Result<CreatedResponse<ObjectView<SystemSpec>>, Failure> {
-    let name: Name = call.path("name")?;
-    let mut home = call.home(&name).await;
-    let index = loop {
-        match home.call.acp().systems().copy(&name, new.name.clone(), new.snapshot.clone()).await {
-            Err(failure) if home.has_moved(&failure).await => {}
-            copied => break copied?.index,
-        }
-    };
-    let call = home.call;
-    let (href, wait) = (call.href(&format!("/systems/{}", new.name)), call.wait()?);
-    Ok(CreatedResponse(href, ObjectView::whole(&written(&call, Kind::System, new.name, index, wait).await?)))
-}
-
-/// An image to create from a system.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct PublishOptions {
-    /// The new image.
-    image: Name,
-    /// Snapshot to use; absent: the present content of the disk.
-    #[serde(default)]
-    snapshot: Option<Name>,
-}
-
-async fn publish(call: Call, PublishOptions { image, snapshot }: PublishOptions) -> Result<AcceptedResponse, Failure> {
-    let name: Name = call.path("name")?;
-    let mut home = call.home(&name).await;
-    loop {
-        match home.call.acp().systems().publish(&name, snapshot.clone(), image.clone()).await {
-            Err(failure) if home.has_moved(&failure).await => {}
-            started => return home.call.accepted("storage", &started?).await,
-        }
-    }
 }
 
 async fn screenshot(call: Call) -> Result<Picture, Failure> {

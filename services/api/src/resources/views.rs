@@ -99,11 +99,6 @@ pub(crate) struct ObjectView<K> {
 }
 
 impl<K: DocumentedKind> ObjectView<K> {
-    /// Returns the complete object.
-    pub(crate) fn whole(object: &Object) -> Self {
-        Self::of(object, &Fields::default())
-    }
-
     /// Returns only the requested fields.
     pub(crate) fn of(object: &Object, fields: &Fields) -> Self {
         Self { object: fields.of(view(object)), kind: PhantomData }

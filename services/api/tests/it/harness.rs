@@ -57,6 +57,9 @@ fn principal(number: u128, name: &str, scope: Scope) -> Principal {
         user: None,
         session: None,
         from: None,
+        handle: None,
+        is_delegated: false,
+        job: None,
     }
 }
 

@@ -16,8 +16,8 @@ use acp_core_placement::{BalanceFacts, Balancer, Migration, View};
 use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::{
     Empty,
-    cluster::{BALANCE_REASON, BalanceMove, BalancePlan, BalanceSystem, NodeLoad, PlanBalance},
-    hypervisor::{MoveSystem, MoveSystemRequest, PlanMove, PlanMoveReply},
+    cluster::{BALANCE_REASON, BalanceMove, BalancePlan, BalanceSystem, FindMigrations, NodeLoad},
+    hypervisor::{CheckMove, CheckMoveReply, MoveSystem, MoveSystemRequest},
     monitor::{AVERAGES_MAX, CpuAveragesRequest, GetCpuAverages},
 };
 use acp_wire_model::{Kind, entry::Action, window::WindowTask};
@@ -39,7 +39,7 @@ const REPLY_RESERVE: Duration = Duration::from_secs(1);
 /// Time for which rebalancing does not migrate a system again, in milliseconds.
 const REST_MS: u64 = 86_400_000;
 
-pub(super) async fn plan(app: Arc<App>, call: Call<PlanBalance>) -> Result<BalancePlan, Failure> {
+pub(super) async fn find(app: Arc<App>, call: Call<FindMigrations>) -> Result<BalancePlan, Failure> {
     let (view, mut remaining) = (app.placer.view().await?, Vec::new());
     let cpu_percent = app.cpu_averages(&view).await.unwrap_or_else(|failure| {
         remaining.push(format!("processor load is unknown, and counts as 0: {}", failure.message));
@@ -102,7 +102,7 @@ async fn compute<T: Send + 'static>(balancer: &Arc<Balancer>, work: fn(&Balancer
     computed.map_err(|error| Failure::internal(format!("the plan has failed: {error}")))
 }
 
-fn describe(Migration { system, to, reason }: Migration, reply: &PlanMoveReply) -> BalanceMove {
+fn describe(Migration { system, to, reason }: Migration, reply: &CheckMoveReply) -> BalanceMove {
     BalanceMove {
         from: system.spec.node.clone(),
         to,
@@ -115,10 +115,12 @@ fn describe(Migration { system, to, reason }: Migration, reply: &PlanMoveReply) 
 
 impl App {
     /// Asks the hypervisor of a system for the obstacles of a migration.
-    async fn confirm(&self, Migration { system, to, .. }: &Migration) -> Result<PlanMoveReply, Failure> {
+    async fn confirm(&self, Migration { system, to, .. }: &Migration) -> Result<CheckMoveReply, Failure> {
         let from = Some(&system.spec.node).filter(|from| **from != self.here());
         let hypervisor = self.maintainer.client.on(from).service("hypervisor").deadline(ANSWER_LIMIT);
-        hypervisor.call::<PlanMove>(MoveSystemRequest { name: system.name.clone(), to: to.clone(), reason: None }).await
+        hypervisor
+            .call::<CheckMove>(MoveSystemRequest { name: system.name.clone(), to: to.clone(), reason: None })
+            .await
     }
 
     /// Returns the processor time of the running systems in the last hour, in percent of one processor.

@@ -1,5 +1,6 @@
 //! Handlers for earlier versions of specs, and for `Undo`.
 
+use acp_io_daemon::PreparedCall;
 use std::sync::Arc;
 
 use acp_base::{Code, Failure};
@@ -92,7 +93,7 @@ impl App {
 }
 
 /// Proposes the opposite of an entry, on condition that the object has not changed since.
-pub(super) async fn undo(app: Arc<App>, call: Call<Undo>) -> Result<WriteReply, Failure> {
+pub(super) async fn undo(app: Arc<App>, call: Call<Undo>) -> Result<PreparedCall<WriteReply>, Failure> {
     let index = call.request.index;
     app.is_past(index).await?;
     let row = app.history.entry(index).await?;
@@ -106,9 +107,13 @@ pub(super) async fn undo(app: Arc<App>, call: Call<Undo>) -> Result<WriteReply, 
     if let Action::Update { kind, uid, patch, .. } = &action {
         app.check_patch(&call.caller, *kind, *uid, patch).await?;
     }
-    let written = app.propose(&call, &action).await?;
-    Ok(match action {
-        Action::Update { kind, .. } | Action::Rename { kind, .. } => reply_for(&call.caller, kind, written),
-        _ => write_reply(written),
+    let shown = match action {
+        Action::Update { kind, .. } | Action::Rename { kind, .. } => Some(kind),
+        _ => None,
+    };
+    app.prepare(call, action, move |caller, written| match shown {
+        Some(kind) => reply_for(caller, kind, written),
+        None => write_reply(written),
     })
+    .await
 }

@@ -1,5 +1,6 @@
 //! Handlers that create, change, delete and read one object.
 
+use acp_io_daemon::PreparedCall;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name, Uid, sentence};
@@ -48,12 +49,13 @@ const APPLY_MAX: Duration = Duration::from_secs(10);
 /// Space in an entry for everything except the spec or patch.
 const ENTRY_FRAME_BYTES: usize = 4 << 10;
 
-pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<WriteReply, Failure> {
+pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<PreparedCall<WriteReply>, Failure> {
     let CreateRequest { kind, name, uid, mut spec } = call.request.clone();
     check_spec_keys(kind, &spec)?;
     check_size(&spec)?;
     app.check_only(kind, &spec).await?;
-    if kind == Kind::System && spec.is_object() && spec["node"].is_null() {
+    let is_placed = kind == Kind::System && spec.is_object() && spec["node"].is_null();
+    if is_placed {
         spec["node"] = json!(app.node_for(&name, &spec).await?);
     }
     app.wait_for_probe(kind, &spec).await?;
@@ -77,7 +79,9 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<WriteRep
         spec["vm"]["machine"] = json!(newest);
     }
     let action = Action::Create { kind, name, uid: uid.unwrap_or_else(new_uid), spec };
-    app.propose(&call, &action).await.map(write_reply)
+    let is_open = is_placed && !app.peers.borrow().is_alone();
+    let prepared = app.prepare(call, action, |_caller, written| write_reply(written)).await?;
+    Ok(if is_open { prepared.map_plan(super::plan::without_node) } else { prepared })
 }
 
 /// Creates the key of a repository: 256 random bits as hexadecimal digits.
@@ -87,7 +91,7 @@ pub(super) fn random_key() -> Result<String, Failure> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<WriteReply, Failure> {
+pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<PreparedCall<WriteReply>, Failure> {
     let UpdateRequest { kind, uid, mut patch, runtime, if_version } = call.request.clone();
     runtime.iter().try_for_each(|patch| super::runtime::check_patch(&call.caller, kind, patch))?;
     check_patch_keys(kind, &patch)?;
@@ -99,11 +103,13 @@ pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<WriteRep
         patch = revealed.await?;
     }
     app.check_patch(&call.caller, kind, uid, &patch).await?;
-    let written = app.propose(&call, &Action::Update { kind, uid, patch, runtime, if_version }).await?;
-    Ok(reply_for(&call.caller, kind, written))
+    app.prepare(call, Action::Update { kind, uid, patch, runtime, if_version }, move |caller, written| {
+        reply_for(caller, kind, written)
+    })
+    .await
 }
 
-pub(super) async fn replace(app: Arc<App>, call: Call<Replace>) -> Result<WriteReply, Failure> {
+pub(super) async fn replace(app: Arc<App>, call: Call<Replace>) -> Result<PreparedCall<WriteReply>, Failure> {
     let ReplaceRequest { kind, uid, spec, if_version } = call.request.clone();
     check_declares(&call.caller, kind)?;
     check_spec_keys(kind, &spec)?;
@@ -111,8 +117,10 @@ pub(super) async fn replace(app: Arc<App>, call: Call<Replace>) -> Result<WriteR
     app.reach(Some(app.hubs.read_index().await?)).await?;
     let patch = app.database.look(move |state| state.replacement(kind, uid, &spec)).await??;
     app.check_patch(&call.caller, kind, uid, &patch).await?;
-    let written = app.propose(&call, &Action::Update { kind, uid, patch, runtime: None, if_version }).await?;
-    Ok(reply_for(&call.caller, kind, written))
+    app.prepare(call, Action::Update { kind, uid, patch, runtime: None, if_version }, move |caller, written| {
+        reply_for(caller, kind, written)
+    })
+    .await
 }
 
 /// Returns the reply to a change, without the secrets that the caller may not see.
@@ -170,15 +178,14 @@ fn check_disk_progress(caller: &Caller, patch: &Value) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) async fn rename(app: Arc<App>, call: Call<Rename>) -> Result<WriteReply, Failure> {
+pub(super) async fn rename(app: Arc<App>, call: Call<Rename>) -> Result<PreparedCall<WriteReply>, Failure> {
     let RenameRequest { kind, uid, name } = call.request.clone();
-    app.propose(&call, &Action::Rename { kind, uid, name }).await.map(|written| reply_for(&call.caller, kind, written))
+    app.prepare(call, Action::Rename { kind, uid, name }, move |caller, written| reply_for(caller, kind, written)).await
 }
 
-pub(super) async fn delete(app: Arc<App>, call: Call<Delete>) -> Result<DeleteReply, Failure> {
+pub(super) async fn delete(app: Arc<App>, call: Call<Delete>) -> Result<PreparedCall<DeleteReply>, Failure> {
     let DeleteRequest { kind, uid } = call.request;
-    let written = app.propose(&call, &Action::Delete { kind, uid }).await?;
-    Ok(DeleteReply { index: written.index })
+    app.prepare(call, Action::Delete { kind, uid }, |_caller, written| DeleteReply { index: written.index }).await
 }
 
 pub(super) async fn note(app: Arc<App>, call: Call<Note>) -> Result<DeleteReply, Failure> {
@@ -247,31 +254,31 @@ pub(super) struct WriteOutcome {
 impl App {
     /// Proposes the action, waits until it is applied here, and returns the result.
     pub(super) async fn propose<M: Method>(&self, call: &Call<M>, action: &Action) -> Result<WriteOutcome, Failure> {
+        match self.check_action(&call.caller, action).await? {
+            Some(unchanged) => Ok(unchanged),
+            None => self.commit(call, action).await,
+        }
+    }
+
+    /// Makes the checks of an action that the log does not make. Returns the object if the action would not change it.
+    pub(super) async fn check_action(&self, caller: &Caller, action: &Action) -> Result<Option<WriteOutcome>, Failure> {
         if let Some(closed) = self.following.status().closed {
             return Err(closed);
         }
         self.has_room()?;
-        let (kind, uid) = match action {
-            Action::Create { kind, uid, .. }
-            | Action::Update { kind, uid, .. }
-            | Action::Rename { kind, uid, .. }
-            | Action::Delete { kind, uid, .. }
-            | Action::Note { kind, uid, .. } => (*kind, *uid),
-            Action::Move { system, .. } | Action::Power { system, .. } => (Kind::System, *system),
-            _ => return Err(Failure::internal("this method accepts changes of declared objects only")),
-        };
+        let (kind, _uid) = subject(action)?;
         if !matches!(action, Action::Power { .. }) {
-            check_declares(&call.caller, kind)?;
+            check_declares(caller, kind)?;
         }
         keeps_nodes(action)?;
-        if is_writer(&call.caller) {
+        if is_writer(caller) {
             // An admin may have changed the object on another node a moment ago.
             self.reach(Some(self.hubs.read_index().await?)).await?;
             let asked = action.clone();
             self.database.look(move |state| state.check_writer(&asked)).await??;
         }
         if let Some(unchanged) = self.unchanged_by(action).await? {
-            return Ok(unchanged);
+            return Ok(Some(unchanged));
         }
         if let Action::Update { kind: Kind::Node, patch, .. } = action {
             keeps_maintenance(patch)?;
@@ -279,12 +286,18 @@ impl App {
         if let Action::Update { kind: Kind::System, uid, patch, .. } = action {
             self.keeps_boot_disk(*uid, patch).await?;
         }
-        self.check_writer(&call.caller, action).await?;
+        self.check_writer(caller, action).await?;
         self.check_mapping(action).await?;
         if kind == Kind::Network {
             let asked = action.clone();
             self.database.look(move |state| state.shares_no_subnet(&asked)).await??;
         }
+        Ok(None)
+    }
+
+    /// Proposes a checked action, and waits until it is applied here.
+    pub(super) async fn commit<M: Method>(&self, call: &Call<M>, action: &Action) -> Result<WriteOutcome, Failure> {
+        let (_kind, uid) = subject(action)?;
         let action = to_value(action).map_err(|error| Failure::internal(format!("cannot encode an entry: {error}")))?;
         let bytes = action.to_string().len();
         let proposal =
@@ -430,4 +443,17 @@ pub(super) fn check_size(value: &Value) -> Result<(), Failure> {
         return Err(Failure::invalid(format!("a spec of {bytes} bytes is too large; the limit is {most} bytes")));
     }
     Ok(())
+}
+
+/// Returns the object of an action.
+fn subject(action: &Action) -> Result<(Kind, Uid), Failure> {
+    Ok(match action {
+        Action::Create { kind, uid, .. }
+        | Action::Update { kind, uid, .. }
+        | Action::Rename { kind, uid, .. }
+        | Action::Delete { kind, uid, .. }
+        | Action::Note { kind, uid, .. } => (*kind, *uid),
+        Action::Move { system, .. } | Action::Power { system, .. } => (Kind::System, *system),
+        _ => return Err(Failure::internal("this method accepts changes of declared objects only")),
+    })
 }

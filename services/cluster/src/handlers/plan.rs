@@ -1,12 +1,15 @@
-//! Handler that plans changes: it makes the checks of the real calls, and proposes nothing.
+//! Plans of changes of declared objects: of one call, and of a list whose changes depend on each other.
 
+use super::objects::WriteOutcome;
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::{Method, cluster, plan::Plan};
 use std::sync::Arc;
 
 use acp_base::{Failure, listed};
 use acp_client::{FieldChange, diff};
 use acp_core_cdb::{Key, Preview, Record, Spec, State, check_spec_keys};
 use acp_io_daemon::{Call, Caller};
-use acp_wire_api::cluster::{ObjectPlan, Plan, PlanAction, PlanReply, PlanStep, PlannedChange};
+use acp_wire_api::cluster::{ObjectPlan, PlanAction, PlanReply, PlanStep, PlannedChange};
 use acp_wire_model::{
     Kind,
     entry::Action,
@@ -29,7 +32,7 @@ const STEPS_MAX: usize = 1_000;
 /// Maximum number of users that a plan names.
 const USERS_SHOWN_MAX: usize = 20;
 
-pub(super) async fn plan(app: Arc<App>, call: Call<Plan>) -> Result<PlanReply, Failure> {
+pub(super) async fn plan(app: Arc<App>, call: Call<cluster::Plan>) -> Result<PlanReply, Failure> {
     let mut steps = call.request.steps.clone();
     if steps.len() > STEPS_MAX {
         let found = steps.len();
@@ -41,20 +44,24 @@ pub(super) async fn plan(app: Arc<App>, call: Call<Plan>) -> Result<PlanReply, F
         all => failure.context(format!("{} {}", all[at].kind, all[at].name)),
     };
     for (at, step) in steps.iter_mut().enumerate() {
-        prepare(&call.caller, step).map_err(|failure| about(at, failure))?;
+        check_step(&call.caller, step).map_err(|failure| about(at, failure))?;
     }
     app.reach(Some(app.hubs.read_index().await?)).await?;
     let previews = app.database.look(move |state| state.plan(&steps)).await?;
     let previews = previews.map_err(|(at, refusal)| about(at, refusal.into()))?;
     let mut plans = Vec::new();
     for (at, (step, preview)) in call.request.steps.iter().zip(previews).enumerate() {
-        plans.push(app.describe_plan(&call.caller, step, preview).await.map_err(|failure| about(at, failure))?);
+        // Placement only knows the objects that exist.
+        let can_place =
+            plans.iter().all(|earlier: &ObjectPlan| earlier.kind == Kind::System || earlier.changes.is_empty());
+        let planned = app.plan_step(&call.caller, step, preview, can_place).await;
+        plans.push(planned.map_err(|failure| about(at, failure))?);
     }
     Ok(PlanReply { plans })
 }
 
 /// Checks the permission and the keys of a step, and gives a new repository its key.
-fn prepare(caller: &Caller, step: &mut PlanStep) -> Result<(), Failure> {
+fn check_step(caller: &Caller, step: &mut PlanStep) -> Result<(), Failure> {
     check_declares(caller, step.kind)?;
     let Some(spec) = &mut step.spec else { return Ok(()) };
     check_spec_keys(step.kind, spec)?;
@@ -65,47 +72,102 @@ fn prepare(caller: &Caller, step: &mut PlanStep) -> Result<(), Failure> {
 }
 
 impl App {
-    /// Makes the checks that need more than the log, and describes the result of a step.
-    async fn describe_plan(&self, caller: &Caller, step: &PlanStep, preview: Preview) -> Result<ObjectPlan, Failure> {
+    /// Checks an action. Its commit proposes it, and builds the reply from the result.
+    pub(super) async fn prepare<M: Method>(
+        self: Arc<Self>,
+        call: Call<M>,
+        action: Action,
+        reply: impl FnOnce(&Caller, WriteOutcome) -> M::Reply + Send + 'static,
+    ) -> Result<PreparedCall<M::Reply>, Failure> {
+        let unchanged = self.check_action(&call.caller, &action).await?;
+        let plan = if call.context.is_plan { self.plan_action(action.clone()).await? } else { Plan::default() };
+        Ok(PreparedCall::new(plan, async move {
+            let written = match unchanged {
+                Some(unchanged) => unchanged,
+                None => self.commit(&call, &action).await?,
+            };
+            Ok(reply(&call.caller, written))
+        }))
+    }
+
+    /// Runs the rules of the log for an action, and describes its result.
+    async fn plan_action(&self, action: Action) -> Result<Plan, Failure> {
+        self.reach(Some(self.hubs.read_index().await?)).await?;
+        let Some(preview) = self.database.look(move |state| state.preview(&action)).await?? else {
+            return Ok(Plan::default());
+        };
+        Ok(Plan { changes: vec![self.describe(preview).await?], ..Plan::default() })
+    }
+
+    async fn runs(&self, before: Option<&Arc<Record>>) -> bool {
+        let Some(old) = before.filter(|old| old.kind == Kind::System) else { return false };
+        self.database.get(old.kind, Key::Uid(old.uid)).await.is_ok_and(|found| is_running(&found.view))
+    }
+
+    /// Makes the checks of a step that need more than the log, and describes its result.
+    async fn plan_step(
+        &self,
+        caller: &Caller,
+        step: &PlanStep,
+        preview: Preview,
+        can_place: bool,
+    ) -> Result<ObjectPlan, Failure> {
         keeps_nodes(&preview.action)?;
         if is_writer(caller) {
             let asked = preview.clone();
             self.database.look(move |state| state.check_writer_preview(&asked)).await??;
         }
-        let (kind, Preview { action, before, after }) = (step.kind, preview);
-        let runs = match &before {
-            Some(old) if kind == Kind::System => {
-                self.database.get(kind, Key::Uid(old.uid)).await.is_ok_and(|found| is_running(&found.view))
-            }
-            _ => false,
-        };
+        let (kind, Preview { action, before, after }) = (step.kind, &preview);
         if is_limited(caller) {
             self.writer_limits.check(before.as_ref().map(|old| &old.spec), after.as_ref().map(|new| &new.spec))?;
         }
-        self.check_mapping(&action).await?;
-        let mut spec = after.as_ref().map(|after| Value::clone(&after.value));
-        match (&action, &mut spec) {
-            (Action::Create { .. }, Some(spec)) => self.check_new(step, spec).await?,
+        self.check_mapping(action).await?;
+        let asked = step.spec.as_ref().filter(|asked| kind == Kind::System && asked["node"].is_null());
+        let placed = asked.filter(|_| step.action == PlanAction::Create && !self.peers.borrow().is_alone());
+        match (action, after) {
+            (Action::Create { .. }, Some(after)) => {
+                let mut spec = Value::clone(&after.value);
+                if placed.is_some() {
+                    spec.as_object_mut().map(|fields| fields.remove("node"));
+                }
+                self.check_new(kind, &spec).await?;
+            }
             (Action::Update { uid, patch, .. }, _) => {
                 self.check_patch(caller, kind, *uid, patch).await?;
                 self.keeps_boot_disk(*uid, patch).await?;
             }
-            (Action::Delete { .. }, _) if runs && !step.force => {
+            (Action::Delete { .. }, _) if !step.force && self.runs(before.as_ref()).await => {
                 let name = &step.name;
                 let text = format!("cannot delete system {name}: it is running; stop it: acpctl system stop {name}");
                 return Err(Failure::precondition(text));
             }
             _ => {}
         }
-        let Some(mut spec) = spec else {
+        if let Some(asked) = placed.filter(|_| can_place) {
+            self.placer.place(&step.name, asked).await?;
+        }
+        let mut plan = ObjectPlan { action: step.action, ..self.describe(preview).await? };
+        if placed.is_some() {
+            remove_node(&mut plan);
+        }
+        Ok(plan)
+    }
+
+    /// Describes the result of a change.
+    async fn describe(&self, Preview { action, before, after }: Preview) -> Result<ObjectPlan, Failure> {
+        let object = before.as_ref().or(after.as_ref()).ok_or_else(|| Failure::internal("a change has no object"))?;
+        let (kind, name, runs) = (object.kind, object.name.clone(), self.runs(before.as_ref()).await);
+        let action = match action {
+            Action::Create { .. } => PlanAction::Create,
+            Action::Rename { .. } => PlanAction::Rename,
+            Action::Delete { .. } => PlanAction::Delete,
+            _ => PlanAction::Update,
+        };
+        let Some(mut spec) = after.as_ref().map(|after| Value::clone(&after.value)) else {
             let data_loss =
                 KindInfo::of(kind).map(|about| about.data_loss.to_owned()).filter(|data_loss| !data_loss.is_empty());
-            return Ok(ObjectPlan {
-                after: None,
-                changes: vec![],
-                restart: vec![],
-                data_loss: Vec::from_iter(data_loss),
-            });
+            let data_loss = Vec::from_iter(data_loss);
+            return Ok(ObjectPlan { kind, name, action, after: None, changes: vec![], restart: vec![], data_loss });
         };
         let mut changes =
             changes(kind, before.as_ref().map_or_else(|| json!({}), |old| Value::clone(&old.value)), &spec);
@@ -120,22 +182,29 @@ impl App {
             data_loss.extend(self.database.look(move |state| unlinked(state, &old, &new)).await?);
         }
         conceal(kind, &mut spec);
-        Ok(ObjectPlan { after: Some(spec), changes, restart, data_loss })
+        Ok(ObjectPlan { kind, name, action, after: Some(spec), changes, restart, data_loss })
     }
 
-    /// Checks a new object. Removes the node from the spec of a system that placement will find one for.
-    async fn check_new(&self, step: &PlanStep, spec: &mut Value) -> Result<(), Failure> {
-        let is_placed = step.kind == Kind::System && step.spec.as_ref().is_none_or(|asked| asked["node"].is_null());
-        if is_placed && !self.peers.borrow().is_alone() {
-            spec.as_object_mut().map(|fields| fields.remove("node"));
-        }
+    /// Checks a new object.
+    async fn check_new(&self, kind: Kind, spec: &Value) -> Result<(), Failure> {
         check_size(spec)?;
-        self.check_only(step.kind, spec).await?;
-        check_conditions(step.kind, spec)?;
-        check_first_boot(step.kind, spec)?;
-        check_time_zone(step.kind, spec)?;
-        self.check_host(step.kind, spec).await.map(drop)
+        self.check_only(kind, spec).await?;
+        check_conditions(kind, spec)?;
+        check_first_boot(kind, spec)?;
+        check_time_zone(kind, spec)?;
+        self.check_host(kind, spec).await.map(drop)
     }
+}
+
+/// Removes the node from the plan of a new system, because placement may choose another one for the real call.
+pub(super) fn without_node(mut plan: Plan) -> Plan {
+    plan.changes.iter_mut().for_each(remove_node);
+    plan
+}
+
+fn remove_node(plan: &mut ObjectPlan) {
+    plan.after.as_mut().and_then(Value::as_object_mut).map(|fields| fields.remove("node"));
+    plan.changes.retain(|change| change.path != "node");
 }
 
 fn system(record: &Record) -> Option<&SystemSpec> {

@@ -1,5 +1,7 @@
 //! Handlers that change the runtime state of systems.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
 use std::sync::Arc;
 
 use acp_base::Failure;
@@ -18,10 +20,19 @@ use serde_json::{Value, json};
 
 use super::App;
 
-pub(super) async fn request_power(app: Arc<App>, call: Call<RequestPower>) -> Result<Power, Failure> {
+pub(super) async fn request_power(app: Arc<App>, call: Call<RequestPower>) -> Result<PreparedCall<Power>, Failure> {
     let system = app.database.get(Kind::System, Key::Name(call.request.name.clone())).await?.view.uid;
-    let written = app.propose(&call, &Action::Power { system, intent: call.request.intent, report: None }).await?;
-    written.power.ok_or_else(|| Failure::not_found("the system was deleted meanwhile"))
+    let action = Action::Power { system, intent: call.request.intent, report: None };
+    app.check_action(&call.caller, &action).await?;
+    Ok(PreparedCall::new(
+        Plan::effect("the log records the request, and the node of the system follows it"),
+        async move {
+            app.commit(&call, &action)
+                .await?
+                .power
+                .ok_or_else(|| Failure::not_found("the system was deleted meanwhile"))
+        },
+    ))
 }
 
 pub(super) async fn report_power(app: Arc<App>, call: Call<ReportPower>) -> Result<Empty, Failure> {
@@ -31,7 +42,10 @@ pub(super) async fn report_power(app: Arc<App>, call: Call<ReportPower>) -> Resu
     app.propose(&call, &action).await.map(|_written| Empty {})
 }
 
-pub(super) async fn forget_stale_copy(app: Arc<App>, call: Call<ForgetStaleCopy>) -> Result<Empty, Failure> {
+pub(super) async fn forget_stale_copy(
+    app: Arc<App>,
+    call: Call<ForgetStaleCopy>,
+) -> Result<PreparedCall<Empty>, Failure> {
     let ForgetStaleCopyRequest { name, disk } = &call.request;
     app.reach(Some(app.hubs.read_index().await?)).await?;
     let system = app.database.get(Kind::System, Key::Name(name.to_string())).await?.view;
@@ -43,7 +57,7 @@ pub(super) async fn forget_stale_copy(app: Arc<App>, call: Call<ForgetStaleCopy>
     let runtime = Some(json!({ "stale_copies": { disk.as_str(): null } }));
     let (uid, if_version) = (system.uid, Some(system.version()));
     let action = Action::Update { kind: Kind::System, uid, patch: json!({}), runtime, if_version };
-    app.propose(&call, &action).await.map(|_written| Empty {})
+    app.prepare(call, action, |_caller, _written| Empty {}).await
 }
 
 /// Rejects a patch of the runtime state that this caller may not write.

@@ -1,5 +1,6 @@
 //! Hides secrets in specs from callers who may not see them, and decides who may change which kind of object.
 
+use acp_wire_api::delegation::DELEGABLE_KINDS;
 use std::sync::Arc;
 
 use acp_base::{Code, Failure};
@@ -22,7 +23,7 @@ impl Viewer {
             // A restored system needs them.
             || (kind == Kind::System && self.0.daemon() == Some("backup"))
             || self.0.daemon() == kind.owner()
-            || is_admin(&self.0)
+            || (is_admin(&self.0) && is_reachable(&self.0, kind))
     }
 
     /// Returns the object as this caller may see it.
@@ -51,10 +52,18 @@ fn is_admin(caller: &Caller) -> bool {
     caller.check("this", Access { scope: Scope::Admin, callers: &[] }).is_ok()
 }
 
+/// Returns whether a kind is open to this caller at all. Jobs only reach the delegable kinds.
+fn is_reachable(caller: &Caller, kind: Kind) -> bool {
+    !caller.is_delegated() || DELEGABLE_KINDS.contains(&kind)
+}
+
 /// Rejects a caller who may not declare objects of this kind.
 pub(crate) fn check_declares(caller: &Caller, kind: Kind) -> Result<(), Failure> {
     if kind == Kind::Upgrade {
         return Err(Failure::invalid("an upgrade cannot be changed directly; see: acpctl upgrade --help"));
+    }
+    if !is_reachable(caller, kind) {
+        return Err(Failure::new(Code::PermissionDenied, format!("a job may not change {kind} objects")));
     }
     let Some(daemon) = caller.daemon() else {
         let access = Access { scope: if kind.is_admins() { Scope::Admin } else { Scope::Write }, callers: &[] };

@@ -1,16 +1,17 @@
 //! Handlers that plan, start and change rolling upgrades, and that transfer their packages.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
 use std::sync::Arc;
 
 use acp_base::{Code, Failure};
-use acp_core_maintenance::upgrade::{self, Plan, may_start};
+use acp_core_maintenance::upgrade::{self, may_start};
 use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::{
     Empty, Method,
     cluster::{
-        AbortUpgrade, PackagePart, PauseUpgrade, PlanUpgrade, PlannedUpgrade, PrepareUpgrade, ReadPackage,
-        ResumeUpgrade, RollBackUpgrade, SkipUpgradeNode, StartUpgrade, UpgradeReply, UploadPackage,
-        UploadPackageRequest,
+        AbortUpgrade, PackagePart, PauseUpgrade, PlannedUpgrade, PrepareUpgrade, ReadPackage, ResumeUpgrade,
+        RollBackUpgrade, SkipUpgradeNode, StartUpgrade, UpgradeReply, UploadPackage, UploadPackageRequest,
     },
     framework::HostPackages,
 };
@@ -19,26 +20,23 @@ use acp_wire_model::upgrade::{UpgradeNodeState, UpgradeSpec};
 use super::{App, maintenance::despite_conflicts};
 use crate::upgrade::{Upgrader, read};
 
-pub(super) async fn plan(app: Arc<App>, call: Call<PlanUpgrade>) -> Result<PlannedUpgrade, Failure> {
-    app.may_start_upgrade().await?;
-    let by = app.actor(&call.caller, &call.context);
-    let Plan { upgrade, effects, obstacles } = app.upgrader().plan(&call.request, &by).await?;
-    Ok(PlannedUpgrade { upgrade, effects, obstacles })
-}
+type PreparedUpgrade = Result<PreparedCall<UpgradeReply>, Failure>;
 
-pub(super) async fn start(app: Arc<App>, call: Call<StartUpgrade>) -> Result<UpgradeReply, Failure> {
+pub(super) async fn start(app: Arc<App>, call: Call<StartUpgrade>) -> PreparedUpgrade {
     app.may_start_upgrade().await?;
     let by = app.actor(&call.caller, &call.context);
-    let Plan { upgrade, obstacles, .. } = app.upgrader().plan(&call.request, &by).await?;
-    if !obstacles.is_empty() {
-        let (title, obstacles) = (upgrade.work.title(), obstacles.join("\n  "));
-        return Err(Failure::precondition(format!("cannot start the {title}:\n  {obstacles}")));
-    }
+    let planned = app.upgrader().plan(&call.request, &by).await?;
+    let details = PlannedUpgrade { upgrade: planned.upgrade, effects: planned.effects, obstacles: planned.obstacles };
+    let PlannedUpgrade { upgrade, effects, mut obstacles } = details.clone();
     // The last upgrade is kept, so that it can still be rolled back.
-    if upgrade.nodes_in(UpgradeNodeState::Waiting).is_empty() {
-        return Err(Failure::precondition("there is nothing to do: all nodes are up to date"));
+    if obstacles.is_empty() && upgrade.nodes_in(UpgradeNodeState::Waiting).is_empty() {
+        obstacles.push("there is nothing to do: all nodes are up to date".to_owned());
     }
-    app.write_upgrade(&by, |last| {
+    let plan = Plan { effects, obstacles, ..Plan::default() }.with_details::<StartUpgrade>(&details);
+    let plan = plan.check(|all| {
+        Failure::precondition(format!("cannot start the {}:\n  {}", upgrade.work.title(), all.join("\n  ")))
+    })?;
+    app.write_upgrade(plan, by, move |last| {
         last.map_or(Ok(()), may_start)?;
         let earlier_version = last.and_then(UpgradeSpec::reversible_version).filter(|_| upgrade.work.version.is_none());
         Ok(UpgradeSpec { earlier_version: earlier_version.cloned(), ..upgrade.clone() })
@@ -46,25 +44,27 @@ pub(super) async fn start(app: Arc<App>, call: Call<StartUpgrade>) -> Result<Upg
     .await
 }
 
-pub(super) async fn pause(app: Arc<App>, call: Call<PauseUpgrade>) -> Result<UpgradeReply, Failure> {
-    app.change_upgrade(&call, upgrade::pause).await
+pub(super) async fn pause(app: Arc<App>, call: Call<PauseUpgrade>) -> PreparedUpgrade {
+    app.change_upgrade(&call, "the upgrade pauses after the current node", upgrade::pause).await
 }
 
-pub(super) async fn resume(app: Arc<App>, call: Call<ResumeUpgrade>) -> Result<UpgradeReply, Failure> {
-    app.change_upgrade(&call, |spec, _by| upgrade::resume(spec)).await
+pub(super) async fn resume(app: Arc<App>, call: Call<ResumeUpgrade>) -> PreparedUpgrade {
+    app.change_upgrade(&call, "the upgrade continues", |spec, _by| upgrade::resume(spec)).await
 }
 
-pub(super) async fn abort(app: Arc<App>, call: Call<AbortUpgrade>) -> Result<UpgradeReply, Failure> {
-    app.change_upgrade(&call, |spec, _by| upgrade::abort(spec)).await
+pub(super) async fn abort(app: Arc<App>, call: Call<AbortUpgrade>) -> PreparedUpgrade {
+    app.change_upgrade(&call, "the upgrade ends after the current node", |spec, _by| upgrade::abort(spec)).await
 }
 
-pub(super) async fn back(app: Arc<App>, call: Call<RollBackUpgrade>) -> Result<UpgradeReply, Failure> {
-    app.change_upgrade(&call, |spec, by| upgrade::back(spec, by, wall_now())).await
+pub(super) async fn back(app: Arc<App>, call: Call<RollBackUpgrade>) -> PreparedUpgrade {
+    let effect = "the upgraded nodes install the previous version, one after the other";
+    app.change_upgrade(&call, effect, |spec, by| upgrade::back(spec, by, wall_now())).await
 }
 
-pub(super) async fn skip(app: Arc<App>, call: Call<SkipUpgradeNode>) -> Result<UpgradeReply, Failure> {
+pub(super) async fn skip(app: Arc<App>, call: Call<SkipUpgradeNode>) -> PreparedUpgrade {
     let node = app.maintainer.specs.find(&call.request.name).await?;
-    app.change_upgrade(&call, |spec, _by| upgrade::skip(spec, &node.name, node.is_online)).await
+    let effect = format!("the upgrade leaves out node {}", node.name);
+    app.change_upgrade(&call, &effect, move |spec, _by| upgrade::skip(spec, &node.name, node.is_online)).await
 }
 
 pub(super) async fn prepare(app: Arc<App>, call: Call<PrepareUpgrade>) -> Result<HostPackages, Failure> {
@@ -96,29 +96,34 @@ impl App {
         self.database.look(read).await?.map_or(Ok(()), |last| may_start(&last.spec))
     }
 
-    /// Changes the existing upgrade. `change` also gets the name of the caller.
+    /// Prepares a change of the existing upgrade. `change` also gets the name of the caller.
     async fn change_upgrade<M: Method>(
-        &self,
+        self: Arc<Self>,
         call: &Call<M>,
-        change: impl Fn(&UpgradeSpec, &str) -> Result<UpgradeSpec, Failure> + Sync,
-    ) -> Result<UpgradeReply, Failure> {
+        effect: &str,
+        change: impl Fn(&UpgradeSpec, &str) -> Result<UpgradeSpec, Failure> + Send + Sync + 'static,
+    ) -> PreparedUpgrade {
         let by = self.actor(&call.caller, &call.context);
         let none = || Failure::not_found("no upgrade has been started; see: acpctl upgrade plan");
-        self.write_upgrade(&by, |last| change(last.ok_or_else(none)?, &by)).await
+        self.write_upgrade(Plan::effect(effect), by.clone(), move |last| change(last.ok_or_else(none)?, &by)).await
     }
 
     async fn write_upgrade(
-        &self,
-        by: &str,
-        change: impl Fn(Option<&UpgradeSpec>) -> Result<UpgradeSpec, Failure> + Sync,
-    ) -> Result<UpgradeReply, Failure> {
+        self: Arc<Self>,
+        plan: Plan,
+        by: String,
+        change: impl Fn(Option<&UpgradeSpec>) -> Result<UpgradeSpec, Failure> + Send + Sync + 'static,
+    ) -> PreparedUpgrade {
         self.reach(Some(self.hubs.read_index().await?)).await?;
-        despite_conflicts(|| async {
-            let last = self.database.look(read).await?;
-            let upgrade = change(last.as_ref().map(|last| &last.spec))?;
-            let version = self.upgrader().write(last.as_ref(), &upgrade, by.to_owned()).await?;
-            Ok(UpgradeReply { version, upgrade })
-        })
-        .await
+        change(self.database.look(read).await?.as_ref().map(|last| &last.spec))?;
+        Ok(PreparedCall::new(plan, async move {
+            despite_conflicts(|| async {
+                let last = self.database.look(read).await?;
+                let upgrade = change(last.as_ref().map(|last| &last.spec))?;
+                let version = self.upgrader().write(last.as_ref(), &upgrade, by.clone()).await?;
+                Ok(UpgradeReply { version, upgrade })
+            })
+            .await
+        }))
     }
 }

@@ -15,7 +15,7 @@ use acp_core_placement::{System, View, turn};
 use acp_io_rpc::until;
 use acp_wire_api::{
     cluster::{Drain, PlannedMove, RemainingSystem},
-    hypervisor::{MoveSystem, MoveSystemRequest, PlanMove},
+    hypervisor::{CheckMove, MoveSystem, MoveSystemRequest},
     jobs::StartedJob,
 };
 use acp_wire_model::{
@@ -253,7 +253,7 @@ impl Maintainer {
                 continue;
             }
             let request = MoveSystemRequest { name: system.name.clone(), to: node.clone(), reason: None };
-            match self.hypervisor().deadline(PLAN_LIMIT).call::<PlanMove>(request).await {
+            match self.hypervisor().deadline(PLAN_LIMIT).call::<CheckMove>(request).await {
                 Ok(plan) if plan.obstacles.is_empty() => return Ok(node),
                 Ok(plan) => reasons.extend(plan.obstacles),
                 // The system is busy. This is the same for every target.
@@ -263,7 +263,7 @@ impl Maintainer {
         }
         // A migration that is already running may be the reason why no node has room. Only the hypervisor knows of it.
         let request = MoveSystemRequest { name: system.name.clone(), to: here, reason: None };
-        if let Err(failure) = self.hypervisor().deadline(PLAN_LIMIT).call::<PlanMove>(request).await
+        if let Err(failure) = self.hypervisor().deadline(PLAN_LIMIT).call::<CheckMove>(request).await
             && failure.busy_with.as_deref() == Some(MIGRATION)
         {
             return Err(failure);

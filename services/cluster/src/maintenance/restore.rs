@@ -12,7 +12,7 @@ use acp_io_daemon::wall_now;
 use acp_io_rpc::until;
 use acp_wire_api::{
     cluster::{RestoreSystem, RestoreSystemRequest},
-    hypervisor::{MoveSystem, MoveSystemRequest, PlanMove, ShutdownSystem, ShutdownSystemRequest, StartSystem},
+    hypervisor::{CheckMove, MoveSystem, MoveSystemRequest, ShutdownSystem, ShutdownSystemRequest, StartSystem},
 };
 use acp_wire_model::{
     Kind,
@@ -127,7 +127,7 @@ impl Maintainer {
         let reason = Some(format!("the {} of node {} is over", ending.action.word(), node.name));
         let request = MoveSystemRequest { name, to: node.name, reason };
         let depart = || async {
-            let obstacles = self.hypervisor().call::<PlanMove>(request.clone()).await?.obstacles;
+            let obstacles = self.hypervisor().call::<CheckMove>(request.clone()).await?.obstacles;
             if !obstacles.is_empty() {
                 return Err(Failure::precondition(obstacles.join("; ")));
             }

@@ -27,6 +27,9 @@ pub(crate) async fn acting(node: &Node, scope: Scope) -> Conversation {
         user: None,
         session: None,
         from: None,
+        handle: None,
+        is_delegated: false,
+        job: None,
     };
     conversation.call::<ActFor>(&ActForRequest { principal }, CallContext::default()).await.expect("root may");
     conversation

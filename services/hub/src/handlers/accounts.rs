@@ -18,7 +18,7 @@ pub(super) async fn access_list(app: Arc<App>, _call: Call<api::GetAccessList>) 
         true => String::new(),
         false => to_hex(app.session_authority().await?.certificate()),
     };
-    Ok(api::AccessList { keys, users, authority })
+    Ok(api::AccessList { keys, users, delegations: app.replica.read(|state| state.members().delegations()), authority })
 }
 
 pub(super) async fn list(app: Arc<App>, call: Call<api::ListAccounts>) -> Result<api::ListAccountsReply, Failure> {

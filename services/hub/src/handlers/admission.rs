@@ -62,6 +62,7 @@ pub(super) async fn plan(app: Arc<App>, call: Call<api::PlanJoin>) -> Result<api
         cluster: directory.cluster.clone(),
         nodes: u64::try_from(directory.nodes.len()).unwrap_or(u64::MAX),
         obstacles: plan.obstacles.iter().map(ToString::to_string).collect(),
+        code: plan.obstacles.first().map(|obstacle| obstacle.code().name().to_owned()),
         root_key: plan.root_key,
     })
 }

@@ -1,5 +1,6 @@
 //! Handlers with which operators change members and roles.
 
+use acp_io_daemon::PreparedCall;
 use std::{
     net::{IpAddr, SocketAddr},
     sync::Arc,
@@ -14,16 +15,18 @@ use acp_wire_model::Kind;
 use super::App;
 use crate::error::rejected;
 
-pub(super) async fn rename(app: Arc<App>, call: Call<api::Rename>) -> Result<Empty, Failure> {
+pub(super) async fn rename(app: Arc<App>, call: Call<api::Rename>) -> Result<PreparedCall<Empty>, Failure> {
+    let effect = format!("node {} is renamed to {}", call.request.name, call.request.to);
     let node = match app.snapshot().state.founded() {
         Some(_) => app.named(&call.request.name)?,
         None => app.alone(&call.request.name)?,
     };
     let command = Command::Rename { node, to: call.request.to };
-    app.command(command, &call.caller, &call.context).await.map(|_snapshot| Empty {})
+    app.prepare(command, effect, call.caller, call.context).await
 }
 
-pub(super) async fn readdress(app: Arc<App>, call: Call<api::Readdress>) -> Result<Empty, Failure> {
+pub(super) async fn readdress(app: Arc<App>, call: Call<api::Readdress>) -> Result<PreparedCall<Empty>, Failure> {
+    let effect = format!("the node gets the address {}", call.request.address);
     let api::ReaddressRequest { name, address } = call.request;
     let node = match &name {
         Some(name) => app.may_readdress(app.named(name)?, &call.caller)?,
@@ -33,32 +36,39 @@ pub(super) async fn readdress(app: Arc<App>, call: Call<api::Readdress>) -> Resu
     let address = address.parse().or_else(bare).map_err(|_no_address| {
         Failure::invalid(format!("address: {address:?} is not an IP address, with or without a port"))
     })?;
-    app.command(Command::Readdress { node, address }, &call.caller, &call.context).await.map(|_snapshot| Empty {})
+    app.prepare(Command::Readdress { node, address }, effect, call.caller, call.context).await
 }
 
-pub(super) async fn assign_domain(app: Arc<App>, call: Call<api::AssignDomain>) -> Result<Empty, Failure> {
+pub(super) async fn assign_domain(
+    app: Arc<App>,
+    call: Call<api::AssignDomain>,
+) -> Result<PreparedCall<Empty>, Failure> {
+    let effect = format!("node {} is assigned to domain {}", call.request.name, call.request.domain);
     let command = Command::AssignDomain { node: app.named(&call.request.name)?, domain: call.request.domain };
-    app.command(command, &call.caller, &call.context).await.map(|_snapshot| Empty {})
+    app.prepare(command, effect, call.caller, call.context).await
 }
 
-pub(super) async fn park(app: Arc<App>, call: Call<api::Park>) -> Result<Empty, Failure> {
+pub(super) async fn park(app: Arc<App>, call: Call<api::Park>) -> Result<PreparedCall<Empty>, Failure> {
+    let effect = format!("node {} is parked", call.request.name);
     let node = app.named(&call.request.name)?;
-    app.command(Command::Park { node }, &call.caller, &call.context).await.map(|_snapshot| Empty {})
+    app.prepare(Command::Park { node }, effect, call.caller, call.context).await
 }
 
-pub(super) async fn unpark(app: Arc<App>, call: Call<api::Unpark>) -> Result<Empty, Failure> {
+pub(super) async fn unpark(app: Arc<App>, call: Call<api::Unpark>) -> Result<PreparedCall<Empty>, Failure> {
+    let effect = format!("node {} is no longer parked", call.request.name);
     let node = app.named(&call.request.name)?;
-    app.command(Command::Unpark { node }, &call.caller, &call.context).await.map(|_snapshot| Empty {})
+    app.prepare(Command::Unpark { node }, effect, call.caller, call.context).await
 }
 
 pub(super) async fn list_roles(app: Arc<App>, _call: Call<api::ListRoles>) -> Result<api::ListRolesReply, Failure> {
     Ok(api::ListRolesReply { roles: app.snapshot().directory()?.roles.clone() })
 }
 
-pub(super) async fn set_role(app: Arc<App>, call: Call<api::SetRole>) -> Result<Empty, Failure> {
+pub(super) async fn set_role(app: Arc<App>, call: Call<api::SetRole>) -> Result<PreparedCall<Empty>, Failure> {
+    let effect = format!("role {} is changed", call.request.name);
     let api::RoleRequest { name, units, nodes, requires, bootstrap } = call.request;
     let command = Command::SetRole { name, units, nodes, requires, bootstrap };
-    app.command(command, &call.caller, &call.context).await.map(|_snapshot| Empty {})
+    app.prepare(command, effect, call.caller, call.context).await
 }
 
 impl App {

@@ -1,5 +1,7 @@
 //! Handlers for the status of the hub, and for nodes that leave or are removed.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
 use std::sync::Arc;
 
 use acp_base::{Failure, Name, listed};
@@ -10,7 +12,6 @@ use acp_wire_api::{Empty, hub as api};
 use acp_wire_model::{Kind, entry::NodeVerdict};
 
 use super::{App, node_list::LIST_LIMIT};
-use crate::error::rejected;
 
 /// Maximum number of systems named when they prevent the removal of a node.
 const NAMED_MAX: usize = 8;
@@ -39,20 +40,36 @@ pub(super) async fn status(app: Arc<App>, _call: Call<api::GetStatus>) -> Result
     })
 }
 
-pub(super) async fn remove(app: Arc<App>, call: Call<api::RemoveNode>) -> Result<Empty, Failure> {
-    let name = call.request.name;
-    if let Some(reason) = app.replica.read(|state| keeps(state, &name)) {
-        return Err(Failure::precondition(format!("cannot remove node {name}: {reason}")));
+pub(super) async fn remove(app: Arc<App>, call: Call<api::RemoveNode>) -> Result<PreparedCall<Empty>, Failure> {
+    let (name, command) = (call.request.name.clone(), Command::Remove { name: call.request.name });
+    let (own, obstacle) = app.replica.read(|state| (only_on(state, &name), keeps(state, &name)));
+    let mut effects = vec![format!("the certificate of node {name} is revoked on all nodes")];
+    effects.extend(
+        own.iter()
+            .map(|(kind, name)| format!("{kind} {name} is removed from the cluster too; running guests continue")),
+    );
+    if own.iter().any(|(kind, _name)| *kind == Kind::System) {
+        effects.push(
+            "to keep a system, move it first, or restore it: acpctl backup restore REPOSITORY/SYSTEM --on NODE"
+                .to_owned(),
+        );
     }
-    let own = app.replica.read(|state| only_on(state, &name));
-    let command = Command::Remove { name: name.clone() };
-    app.command(command, &call.caller, &call.context).await?;
-    if !own.is_empty() {
-        // The only place that still names the disks of a failed node, for whoever repairs it later.
-        let objects: Vec<String> = own.iter().map(|(kind, name)| format!("{kind} {name}")).collect();
-        tracing::info!(node = %name, objects = objects.join(", "), "objects removed with their node");
+    if app.snapshot().state.members().values().any(|member| member.name == name && member.controller && !member.learner)
+    {
+        effects.push("another member becomes a voter instead, if there is one".to_owned());
     }
-    Ok(Empty {})
+    let plan = Plan { effects, obstacles: Vec::from_iter(obstacle), ..Plan::default() };
+    let plan = plan.check(|all| Failure::precondition(format!("cannot remove node {name}: {}", all.join("; "))))?;
+    app.check_for_plan(&command, &call.context).await?;
+    Ok(PreparedCall::new(plan, async move {
+        app.command(command, &call.caller, &call.context).await?;
+        if !own.is_empty() {
+            // The only place that still names the disks of a failed node, for whoever repairs it later.
+            let objects: Vec<String> = own.iter().map(|(kind, name)| format!("{kind} {name}")).collect();
+            tracing::info!(node = %name, objects = objects.join(", "), "objects removed with their node");
+        }
+        Ok(Empty {})
+    }))
 }
 
 /// Returns the objects that exist only on this node.
@@ -85,30 +102,6 @@ fn keeps(state: &State, name: &Name) -> Option<String> {
         "{listed} would be removed with it, although other nodes can run them: {vouch}assign each system to another \
          node first: acpctl system set NAME --on NODE"
     ))
-}
-
-pub(super) async fn plan_remove(app: Arc<App>, call: Call<api::PlanRemove>) -> Result<api::NodePlan, Failure> {
-    let (snapshot, name) = (app.snapshot(), call.request.name);
-    let uid = snapshot.state.member_named(&name).map_err(|rejection| rejected(&rejection))?;
-    let (own, kept) = app.replica.read(|state| (only_on(state, &name), keeps(state, &name)));
-    let mut effects = vec![format!("the certificate of node {name} is revoked on all nodes")];
-    effects.extend(
-        own.iter()
-            .map(|(kind, name)| format!("{kind} {name} is removed from the cluster too; running guests continue")),
-    );
-    if own.iter().any(|(kind, _name)| *kind == Kind::System) {
-        effects.push(
-            "to keep a system, move it first, or restore it: acpctl backup restore REPOSITORY/SYSTEM --on NODE"
-                .to_owned(),
-        );
-    }
-    if snapshot.state.members().get(&uid).is_some_and(|member| member.controller && !member.learner) {
-        effects.push("another member becomes a voter instead, if there is one".to_owned());
-    }
-    let mut after = snapshot.state.clone();
-    let decided = after.apply(Command::Remove { name }, acp_io_daemon::wall_now().0);
-    let obstacles = decided.err().map(|rejection| rejection.to_string()).into_iter().chain(kept).collect();
-    Ok(api::NodePlan { effects, obstacles })
 }
 
 pub(super) async fn leave(app: Arc<App>, call: Call<api::Leave>) -> Result<Empty, Failure> {

@@ -1,5 +1,6 @@
 //! Handlers for tokens and API keys. The secrets are created here, returned once, and stored as digests only.
 
+use acp_io_daemon::PreparedCall;
 use std::sync::Arc;
 
 use acp_base::{Failure, to_hex};
@@ -45,10 +46,9 @@ pub(super) async fn list_tokens(app: Arc<App>, _call: Call<api::ListTokens>) -> 
     Ok(api::ListTokensReply { tokens: snapshot.state.tokens(wall_now().0) })
 }
 
-pub(super) async fn revoke_token(app: Arc<App>, call: Call<api::RevokeToken>) -> Result<Empty, Failure> {
-    app.command(Command::RevokeToken { uid: call.request.uid }, &call.caller, &call.context)
-        .await
-        .map(|_snapshot| Empty {})
+pub(super) async fn revoke_token(app: Arc<App>, call: Call<api::RevokeToken>) -> Result<PreparedCall<Empty>, Failure> {
+    let effect = format!("token {} is revoked", call.request.uid);
+    app.prepare(Command::RevokeToken { uid: call.request.uid }, effect, call.caller, call.context).await
 }
 
 pub(super) async fn create_key(app: Arc<App>, call: Call<api::CreateKey>) -> Result<api::CreateKeyReply, Failure> {
@@ -73,14 +73,13 @@ pub(super) async fn list_keys(app: Arc<App>, call: Call<api::ListKeys>) -> Resul
     Ok(api::ListKeysReply { keys })
 }
 
-pub(super) async fn revoke_key(app: Arc<App>, call: Call<api::RevokeKey>) -> Result<Empty, Failure> {
+pub(super) async fn revoke_key(app: Arc<App>, call: Call<api::RevokeKey>) -> Result<PreparedCall<Empty>, Failure> {
+    let effect = format!("key {} is revoked, and its connections are closed", call.request.name);
     if let Some(user) = call.caller.limited_to(api::RevokeKey::NAME)? {
         let (name, keys) = (&call.request.name, app.newest(&call.context).await?.state.keys());
         if !keys.iter().any(|key| key.name == *name && key.owner == Some(user)) {
             return Err(Failure::not_found(format!("you have no API key {name:?}")));
         }
     }
-    app.command(Command::RevokeKey { name: call.request.name }, &call.caller, &call.context)
-        .await
-        .map(|_snapshot| Empty {})
+    app.prepare(Command::RevokeKey { name: call.request.name }, effect, call.caller, call.context).await
 }

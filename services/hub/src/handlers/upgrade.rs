@@ -7,6 +7,8 @@
 //! they can read it. A parked member with older programs stalls when it returns, reports this, and continues after an
 //! upgrade.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Failure, Name, Uid};
@@ -36,14 +38,24 @@ const TOLD_MAX: usize = 16;
 /// Level that a program reports, or the reason why it does not.
 type ReportedLevel = Result<u32, String>;
 
-pub(super) async fn plan(app: Arc<App>, call: Call<api::PlanUpgrade>) -> Result<api::UpgradePlan, Failure> {
+pub(super) async fn level(app: Arc<App>, call: Call<api::GetFeatureLevel>) -> Result<api::UpgradePlan, Failure> {
     app.newest(&call.context).await?;
     Ok(app.plan_upgrade().await)
 }
 
-pub(super) async fn upgrade(app: Arc<App>, call: Call<api::Upgrade>) -> Result<api::UpgradePlan, Failure> {
+pub(super) async fn upgrade(
+    app: Arc<App>,
+    call: Call<api::Upgrade>,
+) -> Result<PreparedCall<api::UpgradePlan>, Failure> {
     app.newest(&call.context).await?;
-    app.upgrade(&call.caller.actor(), &call.context).await
+    let mut plan = Plan::default();
+    // The commit asks the members itself, because they can change meanwhile.
+    if call.context.is_plan {
+        let found = app.plan_upgrade().await;
+        (plan.effects, plan.obstacles) = (found.effects.clone(), found.obstacles.clone());
+        plan = plan.with_details::<api::Upgrade>(&found);
+    }
+    Ok(PreparedCall::new(plan, async move { app.upgrade(&call.caller.actor(), &call.context).await }))
 }
 
 impl App {

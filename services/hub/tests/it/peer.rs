@@ -53,6 +53,9 @@ impl Peer {
             user: None,
             session: None,
             from: None,
+            handle: None,
+            is_delegated: false,
+            job: None,
         }
     }
 }
@@ -81,6 +84,9 @@ pub(crate) fn newcomer() -> Principal {
         user: None,
         session: None,
         from: None,
+        handle: None,
+        is_delegated: false,
+        job: None,
     }
 }
 
@@ -99,5 +105,8 @@ pub(crate) fn key(name: &str, scope: Scope) -> Principal {
         user: None,
         session: None,
         from: None,
+        handle: None,
+        is_delegated: false,
+        job: None,
     }
 }

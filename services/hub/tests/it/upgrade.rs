@@ -44,7 +44,7 @@ fn reader(folder: &Path) -> Context {
 async fn a_log_starts_with_the_latest_level() {
     let folder = directory();
     let node = Node::founded(folder.path()).await;
-    let plan = node.call::<api::PlanUpgrade>(Empty {}).await.expect("a plan");
+    let plan = node.call::<api::GetFeatureLevel>(Empty {}).await.expect("a plan");
     assert_eq!((plan.level, plan.to, plan.obstacles), (FEATURE_LEVEL, FEATURE_LEVEL, vec![]));
     let before = node.applied().await;
     assert_eq!(node.call::<api::Upgrade>(Empty {}).await.expect("so already").level, FEATURE_LEVEL);
@@ -59,12 +59,12 @@ async fn the_level_is_raised_on_request_if_all_members_support_it() {
     let refused = node.call::<api::Upgrade>(Empty {}).await.expect_err("the cluster service does not answer");
     assert_eq!(refused.code, Code::FailedPrecondition);
     assert!(refused.message.contains("cluster on node test does not report its feature level"), "{refused}");
-    let plan = node.call::<api::PlanUpgrade>(Empty {}).await.expect("a plan");
+    let plan = node.call::<api::GetFeatureLevel>(Empty {}).await.expect("a plan");
     assert_eq!((plan.level, plan.to, plan.obstacles.len()), (0, FEATURE_LEVEL, 1));
 
     let cluster = reader(folder.path());
     let ready = wait_for_async("nothing to stand against it", LIMIT, async || {
-        seen(node.call::<api::PlanUpgrade>(Empty {}).await.expect("a plan"), |plan| plan.obstacles.is_empty())
+        seen(node.call::<api::GetFeatureLevel>(Empty {}).await.expect("a plan"), |plan| plan.obstacles.is_empty())
     });
     let plan = ready.await.expect("both are asked");
     assert_eq!((plan.level, plan.to), (0, FEATURE_LEVEL), "it does not rise by itself");
@@ -82,11 +82,11 @@ async fn a_cluster_from_an_older_log_starts_with_the_latest_level() {
     let folder = directory();
     let node = of_level_0(folder.path()).await;
     let cluster = reader(folder.path());
-    let plan = node.call::<api::PlanUpgrade>(Empty {}).await.expect("a plan");
+    let plan = node.call::<api::GetFeatureLevel>(Empty {}).await.expect("a plan");
     assert_eq!(plan.level, 0);
     let genesis_cluster = node.init(&Peer::new("n1", 1)).await.expect("a cluster").directory.cluster.uid;
     assert_eq!(genesis_cluster, Uid::from_u128(7));
-    assert_eq!(node.call::<api::PlanUpgrade>(Empty {}).await.expect("a plan").level, FEATURE_LEVEL);
+    assert_eq!(node.call::<api::GetFeatureLevel>(Empty {}).await.expect("a plan").level, FEATURE_LEVEL);
     cluster.drain.cancel();
     node.stop().await;
 }

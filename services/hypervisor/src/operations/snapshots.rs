@@ -98,34 +98,16 @@ pub(crate) struct DiskChains {
 
 impl DiskChains {
     pub(crate) async fn perform(&self, deed: LayerOperation) -> Result<LayerOutcome, Failure> {
-        if self.disks.is_empty() {
-            return Err(Failure::precondition(format!("system {} has no disks", self.name)));
-        }
+        self.check_disks()?;
         match deed {
             LayerOperation::Take { snapshot, keep, memory, schedule } => {
-                if self.has(&snapshot).await? {
-                    let text = format!("snapshot {}/{snapshot} already exists: choose another name", self.name);
-                    return Err(Failure::new(Code::AlreadyExists, text));
-                }
+                self.check_take(&snapshot, memory).await?;
                 let label = Label { schedule, ..self.label(Some(snapshot), keep) };
                 if self.system.spec.copies_disks() {
                     return self.freeze_files(label).await.map(|()| LayerOutcome::default());
                 }
                 if !self.is_running {
                     return self.freeze(&label, None).await.map(|()| LayerOutcome::default());
-                }
-                if memory && !self.system.spec.shares.is_empty() {
-                    return Err(Failure::precondition(format!(
-                        "system {} has shares, and its open files there cannot be saved with its memory: leave out \
-                         --memory",
-                        self.name
-                    )));
-                }
-                if memory && !self.system.spec.devices.is_empty() {
-                    return Err(Failure::precondition(format!(
-                        "system {} has PCI or USB devices, whose state cannot be saved: leave out --memory",
-                        self.name
-                    )));
                 }
                 let machine = if memory { Some(self.running_machine().await?) } else { None };
                 self.freeze_or_merge(&label, machine.as_ref()).await.map(|()| LayerOutcome::default())
@@ -146,6 +128,36 @@ impl DiskChains {
                 self.revert(&snapshot, self.plan_revert(&snapshot, disk.as_ref(), no_memory).await?).await
             }
         }
+    }
+
+    pub(crate) fn check_disks(&self) -> Result<(), Failure> {
+        if self.disks.is_empty() {
+            Err(Failure::precondition(format!("system {} has no disks", self.name)))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks that a snapshot with this name can be taken. Changes nothing.
+    pub(crate) async fn check_take(&self, snapshot: &Name, memory: bool) -> Result<(), Failure> {
+        if self.has(snapshot).await? {
+            let text = format!("snapshot {}/{snapshot} already exists: choose another name", self.name);
+            return Err(Failure::new(Code::AlreadyExists, text));
+        }
+        if memory && !self.system.spec.shares.is_empty() {
+            return Err(Failure::precondition(format!(
+                "system {} has shares, and its open files there cannot be saved with its memory: leave out \
+                         --memory",
+                self.name
+            )));
+        }
+        if memory && !self.system.spec.devices.is_empty() {
+            return Err(Failure::precondition(format!(
+                "system {} has PCI or USB devices, whose state cannot be saved: leave out --memory",
+                self.name
+            )));
+        }
+        Ok(())
     }
 
     /// Creates the label for a new restore point.

@@ -47,20 +47,32 @@ impl LeftoverState {
 pub(crate) type EndedMove = (JobHandle, Result<(), Failure>);
 
 impl Owner {
-    /// Begins a move that was admitted.
-    pub(super) fn move_disk(&mut self, uid: Uid, request: MoveDiskRequest, by: String) -> Result<StartedJob, Failure> {
-        let (to, is_running) = (self.pool_id(&request.to)?, self.qemu_pid(uid).is_some());
-        let entry = self.entries.get(&uid).ok_or_else(|| Failure::internal("the system was deleted meanwhile"))?;
+    /// Returns the ID of the target pool and the disk to move; `None` if the disk is there already.
+    pub(super) fn check_disk_move(
+        &self,
+        entry: &Entry,
+        request: &MoveDiskRequest,
+    ) -> Result<Option<(Name, DiskSpec)>, Failure> {
+        let (to, is_running) = (self.pool_id(&request.to)?, self.qemu_pid(entry.uid).is_some());
         let disk = entry.movable_disk(&request.disk)?.clone();
         if disk.pool.as_ref() == Some(&to) {
+            return Ok(None);
+        }
+        match obstacle(entry).or_else(|| live_obstacle(entry, &request.disk).filter(|_| is_running)) {
+            Some(reason) => {
+                Err(Failure::precondition(format!("cannot move disk {} of {}: {reason}", request.disk, entry.name)))
+            }
+            None => Ok(Some((to, disk))),
+        }
+    }
+
+    /// Begins a move that was admitted.
+    pub(super) fn move_disk(&mut self, uid: Uid, request: MoveDiskRequest, by: String) -> Result<StartedJob, Failure> {
+        let entry = self.entries.get(&uid).ok_or_else(|| Failure::internal("the system was deleted meanwhile"))?;
+        let Some((to, disk)) = self.check_disk_move(entry, &request)? else {
             return Ok(StartedJob { job: None, notes: vec!["it was there already".to_owned()] });
-        }
-        if let Some(reason) = obstacle(entry).or_else(|| live_obstacle(entry, &request.disk).filter(|_| is_running)) {
-            return Err(Failure::precondition(format!(
-                "cannot move disk {} of {}: {reason}",
-                request.disk, entry.name
-            )));
-        }
+        };
+        let is_running = self.qemu_pid(uid).is_some();
         let run = is_running.then(|| entry.run().clone());
         let job =
             self.jobs.begin(DISK_MOVE, Kind::System, entry.name.as_str(), json!((uid, &request.disk, &to)), true)?;

@@ -4,11 +4,7 @@
 //! If the system stays, the state machine is created again from the record, as after a restart of this service.
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_system::{
-    Input, Origin, System, limits,
-    migration_source::End,
-    work::{Admission, Work},
-};
+use acp_core_system::{Input, Origin, System, limits, migration_source::End, work::Work};
 use acp_io_jobs::InterruptedJob;
 use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
@@ -66,12 +62,8 @@ impl Owner {
     /// Returns the data and the obstacles of a migration. Other operations that end within moments are not obstacles.
     pub(super) fn plan_move(&self, name: &Name, to: Name) -> Result<(MigrationPlan, Vec<String>), Failure> {
         let entry = self.find(name).ok_or_else(|| self.unknown(name))?;
-        match entry.admit_work(Work::Leave, true)? {
-            Admission::Busy(work) => Err(entry.busy(work)),
-            Admission::Begin | Admission::Wait(_) | Admission::Cancel(_) => {
-                Ok((self.migration_plan(entry, to), self.obstacles(entry)))
-            }
-        }
+        entry.check_work(Work::Leave)?;
+        Ok((self.migration_plan(entry, to), self.obstacles(entry)))
     }
 
     /// Lists all obstacles that this node knows. The disks of a pinned system are copied, which a shared pool rules out.

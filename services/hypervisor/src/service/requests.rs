@@ -1,7 +1,9 @@
 //! Requests of users: tasks, and commands to the machine monitor.
 
 use acp_base::{Code, Failure, Name, Uid};
+use acp_core_system::Verdict;
 use acp_core_system::{Input, Task, work::Work};
+use acp_wire_api::hypervisor::MoveDiskRequest;
 use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::system::SystemState;
 
@@ -11,14 +13,46 @@ use crate::{
     service::entry::{Entry, TaskJob},
 };
 
+/// A call whose checks are made without its effect.
+#[derive(Clone, Debug)]
+pub(crate) enum Check {
+    /// Start, stop, shutdown or deletion.
+    Task(Task),
+    /// Reset, pause or resume.
+    Button,
+    /// Only whether other work on the system allows this one.
+    Work(Work),
+    /// Move of a disk.
+    MoveDisk(MoveDiskRequest),
+}
+
 impl Owner {
-    pub(super) fn begin(
-        &mut self,
-        uid: Uid,
-        task: Task,
-        by: String,
-        cancels: Option<Task>,
-    ) -> Result<StartedJob, Failure> {
+    /// Makes the checks with which a call begins. Returns the ID of the system, and whether the call has an effect.
+    pub(super) fn check(&self, name: &Name, check: &Check) -> Result<(Uid, bool), Failure> {
+        let entry = self.find(name).ok_or_else(|| self.unknown(name))?;
+        let has_effect = match check {
+            Check::Task(task) => match entry.system.admit(*task) {
+                Verdict::Nothing => false,
+                Verdict::Refuse(failure) => return Err(failure),
+                Verdict::Wait if entry.suspending_job().is_none() => true,
+                Verdict::Wait => entry.check_work((*task).into()).map(|()| true)?,
+                Verdict::Begin { .. } => {
+                    entry.check_work((*task).into())?;
+                    self.check_start(entry.uid, *task).map(|()| true)?
+                }
+            },
+            Check::Button => entry.check_button().map(|()| true)?,
+            Check::Work(work) => entry.check_work(*work).map(|()| true)?,
+            Check::MoveDisk(request) => {
+                entry.check_work(Work::MoveDisk)?;
+                self.check_disk_move(entry, request)?.is_some()
+            }
+        };
+        Ok((entry.uid, has_effect))
+    }
+
+    /// Refuses a task that would start the guest, if that is known to fail.
+    fn check_start(&self, uid: Uid, task: Task) -> Result<(), Failure> {
         if task == Task::Start {
             self.refuse_early(uid)?;
         }
@@ -26,7 +60,16 @@ impl Owner {
         let starts = |entry: &&Entry| {
             task == Task::Start || (matches!(task, Task::Shutdown { again: true, .. }) && !entry.system.has_guest())
         };
-        self.entries.get(&uid).filter(starts).map_or(Ok(()), |entry| self.check_jobs(entry))?;
+        self.entries.get(&uid).filter(starts).map_or(Ok(()), |entry| self.check_jobs(entry))
+    }
+    pub(super) fn begin(
+        &mut self,
+        uid: Uid,
+        task: Task,
+        by: String,
+        cancels: Option<Task>,
+    ) -> Result<StartedJob, Failure> {
+        self.check_start(uid, task)?;
         let Some(entry) = self.entries.get_mut(&uid) else { return Ok(StartedJob::default()) };
         if let Some(replaced) = cancels {
             let reason = format!("system {} was asked to {} meanwhile", entry.name, verb(task));
@@ -61,11 +104,7 @@ impl Owner {
 
     pub(super) fn ask_button(&mut self, name: &Name, pauses: Option<bool>) -> Result<(Uid, bool), Failure> {
         let entry = self.find(name).ok_or_else(|| self.unknown(name))?;
-        // A guest that has just arrived may not have its lease yet.
-        if let Some(work) = [Work::Leave, Work::Come, Work::MoveDisk].into_iter().find(|work| entry.is_active(*work)) {
-            return Err(entry.busy(work));
-        }
-        entry.system.admit_button()?;
+        entry.check_button()?;
         let uid = entry.uid;
         let Some(pauses) = pauses else { return Ok((uid, true)) };
         let still = pauses.then_some(PauseReason::Asked);
@@ -91,4 +130,15 @@ impl Owner {
 /// Returns the verb for a task, as used in messages.
 fn verb(task: Task) -> &'static str {
     task.verb().trim_start_matches("system-")
+}
+
+impl Entry {
+    /// Checks that the guest can be reset, paused or resumed.
+    fn check_button(&self) -> Result<(), Failure> {
+        // A guest that has just arrived may not have its lease yet.
+        if let Some(work) = [Work::Leave, Work::Come, Work::MoveDisk].into_iter().find(|work| self.is_active(*work)) {
+            return Err(self.busy(work));
+        }
+        self.system.admit_button()
+    }
 }

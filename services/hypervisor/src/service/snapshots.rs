@@ -44,12 +44,7 @@ impl Owner {
             self.begin_reading(uid, is_wanted, reading.clone());
         }
         self.context.spawn("snapshot", async move {
-            let result = stacks.perform(deed).await.map_err(|failure| match failure.code {
-                // The failure means that a part of the system is missing. Only the owner task may report that the
-                // system itself was not found.
-                Code::NotFound => Failure { code: Code::FailedPrecondition, ..failure },
-                _ => failure,
-            });
+            let result = stacks.perform(deed).await.map_err(missing_part);
             // The owner task may have ended.
             if work == Work::Revert
                 && let Ok(outcome) = &result
@@ -87,6 +82,13 @@ impl Owner {
                 }
             }
         }
+    }
+
+    /// Makes the checks with which a snapshot begins.
+    pub(super) fn check_snapshot(&mut self, name: &Name, memory: bool) -> Result<DiskChains, Failure> {
+        let entry = self.find(name).ok_or_else(|| self.unknown(name))?;
+        entry.check_work(Work::Snapshot)?;
+        self.stacks(entry.uid, memory, CancellationToken::new())
     }
 
     pub(super) fn disks_of_next_run(&mut self, name: &Name) -> Result<DiskChains, Failure> {
@@ -179,4 +181,9 @@ impl Owner {
         entry.made.values_mut().flatten().for_each(|size| *size = ByteSize(0));
         self.save_now(uid);
     }
+}
+
+/// Converts the error for a missing part of a system. Only the owner task may report that the system itself was not found.
+pub(crate) fn missing_part(failure: Failure) -> Failure {
+    if failure.code == Code::NotFound { Failure { code: Code::FailedPrecondition, ..failure } } else { failure }
 }

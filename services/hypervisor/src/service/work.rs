@@ -172,6 +172,14 @@ impl Entry {
         self.system.admit_work(asked, is_wanted, &active.collect::<Vec<_>>())
     }
 
+    /// Rejects the request of a user, unless it can begin now or after other operations have ended.
+    pub(super) fn check_work(&self, asked: Work) -> Result<(), Failure> {
+        match self.admit_work(asked, true)? {
+            Admission::Busy(work) => Err(self.busy(work)),
+            Admission::Begin | Admission::Wait(_) | Admission::Cancel(_) => Ok(()),
+        }
+    }
+
     /// Builds the failure for an operation that another one prevents, with the job that can be cancelled.
     pub(super) fn busy(&self, work: Work) -> Failure {
         let job =

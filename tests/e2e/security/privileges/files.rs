@@ -1,5 +1,6 @@
 //! Owner, group and mode of every file, directory and socket in the node's four directories.
 
+use super::ORCHESTRATOR;
 use std::{
     fs,
     os::unix::fs::{FileTypeExt as _, MetadataExt as _},
@@ -116,6 +117,8 @@ const RULES: &[Rule] = &[
     Rule("state/import", 'd', ROOT, ROOT, &[0o711]),
     Rule("state/import/*", 'd', System, System, &[0o700]),
     Rule("state/import/*/**", '*', System, System, &[]),
+    Rule("state/orchestrator", 'd', Is(ORCHESTRATOR), Is(ORCHESTRATOR), &[0o700]),
+    Rule("state/orchestrator/**", '*', Is(ORCHESTRATOR), Is(ORCHESTRATOR), &[]),
     Rule("state/auth", 'd', Is(AUTH), Is(AUTH), &[0o700]),
     Rule("state/auth/**", '*', Is(AUTH), Is(AUTH), &[]),
     Rule("state/monitor", 'd', Is(MONITOR), Is(MONITOR), &[0o700]),

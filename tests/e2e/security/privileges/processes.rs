@@ -1,5 +1,6 @@
 //! Permissions of every process of the node: user, groups, capabilities, sandbox, environment, open files.
 
+use super::ORCHESTRATOR;
 use std::{
     collections::BTreeMap,
     fs,
@@ -69,7 +70,7 @@ const fn daemon(template: &'static str, user: u32) -> ExpectedPrivileges {
     }
 }
 
-const EXPECTED: [ExpectedPrivileges; 21] = [
+const EXPECTED: [ExpectedPrivileges; 22] = [
     daemon("cluster", CLUSTER),
     daemon("storage", STORAGE),
     daemon("storage-worker", STORAGE),
@@ -89,6 +90,7 @@ const EXPECTED: [ExpectedPrivileges; 21] = [
     ExpectedPrivileges { who: UnitUser::System, ..daemon("pipeline", 0) },
     daemon("monitor", MONITOR),
     daemon("auth", AUTH),
+    daemon("orchestrator", ORCHESTRATOR),
     daemon("dns", DNS),
     ExpectedPrivileges { in_group: false, capabilities: NET_BIND_SERVICE, ..daemon("resolver", DNSMASQ) },
     daemon("ingress", INGRESS),

@@ -72,6 +72,11 @@ def merged(fields, more):
     return {**fields, **{key: merged(fields.get(key), value) for key, value in more.items()}}
 
 
+def plan_of(api, *request, **query):
+    """Returns the change that a request would make to its object."""
+    return api.send(*request, plan="true", **query)["changes"][0]
+
+
 def diff(plan):
     """Returns the changed fields, in the format of Ansible's diff mode."""
     sides = {"before": "old", "after": "new"}
@@ -83,7 +88,7 @@ def delete(module, api, found):
     if not found:
         return {"changed": False, "restart": [], "data_loss": []}
     path, force = path_of(kind, found["uid"]), {"force": "true"} if kind == "system" else {}
-    plan = api.send("DELETE", path, plan="true", **force)
+    plan = plan_of(api, "DELETE", path, **force)
     if not module.check_mode:
         api.send("DELETE", path, **force)
     return {"changed": True, "restart": [], "data_loss": plan["data_loss"], "diff": {"before": {kind: name}, "after": {}}}
@@ -99,7 +104,7 @@ def write(module, api, found):
     else:
         request = ("POST", path_of(kind), {"name": name, "spec": spec})
     try:
-        plan = api.send(*request, plan="true")
+        plan = plan_of(api, *request)
     except ApiError as error:
         if not (module.check_mode and error.code == "NotFound"):
             raise
@@ -109,7 +114,7 @@ def write(module, api, found):
     if is_changed and not module.check_mode:
         uid = api.send(*request)["uid"]
         # Unlike the object itself, the plan of an empty patch contains no secrets.
-        after = api.send("PATCH", path_of(kind, uid), {}, plan="true")["after"]
+        after = plan_of(api, "PATCH", path_of(kind, uid), {})["after"]
     return {"changed": is_changed, "spec": after, "restart": plan["restart"], "data_loss": plan["data_loss"], "diff": diff(plan)}
 
 

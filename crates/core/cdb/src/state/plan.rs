@@ -46,6 +46,35 @@ impl State {
         Ok(previews)
     }
 
+    /// Returns the result that an entry would have; `None` if it does not create, change or delete an object.
+    ///
+    /// # Errors
+    /// The refusal of the log.
+    pub fn preview(&self, action: &Action) -> Result<Option<Preview>, Refusal> {
+        let (before, after) = match action {
+            Action::Create { kind, name, uid, spec } => {
+                (None, Some(Arc::new(self.created(*kind, name, *uid, spec.clone())?)))
+            }
+            Action::Update { kind, uid, patch, runtime, if_version } => {
+                let (before, after) = self.updated(*kind, *uid, patch, runtime.as_ref(), *if_version)?;
+                (Some(before), Some(Arc::new(after)))
+            }
+            Action::Rename { kind, uid, name } => {
+                let mut renamed = self.clone();
+                renamed.call(*kind, *uid, name)?;
+                (self.get(*uid).cloned(), renamed.get(*uid).cloned())
+            }
+            Action::Delete { kind, uid } => {
+                let before = self.living(*kind, *uid)?;
+                self.may_come_or_go(*kind)?;
+                admit::release(self, before)?;
+                (Some(Arc::clone(before)), None)
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(Preview { action: action.clone(), before, after }))
+    }
+
     /// Previews a new object. A system without a node is tried on each node, because placement needs more than the log.
     fn preview_new(&self, kind: Kind, name: &Name, uid: Uid, spec: Value) -> Result<Preview, Refusal> {
         if kind == Kind::System && spec.is_object() && spec["node"].is_null() {

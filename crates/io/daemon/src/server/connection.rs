@@ -1,5 +1,8 @@
 //! Handles one connection: its calls are processed one after the other.
 
+use acp_wire_api::plan::PLAN_PARAMETER;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::{
     borrow::Cow,
     io,
@@ -171,13 +174,14 @@ impl Connection {
         let by = if self.caller.may_speak_for_others() { call.context.by } else { String::new() };
         let (span, id) =
             (tracing::info_span!("request", id = call.context.id), Arc::<str>::from(call.context.id.as_str()));
-        let changes = matches!(route.access.scope, Scope::Operate | Scope::Write | Scope::Admin);
+        let (parameters, is_plan) = if route.has_plan { take_plan(call.parameters) } else { (call.parameters, false) };
+        let changes = !is_plan && matches!(route.access.scope, Scope::Operate | Scope::Write | Scope::Admin);
         let asks = if by.is_empty() { self.caller.person() } else { Some(by.clone()) };
         if let Some(by) = asks.filter(|_| changes) {
             span.in_scope(|| tracing::info!(method, by, "called"));
         }
-        let context = CallContext { id: call.context.id, deadline, by };
-        let request = RawRequest { parameters: call.parameters, fds, caller: self.caller.clone(), context };
+        let context = CallContext { id: call.context.id, deadline, by, is_plan };
+        let request = RawRequest { parameters, fds, caller: self.caller.clone(), context };
         match route.handler {
             Handler::Once(handler) => {
                 let answer = Box::pin(for_request(id, handler(request)).instrument(span));
@@ -220,7 +224,9 @@ impl Connection {
     }
 
     fn admit(&self, call: &IncomingCall, route: &Route) -> Result<(), Failure> {
-        self.caller.check(&call.method, route.access).inspect_err(|failure| {
+        let allowed =
+            self.caller.check_delegable(&call.method).and_then(|()| self.caller.check(&call.method, route.access));
+        allowed.inspect_err(|failure| {
             if let Some(omitted) = self.shared.refusals.admit() {
                 let (caller, method) = (self.caller.actor(), &call.method);
                 tracing::warn!(caller, method, reason = %failure, omitted, "call refused");
@@ -369,3 +375,13 @@ impl Connection {
 
 /// Continuation that takes over the raw connection.
 struct Upgrade(Box<dyn FnOnce(acp_io_varlink::UpgradedStream) -> router::BoxFuture<()> + Send>);
+
+/// Removes the parameter that asks for a plan, and returns its value. The handler rejects parameters that are not valid.
+fn take_plan(parameters: Option<Box<RawValue>>) -> (Option<Box<RawValue>>, bool) {
+    let take = |parameters: &RawValue| {
+        let mut others: BTreeMap<String, &RawValue> = serde_json::from_str(parameters.get()).ok()?;
+        let is_plan = serde_json::from_str(others.remove(PLAN_PARAMETER)?.get()).ok()?;
+        Some((Some(serde_json::value::to_raw_value(&others).ok()?), is_plan))
+    };
+    parameters.as_deref().and_then(take).unwrap_or((parameters, false))
+}

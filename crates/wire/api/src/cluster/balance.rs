@@ -7,11 +7,11 @@ use zlink::introspect::Type;
 /// Start of the reason of each migration in a plan. In the log, it identifies the systems that rebalancing has migrated.
 pub const BALANCE_REASON: &str = "rebalancing: ";
 
-/// See [`PlanBalance`](super::PlanBalance).
+/// See [`FindMigrations`](super::FindMigrations).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
-pub struct PlanBalanceRequest {
+pub struct FindMigrationsRequest {
     /// Whether pinned systems may be migrated too, with their disks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disks: bool,
@@ -20,7 +20,7 @@ pub struct PlanBalanceRequest {
     pub skip: Vec<Name>,
 }
 
-/// See [`PlanBalance`](super::PlanBalance).
+/// See [`FindMigrations`](super::FindMigrations).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BalancePlan {
@@ -44,7 +44,7 @@ pub struct NodeLoad {
     pub memory_percent: u64,
 }
 
-/// A migration in a plan. To carry it out, pass `system`, `to` and `reason` to the method that moves a system.
+/// A migration in a plan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BalanceMove {

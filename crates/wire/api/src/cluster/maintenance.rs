@@ -99,11 +99,11 @@ pub struct RemainingSystem {
     pub is_on: bool,
 }
 
-/// See [`PlanReboot`](super::PlanReboot).
+/// See [`CheckReboot`](super::CheckReboot).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
-pub struct PlanRebootRequest {
+pub struct CheckRebootRequest {
     /// Whether to also migrate running pinned systems.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub move_all: bool,

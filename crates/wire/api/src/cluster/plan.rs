@@ -33,6 +33,7 @@ pub struct PlanRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub enum PlanAction {
     /// Creates the object.
     Create,
@@ -88,6 +89,12 @@ pub struct PlanReply {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ObjectPlan {
+    /// Kind of the object.
+    pub kind: Kind,
+    /// Name of the object before the change.
+    pub name: Name,
+    /// The change.
+    pub action: PlanAction,
     /// The resulting spec; absent after a deletion. Values that the cluster chooses, such as new addresses, may differ
     /// when the change is made.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -8,7 +8,7 @@ use zlink::introspect::Type;
 /// Maximum size of one part of a package, in bytes. In Base64, it fits into one message.
 pub const PACKAGE_PART_BYTES_MAX: usize = 256 << 10;
 
-/// See [`PlanUpgrade`](super::PlanUpgrade) and [`StartUpgrade`](super::StartUpgrade).
+/// See  [`StartUpgrade`](super::StartUpgrade).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]

@@ -57,6 +57,9 @@ pub struct AccessList {
     pub keys: Vec<Key>,
     /// The users.
     pub users: Users,
+    /// The delegations.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub delegations: Vec<crate::delegation::Delegation>,
     /// Certificate that verifies session tokens, DER in hexadecimal digits; empty if there is none yet.
     pub authority: String,
 }

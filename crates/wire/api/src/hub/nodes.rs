@@ -67,16 +67,6 @@ pub struct DomainRequest {
     pub domain: Name,
 }
 
-/// Effects of a planned change of the members.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct NodePlan {
-    /// Effects, as sentences.
-    pub effects: Vec<String>,
-    /// Obstacles, as sentences; empty: the change is possible.
-    pub obstacles: Vec<String>,
-}
-
 /// See [`RequestJoin`](super::RequestJoin).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]

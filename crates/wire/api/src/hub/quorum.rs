@@ -180,7 +180,7 @@ pub struct VotersRequest {
     pub voters: u32,
 }
 
-/// See [`PlanUpgrade`](super::PlanUpgrade) and [`Upgrade`](super::Upgrade).
+/// See [`GetFeatureLevel`](super::GetFeatureLevel) and [`Upgrade`](super::Upgrade).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 pub struct UpgradePlan {
     /// Current feature level of the cluster.

@@ -10,6 +10,7 @@ mod program;
 #[cfg(test)]
 mod tests;
 
+use acp_core_storage::Reference;
 use std::{collections::BTreeSet, path::PathBuf};
 
 use acp_base::{Failure, Name};
@@ -25,10 +26,7 @@ use zlink::introspect::Type as _;
 
 use self::files::Project;
 use super::files::{DesiredObjects, typed};
-use crate::{
-    args::ApplyArgs,
-    commands::container::image::{NewImage, Reference},
-};
+use crate::{args::ApplyArgs, commands::container::image::NewImage};
 
 /// Keys of a service that are translated.
 const TRANSLATED: &str = "image build pull_policy command entrypoint environment env_file user working_dir hostname \
@@ -90,8 +88,6 @@ pub(super) struct Stack {
 #[derive(Debug)]
 pub(super) struct Service {
     pub(super) system: Name,
-    /// Length of its longest chain of dependencies.
-    pub(super) depth: u32,
     /// Local directories to copy before its first start, with their paths in the container.
     pub(super) content: Vec<(PathBuf, String)>,
 }
@@ -297,7 +293,7 @@ impl Translator<'_> {
         }
         merge(&mut spec, &own_fields(Kind::System, service)?);
         self.declare(Kind::System, &system, spec)?;
-        self.stack.services.push(Service { system, depth, content });
+        self.stack.services.push(Service { system, content });
         Ok(())
     }
 

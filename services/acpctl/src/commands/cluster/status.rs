@@ -12,7 +12,7 @@ use acp_wire_api::{
     Empty,
     agent::{AgentStatus, GetStatus, LinkStatus},
     cluster,
-    hub::{self, HubStatus, PlanUpgrade, UpgradePlan},
+    hub::{self, GetFeatureLevel, HubStatus, UpgradePlan},
 };
 use acp_wire_model::entry::FEATURE_LEVEL;
 use serde_json::{Value, json};
@@ -79,7 +79,7 @@ async fn ask_upgrade(session: &Session, database: &Database) -> Option<UpgradePl
         return None;
     }
     let hub = session.service(HUB).ok()?.deadline(session.timeout().unwrap_or(PATIENCE * 2));
-    hub.call::<PlanUpgrade>(Empty {}).await.ok().filter(|plan| plan.level < plan.to)
+    hub.call::<GetFeatureLevel>(Empty {}).await.ok().filter(|plan| plan.level < plan.to)
 }
 
 async fn ask_hub(session: &Session) -> HubStatusResult {

@@ -1,16 +1,14 @@
 //! `acpctl node balance`: shows the migrations of rebalancing, and carries them out.
 
+use crate::commands::procedure;
 use acp_base::Failure;
 use acp_client::home::CLUSTER;
-use acp_wire_api::{
-    cluster::{BALANCE_REASON, BalanceMove, BalancePlan, PlanBalance, PlanBalanceRequest},
-    hypervisor::MoveSystem,
-};
-use serde_json::{Map, json};
+use acp_wire_api::cluster::{BALANCE_REASON, BalanceMove, BalancePlan, FindMigrations, FindMigrationsRequest};
+use acp_wire_api::orchestrator::{Balance, BalanceRequest};
+use serde_json::json;
 
 use crate::{
-    args::{MethodCalls, Wait},
-    commands::method,
+    args::Wait,
     output::{Column, Style::Plain},
     session::Session,
 };
@@ -22,7 +20,8 @@ const COLUMNS: &[Column] = &[
 ];
 
 pub(super) async fn run(session: &mut Session, apply: bool, disks: bool) -> Result<u8, Failure> {
-    let plan = session.call_patiently::<PlanBalance>(CLUSTER, PlanBalanceRequest { disks, skip: Vec::new() }).await?;
+    let plan =
+        session.call_patiently::<FindMigrations>(CLUSTER, FindMigrationsRequest { disks, skip: Vec::new() }).await?;
     let mut text = describe(session, &plan);
     if plan.moves.is_empty() || !apply {
         if !plan.moves.is_empty() {
@@ -34,17 +33,7 @@ pub(super) async fn run(session: &mut Session, apply: bool, disks: bool) -> Resu
     if session.out.is_for_people() {
         session.out.writer().text(&format!("{text}\n"))?;
     }
-    let place = session.place();
-    for BalanceMove { system, to, reason, .. } in plan.moves {
-        let fields = Map::from_iter([("to".to_owned(), json!(to)), ("reason".to_owned(), json!(reason))]);
-        let status = method::run(session, MethodCalls::of::<MoveSystem>(&[system], &fields, Wait::default())).await?;
-        // Later migrations may need the room that this one would have made.
-        if status != crate::DONE {
-            return Ok(status);
-        }
-        session.return_to(&place);
-    }
-    Ok(crate::DONE)
+    procedure::run::<Balance>(session, &session.acp().clone(), BalanceRequest { disks }, Wait::default()).await
 }
 
 fn describe(session: &Session, BalancePlan { nodes, moves, remaining }: &BalancePlan) -> String {

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use acp_base::Failure;
 use acp_wire_api::{
     Empty,
-    agent::{GetStatus, JoinCluster, JoinClusterRequest, JoinReply, PlanJoin, Rejoin, RequestJoinRequest},
+    agent::{GetStatus, JoinCluster, JoinClusterRequest, JoinReply, Rejoin, RequestJoinRequest},
     hub::JoinPlan,
 };
 
@@ -38,8 +38,11 @@ pub(super) async fn run(session: &mut Session, arguments: JoinArgs) -> Result<u8
     if plan {
         let is_root = is_root_here(session);
         let root_key_hash = is_root.then(|| root_key::draft(before.root_key_path.as_ref())).transpose()?;
-        let plan = session.call::<PlanJoin>(AGENT, JoinClusterRequest { root_key_hash, ..request }).await?;
-        return show(session, &plan);
+        let plan = session
+            .service(AGENT)?
+            .plan_with_obstacles::<JoinCluster>(JoinClusterRequest { root_key_hash, ..request })
+            .await?;
+        return show(session, &plan.details::<JoinCluster>()?);
     }
     let request = JoinClusterRequest { root_key_hash: root_key_to_enter_with(session, &before)?, ..request };
     let joined = session.call::<JoinCluster>(AGENT, request).await?;
@@ -70,7 +73,8 @@ fn show(session: &mut Session, plan: &JoinPlan) -> Result<u8, Failure> {
     } else {
         session.out.object(&to_value(plan)?)?;
     }
-    Ok(if plan.obstacles.is_empty() { crate::DONE } else { CANNOT })
+    let refused = plan.code.as_deref().and_then(acp_base::Code::from_name).map_or(CANNOT, acp_base::Code::exit_status);
+    Ok(if plan.obstacles.is_empty() { crate::DONE } else { refused })
 }
 
 /// Renders the plan of joining, with the obstacles first.

@@ -1,5 +1,6 @@
 //! `acpctl node reboot` and `shutdown`. The nodes do the work; this command starts it on one node after the other, and waits.
 
+use acp_wire_api::plan::Plan;
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, listed};
@@ -8,10 +9,7 @@ use acp_io_rpc::until;
 use acp_wire_api::{
     Empty,
     agent::GetStatus,
-    cluster::{
-        GetDrain, GetDrainRequest, PlanReboot, PlanRebootRequest, RebootNode, RebootNodeRequest, RebootPlan,
-        ShutdownNode,
-    },
+    cluster::{GetDrain, GetDrainRequest, RebootNode, RebootNodeRequest, RebootPlan, ShutdownNode},
     hub::NodeFilter,
 };
 use acp_wire_model::{
@@ -53,13 +51,13 @@ pub(super) async fn run(session: &mut Session, action: MaintenanceAction, how: R
     nodes.sort_by_key(|node| *node == own);
     let mut plans = Vec::new();
     for node in &nodes {
-        plans.push((node, plan(session, node, how.move_all).await?));
+        plans.push((node, plan(session, action, node, &how).await?));
     }
-    let obstacles: Vec<String> = plans.iter().flat_map(|(_node, plan)| obstacles(plan, &how)).collect();
+    let obstacles: Vec<String> = plans.iter().flat_map(|(_node, plan)| plan.obstacles.clone()).collect();
     if how.plan {
-        let lines = plans.iter().flat_map(|(node, plan)| effects(node, plan, how.stop));
+        let lines = plans.iter().flat_map(|(node, plan)| effects(node, plan));
         let text = lines.chain(obstacles.iter().cloned()).collect::<Vec<_>>().join("\n");
-        let fields: Vec<_> = plans.iter().map(|(node, plan)| json!({ "name": node, "plan": plan })).collect();
+        let fields: Vec<_> = plans.iter().map(|(node, plan)| json!({ "name": node, "plan": plan.details })).collect();
         session.out.done(&text, &json!({ "nodes": fields }))?;
         return Ok(if obstacles.is_empty() { crate::DONE } else { CANNOT });
     }
@@ -68,7 +66,11 @@ pub(super) async fn run(session: &mut Session, action: MaintenanceAction, how: R
     if !obstacles.is_empty() {
         return Err(Failure::precondition(format!("cannot {verb} {all}:\n  {}", obstacles.join("\n  "))));
     }
-    session.confirm(&format!("{verb} {all}{}", interruptions(&plans)))?;
+    let details = plans
+        .iter()
+        .map(|(node, plan)| Ok((*node, plan.details::<RebootNode>()?)))
+        .collect::<Result<Vec<_>, Failure>>()?;
+    session.confirm(&format!("{verb} {all}{}", interruptions(&details)))?;
     for (position, node) in nodes.iter().enumerate() {
         if let Err(mut failure) = one(session, action, node, *node == own, &how).await {
             if let Some(rest @ [_, ..]) = nodes.get(position + 1..) {
@@ -80,29 +82,28 @@ pub(super) async fn run(session: &mut Session, action: MaintenanceAction, how: R
     Ok(crate::DONE)
 }
 
-async fn plan(session: &Session, node: &Name, move_all: bool) -> Result<RebootPlan, Failure> {
-    let there = session.patiently(&session.acp().on(Some(node)));
-    match there.call::<PlanReboot>(CLUSTER, PlanRebootRequest { move_all }).await {
+fn request(node: &Name, how: &RebootArgs) -> RebootNodeRequest {
+    RebootNodeRequest { node: node.clone(), move_all: how.move_all, stop: how.stop, force: how.force }
+}
+
+async fn plan(session: &Session, action: MaintenanceAction, node: &Name, how: &RebootArgs) -> Result<Plan, Failure> {
+    let controller = session.patient().service(CLUSTER)?.of_controller();
+    let planned = match action {
+        MaintenanceAction::Shutdown => controller.plan_with_obstacles::<ShutdownNode>(request(node, how)).await,
+        _ => controller.plan_with_obstacles::<RebootNode>(request(node, how)).await,
+    };
+    match planned {
         Ok(plan) => Ok(plan),
         Err(failure) => Err(explain(session, node, failure).await),
     }
 }
 
-/// Lists what prevents the reboot, each with the option that overrides it.
-fn obstacles(plan: &RebootPlan, how: &RebootArgs) -> Vec<String> {
-    let quorum =
-        plan.no_quorum.iter().filter(|_| !how.force).map(|reason| format!("{reason}; to continue anyway: --force"));
-    let stays = plan.unmovable.iter().filter(|_| !how.stop).map(|stay| format!("{stay}; to shut it down: --stop"));
-    quorum.chain(stays).collect()
-}
-
-fn effects(node: &Name, plan: &RebootPlan, stop: bool) -> Vec<String> {
-    let goes =
-        plan.migrations.iter().map(|going| format!("{node}: system {} is migrated to {}", going.system, going.to));
-    let stops = plan.shutdowns.iter().chain(plan.unmovable.iter().filter(|_| stop).map(|stay| &stay.system));
-    let stops = stops.map(|system| format!("{node}: system {system} is shut down, and starts again"));
-    let lines: Vec<String> = goes.chain(stops).collect();
-    if lines.is_empty() && plan.unmovable.is_empty() { vec![format!("{node}: no system is affected")] } else { lines }
+fn effects(node: &Name, plan: &Plan) -> Vec<String> {
+    if plan.effects.is_empty() && plan.obstacles.is_empty() {
+        vec![format!("{node}: no system is affected")]
+    } else {
+        plan.effects.clone()
+    }
 }
 
 /// Returns the end of the question: what is interrupted.
@@ -124,8 +125,8 @@ async fn one(
     is_own: bool,
     how: &RebootArgs,
 ) -> Result<u8, Failure> {
-    let request = RebootNodeRequest { node: node.clone(), move_all: how.move_all, stop: how.stop, force: how.force };
-    let controller = session.service(CLUSTER)?.of_controller();
+    let request = request(node, how);
+    let controller = session.patient().service(CLUSTER)?.of_controller();
     let begun = match action {
         MaintenanceAction::Shutdown => controller.call::<ShutdownNode>(request).await?,
         _ => controller.call::<RebootNode>(request).await?,

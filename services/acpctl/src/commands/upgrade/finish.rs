@@ -3,7 +3,7 @@
 use acp_base::{Code, Failure};
 use acp_wire_api::{
     Empty,
-    hub::{PlanUpgrade, Upgrade, UpgradePlan},
+    hub::{GetFeatureLevel, Upgrade, UpgradePlan},
 };
 
 use crate::{commands::cluster::HUB, error, output::to_value, session::Session};
@@ -12,7 +12,7 @@ use crate::{commands::cluster::HUB, error, output::to_value, session::Session};
 const NOT_YET: u8 = Code::FailedPrecondition.exit_status();
 
 pub(super) async fn run(session: &mut Session, is_plan: bool) -> Result<u8, Failure> {
-    let plan = session.call::<PlanUpgrade>(HUB, Empty {}).await?;
+    let plan = session.call::<GetFeatureLevel>(HUB, Empty {}).await?;
     if plan.level >= plan.to {
         let sentence = format!("the cluster is at feature level {}, the newest that its programs know", plan.level);
         session.out.done(&sentence, &to_value(&plan)?)?;

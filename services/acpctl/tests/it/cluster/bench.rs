@@ -1,5 +1,7 @@
 //! Node with a simulated agent and hub that record their requests.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
 use std::{
     path::{Path, PathBuf},
     process::Stdio,
@@ -22,7 +24,6 @@ const AGENT: &[&str] = &[
     agent::JoinCluster::NAME,
     agent::Rejoin::NAME,
     agent::RequestJoin::NAME,
-    agent::PlanJoin::NAME,
     agent::LeaveCluster::NAME,
     agent::ListMembers::NAME,
     agent::Open::NAME,
@@ -32,12 +33,11 @@ const HUB: &[&str] = &[
     hub::GetQuorum::NAME,
     hub::Transfer::NAME,
     hub::SetVoters::NAME,
-    hub::PlanUpgrade::NAME,
+    hub::GetFeatureLevel::NAME,
     hub::Upgrade::NAME,
     hub::Recover::NAME,
     hub::Backup::NAME,
     hub::Restore::NAME,
-    hub::PlanRemove::NAME,
     hub::Rename::NAME,
     hub::Readdress::NAME,
     hub::Park::NAME,
@@ -193,15 +193,20 @@ fn agent_router(heard: &RequestLog, cluster: Cluster, takes_root_key: bool, root
         answer(joined(call.request.root_key_hash.as_ref(), &path))
     });
     let (noted, path) = (heard.clone(), root_key);
-    router.once::<agent::JoinCluster, _, _>(move |call| {
+    router.planned::<agent::JoinCluster, _, _>(move |call| {
         noted.note::<agent::JoinCluster>(&call.request);
-        answer(joined(call.request.root_key_hash.as_ref(), &path))
-    });
-    let mut routes = router.with(heard);
-    routes.once::<agent::PlanJoin, _>(move |noted, call| {
-        noted.note::<agent::PlanJoin>(&call.request);
-        let obstacles = if call.request.address.is_some() { vec!["n1 is taken".to_owned()] } else { Vec::new() };
-        answer(hub::JoinPlan { cluster: lab(), nodes: 3, obstacles, root_key: takes_root_key })
+        let is_taken = call.context.is_plan && call.request.address.is_some();
+        let obstacles = if is_taken { vec!["n1 is taken".to_owned()] } else { Vec::new() };
+        let details = hub::JoinPlan {
+            cluster: lab(),
+            nodes: 3,
+            obstacles: obstacles.clone(),
+            code: None,
+            root_key: takes_root_key,
+        };
+        let (plan, path) =
+            (Plan { obstacles, ..Plan::default() }.with_details::<agent::JoinCluster>(&details), path.clone());
+        answer(PreparedCall::new(plan, async move { Ok(joined(call.request.root_key_hash.as_ref(), &path)) }))
     });
     control::add_to_agent(&mut router, heard);
     let mut routes = router.with(heard);
@@ -300,9 +305,14 @@ fn hub_router(heard: &RequestLog) -> Router {
         noted.note::<hub::RevokeToken>(&call.request);
         answer(Empty {})
     });
-    routes.once::<hub::RemoveNode, _>(|noted, call| {
+    routes.planned::<hub::RemoveNode, _>(|noted, call| {
         noted.note::<hub::RemoveNode>(&call.request);
-        answer(Empty {})
+        let is_last = call.context.is_plan && call.request.name.as_str() == "n1";
+        let obstacles = Vec::from_iter(is_last.then(|| "it is the last controller".to_owned()));
+        answer(PreparedCall::new(
+            Plan { obstacles, ..Plan::effect("system web goes on as an orphan") },
+            answer(Empty {}),
+        ))
     });
     router
 }

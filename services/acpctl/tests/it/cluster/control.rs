@@ -120,7 +120,7 @@ pub(super) fn add_to_hub(router: &mut Router, heard: &RequestLog) {
         effects: vec!["programs that only support level 1 can no longer join this cluster".to_owned()],
     };
     let (asks, told) = (AtomicU32::new(0), plan);
-    router.once::<hub::PlanUpgrade, _, _>(move |_call| {
+    router.once::<hub::GetFeatureLevel, _, _>(move |_call| {
         // The first caller gets a plan with a node that is not upgraded yet.
         let is_first = asks.fetch_add(1, Ordering::Relaxed) == 0;
         answer(told(is_first.then_some("node n2 runs hub with level 1")))
@@ -132,14 +132,6 @@ pub(super) fn add_to_hub(router: &mut Router, heard: &RequestLog) {
     noted::<hub::Backup>(router, heard, |_request| backup());
     noted::<hub::Restore>(router, heard, |request| {
         quorum("n1", if request.plan { "cluster lab restarts at entry 99" } else { "" })
-    });
-    noted::<hub::PlanRemove>(router, heard, |request| hub::NodePlan {
-        effects: vec!["system web goes on as an orphan".to_owned()],
-        obstacles: if request.name.as_str() == "n1" {
-            vec!["it is the last controller".to_owned()]
-        } else {
-            Vec::new()
-        },
     });
     done::<hub::Rename>(router, heard);
     done::<hub::Readdress>(router, heard);

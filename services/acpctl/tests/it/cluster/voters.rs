@@ -213,7 +213,7 @@ async fn members_are_renamed_readdressed_and_parked() {
             (hub::Readdress::NAME, json!({ "name": "n2", "address": "10.0.0.9" })),
             (hub::Park::NAME, json!({ "name": "n2" })),
             (hub::Unpark::NAME, json!({ "name": "n2" })),
-            (hub::PlanRemove::NAME, json!({ "name": "n2" })),
+            (hub::RemoveNode::NAME, json!({ "name": "n2" })),
             (hub::SetRole::NAME, json!({ "name": "edge", "units": [], "nodes": ["n1", "n2"] })),
         ]
     );

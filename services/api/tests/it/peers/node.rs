@@ -97,6 +97,10 @@ pub(crate) fn job(state: JobState) -> Job {
         started_ms: 1,
         ended_ms: None,
         error: None,
+        request_id: None,
+        actor: None,
+        steps: Vec::new(),
+        result: None,
     }
 }
 
@@ -114,7 +118,8 @@ impl Node {
         let cluster = context("cluster", vec![part(cluster::interface(), &PLAYED_BY_CLUSTER)]);
         let played = part(hypervisor::interface(), &["StartSystem", "ResetSystem", "DeleteSystem"]);
         let hypervisor = context("hypervisor", vec![played, jobs::interface()]);
-        let without_jobs = ["storage", "backup"].map(|noun| context(noun, vec![part(jobs::interface(), &["Get"])]));
+        let without_jobs =
+            ["storage", "backup", "orchestrator"].map(|noun| context(noun, vec![part(jobs::interface(), &["Get"])]));
         let framework = context("framework", vec![part(framework::interface(), &["ReadLog"])]);
         let hub = context("hub", vec![part(hub::interface(), &PLAYED_BY_HUB)]);
         let this = Self {

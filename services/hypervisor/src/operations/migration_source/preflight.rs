@@ -6,7 +6,7 @@ use acp_base::{ByteSize, Failure, Uid};
 use acp_io_rpc::{Client, Replies, ServiceClient};
 use acp_wire_api::{
     cluster::ListRequest,
-    hypervisor::{PlanMoveReply, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest},
+    hypervisor::{CheckMoveReply, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest},
     storage::{OpenVolume, OpenVolumeRequest},
 };
 use acp_wire_model::{
@@ -28,14 +28,14 @@ pub(super) type ReceiveCall = Replies<ReceiveSystem>;
 
 impl MigrationPlan {
     /// Lists all obstacles of a migration, in addition to those that the state machine has found.
-    pub(crate) async fn plan(&self, mut obstacles: Vec<String>) -> Result<PlanMoveReply, Failure> {
+    pub(crate) async fn plan(&self, mut obstacles: Vec<String>) -> Result<CheckMoveReply, Failure> {
         if !self.system.spec.is_container() || obstacles.is_empty() {
             obstacles.extend(self.obstacles().await?);
         }
         let disks = self.system.spec.disks.0.values().filter(|_disk| !self.system.spec.floating);
         let disks = disks.filter_map(|disk| disk.size_bytes);
         let disk_bytes = ByteSize(disks.map(ByteSize::bytes).sum());
-        Ok(PlanMoveReply { obstacles, is_running: self.is_running, disk_bytes })
+        Ok(CheckMoveReply { obstacles, is_running: self.is_running, disk_bytes })
     }
 
     pub(super) async fn obstacles(&self) -> Result<Vec<String>, Failure> {

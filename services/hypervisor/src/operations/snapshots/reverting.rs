@@ -3,6 +3,7 @@
 //! **Invariant**: before the disks change, a snapshot of the current state is taken. If a revert of several disks is
 //! interrupted, the system's record says so, and it does not start with disks of two moments.
 
+use acp_wire_api::hypervisor::{BEFORE_REVERT, REVERTS_MAX};
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name};
@@ -19,10 +20,6 @@ use crate::{
     port::Change as RecordChange,
 };
 
-/// Name of the snapshot that is taken automatically before a revert.
-const BEFORE_REVERT: &str = "before-revert";
-/// Maximum number of these snapshots per system: each needs a layer.
-const REVERTS_MAX: u32 = 8;
 const BEFORE_REVERT_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Result of the checks before a revert.

@@ -18,8 +18,7 @@ export interface Action extends ApiRequest {
   next?: Action;
   /** It waits until this node, or without one the node of this system, has created its disks. */
   after?: { system: string; node?: string };
-  /** Text before its error, if the request before it has changed something already. */
-  onFailure?: string;
+
   /** What it interrupts or destroys. Buttons, menus, bulk actions and the search ask for confirmation if it is given. */
   ask?: Consequence;
 }

@@ -103,7 +103,7 @@ const creation = (kind: DeclaredKind, name: string, spec: object): Action => ({
   command: ["acpctl", kind, "create", word(name || "NAME"), ...flagsOf(spec)].join(" "),
   method: "POST",
   path: LISTS[kind],
-  body: { name, spec } satisfies Record<keyof NewSystem, unknown>,
+  body: { name, spec } satisfies Record<Exclude<keyof NewSystem, "start">, unknown>,
   scope: scopeOf(kind),
 });
 const update = ({ kind, name, uid, version }: Resource, patch: object): Action => ({
@@ -196,7 +196,7 @@ export const revert = (name: string, to: string, isRunning: boolean): Action =>
 export const clone = (name: string, to: string, from?: string): Action => ({
   label: "Clone",
   command: `acpctl system clone ${word(name)} ${word(to)}${from ? ` --snapshot ${word(from)}` : ""}`,
-  ...post("/v1/systems/{name}/clone", { name }, { name: to, snapshot: from }),
+  ...post("/v1/systems/{name}/clone", { name }, { to, snapshot: from }),
   scope: "write",
   isJob: true,
 });
@@ -473,4 +473,13 @@ export function copyVolume(on: string, name: string, to: string, target: string,
     command,
   };
 }
+export const resumeJob = (id: string, on: string): Action => ({
+  ...act("resumeJob", "Resume", { id }, on),
+  command: `acpctl job resume ${id}`,
+});
+export const abandonJob = (id: string, on: string): Action => ({
+  ...act("abandonJob", "Give up", { id }, on),
+  command: `acpctl job cancel ${id} --force`,
+  ask: { title: "Give up this job?", about: "Its steps are not undone. The job then lists the steps that remain." },
+});
 export const cancelJob = (id: string, on: string): Action => act("cancelJob", "Cancel", { id }, on);

@@ -4,9 +4,9 @@ import { QueryClient, skipToken, useQuery } from "@tanstack/react-query";
 import createClient from "openapi-fetch";
 
 import { connection } from "./connection";
-import { statusOf } from "./problem";
+import { ApiError, statusOf } from "./problem";
 import { type ApiRequest, hasField, type Params, type PathWith, type Reply, splitParams, url } from "./request";
-import type { ObjectList, paths } from "./schema";
+import type { ObjectList, Plan, paths } from "./schema";
 
 const ATTEMPTS = 2;
 export const queryClient = new QueryClient({
@@ -71,6 +71,19 @@ export async function getAll<P extends PathWith<"get">>(path: P, params: Params<
 /** Sends a request that changes nothing, like a plan. `waitMs`: for one that has a longer `timeout_ms`. */
 export const send = async <T>({ method, path, body }: ApiRequest<T>, waitMs?: number): Promise<T> =>
   (await connection.call<T>(method, path, body, undefined, waitMs)).body;
+
+/** Sends the request for a plan. A plan with obstacles arrives in an error, and is returned too. */
+export const sendPlan = <T extends Plan>(request: ApiRequest<T>): Promise<T> =>
+  send(request).catch((error) =>
+    error instanceof ApiError && error.problem.plan ? (error.problem.plan as T) : Promise.reject(error),
+  );
+
+/** Does the same, and returns the details of the plan. */
+export const planDetails = async <T extends Plan>(request: ApiRequest<T>): Promise<NonNullable<T["details"]>> => {
+  const { details } = await sendPlan(request);
+  if (!details) throw new Error("There is nothing to do.");
+  return details;
+};
 
 /** The query of a path. It is repeated every 5 s while the page is visible, unless the options say otherwise. */
 export const apiQuery = <P extends PathWith<"get">>(path: P, params: Params<P, "get">) => ({

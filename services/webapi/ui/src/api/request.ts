@@ -2,7 +2,7 @@
 
 import { createFinalURL, createQuerySerializer, defaultPathSerializer } from "openapi-fetch";
 import type { Method } from "./connection";
-import type { ObjectPlan, paths } from "./schema";
+import type { Plan, paths } from "./schema";
 
 type Verb = Lowercase<Method>;
 export type PathWith<V extends Verb> = {
@@ -14,9 +14,14 @@ type JsonOf<T> = T extends { content: { "application/json": infer Json } } ? Jso
 
 export type QueryOf<Operation> = Operation extends { parameters: { query?: infer Query } } ? OrNone<Query> : never;
 export type BodyOf<Operation> = Operation extends { requestBody?: infer Body } ? JsonOf<Body> : never;
-/** The successful response. The pages never ask for a plan with `?plan=true`. */
+/** The successful response without `?plan=true`. */
 export type ReplyOf<Operation> = Operation extends { responses: infer All }
-  ? Exclude<JsonOf<All[keyof All]>, ObjectPlan>
+  ? Exclude<JsonOf<All[keyof All]>, Plan>
+  : never;
+
+/** The plan of an operation, with the type of its details. */
+export type PlanOf<Operation> = Operation extends { responses: infer All }
+  ? Extract<JsonOf<All[keyof All]>, Plan>
   : never;
 
 /** The parameters of path and query in one object. */
@@ -63,6 +68,17 @@ export const post = <P extends PathWith<"post">, Body extends BodyOf<paths[P]["p
   params: Params<P, "post">,
   body?: Exact<Body, BodyOf<paths[P]["post"]>>,
 ): ApiRequest<Reply<P, "post">> => ({ method: "POST", path: fill(path, params), body });
+
+/** Builds the request for the plan of a `POST`. */
+export const planPost = <P extends PathWith<"post">, Body extends BodyOf<paths[P]["post"]>>(
+  path: P,
+  params: Params<P, "post">,
+  body?: Exact<Body, BodyOf<paths[P]["post"]>>,
+): ApiRequest<PlanOf<paths[P]["post"]>> => ({
+  method: "POST",
+  path: fill(path, { ...(params as object), plan: true }),
+  body,
+});
 
 export const request = <M extends "PATCH" | "DELETE", P extends PathWith<Lowercase<M>>>(
   method: M,

@@ -46,6 +46,8 @@ export const VERBS = {
   "moveDisk": { "method": "POST", "path": "/v1/systems/{name}/move-disk", "scope": "write", "command": "system move-disk", "words": ["name", "disk", "to"], "isJob": true },
   "adaptSystem": { "method": "POST", "path": "/v1/systems/{name}/adapt", "scope": "write", "command": "system adapt", "words": ["name"], "isJob": false },
   "cancelJob": { "method": "POST", "path": "/v1/jobs/{id}/cancel", "scope": "operate", "command": "job cancel", "words": ["id"], "isJob": false },
+  "resumeJob": { "method": "POST", "path": "/v1/jobs/{id}/resume", "scope": "write", "command": "", "words": ["id"], "isJob": false },
+  "abandonJob": { "method": "POST", "path": "/v1/jobs/{id}/abandon", "scope": "write", "command": "", "words": ["id"], "isJob": false },
   "createVolume": { "method": "POST", "path": "/v1/volumes", "scope": "write", "command": "volume create", "words": ["pool/volume"], "isJob": false },
   "cloneVolume": { "method": "POST", "path": "/v1/volumes/{pool}/{volume}/clone", "scope": "write", "command": "", "words": ["pool/volume", "target"], "isJob": true },
   "copyVolume": { "method": "POST", "path": "/v1/volumes/{pool}/{volume}/copy", "scope": "write", "command": "", "words": ["pool/volume", "target_pool", "target"], "isJob": true },

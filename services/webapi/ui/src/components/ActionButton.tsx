@@ -89,7 +89,9 @@ export const followed = ({ href }: Accepted, tell: (job: Job) => void): Promise<
       (...[event, data]) => {
         if (event === "job") {
           job = data;
-          return tell(job);
+          if (job.state !== "paused") return tell(job);
+          leave();
+          return failed(new Error(job.error?.message));
         }
         const isForgotten = event === "problem" && data.status === NOT_FOUND;
         if (event !== "ended" && !isForgotten) return;
@@ -135,11 +137,7 @@ export async function perform(
   if (hasField<Accepted>(answer.body, "job") && answer.body.job) await followed(answer.body, tell).finally(refresh);
   // Its command does what follows as well.
   if (isNoted) noteAction(action);
-  const { next } = action;
-  if (!next) return answer;
-  return perform(next, tell, false).catch((error) =>
-    Promise.reject(next.onFailure ? new Error(`${next.onFailure}: ${inWords(error)}`) : error),
-  );
+  return action.next ? perform(action.next, tell, false) : answer;
 }
 
 /** Executes actions for a part of a page, which shows their progress and why one has failed. */

@@ -272,7 +272,9 @@ export function tell(entry: Event, names: Names, changes?: Change[]): Told {
       return told(called(action.uid), action.text, { kind: action.kind, uid: action.uid });
     case "power": {
       const { system, intent, report } = action;
-      const what = report ? `set to ${intent === "on" ? "run" : "stay off"}` : `${intent === "on" ? "start" : "stop"} requested`;
+      const what = report
+        ? `set to ${intent === "on" ? "run" : "stay off"}`
+        : `${intent === "on" ? "start" : "stop"} requested`;
       return told(called(system), what, { kind: "system", uid: system });
     }
     case "verdict": {

@@ -10,6 +10,8 @@ export const jobTitle = (job: Resource<"job">): string => {
   const [repository, system] = String(name).split("/");
   if (verb === "backup-create" && system) return `Back up ${system} to ${repository}`;
   if (verb === "replica-sync" && system) return `Replicate ${system} to ${repository}`;
+  if (verb === "system-launch") return `Create and start ${name}`;
+  if (verb === "node-balance") return "Balance the nodes";
   if (verb === "system-disk-move") return `Move a disk of ${name}`;
   if (verb === "backup-restore") return `Restore ${system ?? name}`;
   return `${upper(

@@ -67,7 +67,7 @@ export const silentNodes = (members: Node[]): ReadonlySet<string> =>
 export function partGlyph(state: string): Glyph {
   if (["up", "ready", "present", "running", "succeeded"].includes(state)) return "runs";
   if (["starting", "stopping", "waiting"].includes(state)) return "busy";
-  if (["degraded", "backoff", "missing"].includes(state)) return "warn";
+  if (["degraded", "backoff", "missing", "paused"].includes(state)) return "warn";
   if (state === "failed") return "down";
   return state === "stopped" || state === "cancelled" ? "stopped" : "unknown";
 }

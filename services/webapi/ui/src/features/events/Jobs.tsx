@@ -5,7 +5,7 @@ import { IconCheck, IconChevronDown } from "@tabler/icons-react";
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect, useRef, useState, useSyncExternalStore } from "react";
 import { may } from "../../api/action";
-import { cancelJob } from "../../api/actions";
+import { abandonJob, cancelJob, resumeJob } from "../../api/actions";
 import { useApi } from "../../api/client";
 import { useConnection } from "../../api/live";
 import { nodeOf, type Resource, statusOf } from "../../api/resource";
@@ -211,7 +211,8 @@ function useJobLog(job: Resource<"job">): LogEntry[] {
 /** The log and the result of a job, with the link to its object. */
 function Details({ job }: { job: Resource<"job"> }) {
   const { identity } = useConnection();
-  const { started_ms: start = 0, ended_ms: end, step, percent, error, cancellable } = statusOf(job);
+  const { started_ms: start = 0, ended_ms: end, step, percent, error, cancellable, steps = [], actor } = statusOf(job);
+  const isPaused = job.state === "paused";
   const object = objectOf(job);
   const entries = useJobLog(job);
   const isDeleted = job.state === "succeeded" && statusOf(job).verb?.endsWith("-delete");
@@ -220,7 +221,13 @@ function Details({ job }: { job: Resource<"job"> }) {
       <div className="row wrap">
         {glyphOf(job)}
         <h2 className="box-title grow">{jobTitle(job)}</h2>
-        {cancellable && may(identity?.scope, "operate") && (
+        {isPaused && may(identity?.scope, "write") && (
+          <>
+            <ActionButton action={resumeJob(job.uid, nodeOf(job))} look="s" />
+            <ActionButton action={abandonJob(job.uid, nodeOf(job))} look="s" />
+          </>
+        )}
+        {cancellable && may(identity?.scope, steps.length ? "write" : "operate") && (
           <ActionButton action={cancelJob(job.uid, nodeOf(job))} look="s" />
         )}
         {!isDeleted && (
@@ -231,7 +238,10 @@ function Details({ job }: { job: Resource<"job"> }) {
       </div>
       <p className="s2 small">
         On <NodeLink name={nodeOf(job)} />, started <Time ms={start} />
-        {isRunning(job) ? (
+        {actor && ` by ${actor}`}
+        {isPaused ? (
+          ", paused"
+        ) : isRunning(job) ? (
           <>
             , running for <Age since={start} />
           </>
@@ -239,7 +249,11 @@ function Details({ job }: { job: Resource<"job"> }) {
           `, took ${span((end ?? start) - start)}`
         )}
       </p>
+      {!!steps.length && (
+        <p className="s2 small wrapped">Steps: {steps.map(({ name, state }) => `${name} (${state})`).join(", ")}</p>
+      )}
       <ol className="mono">
+        {" "}
         {entries.map((entry, at) => (
           <li key={`${entry.ms} ${at}`}>
             <Entry entry={entry} />
@@ -248,7 +262,7 @@ function Details({ job }: { job: Resource<"job"> }) {
         {isRunning(job) && !entries.length && <li>{step}</li>}
       </ol>
       {isRunning(job) && !!percent && <Bar part={percent / 100} look="busy" />}
-      {job.state === "failed" && (
+      {(job.state === "failed" || isPaused) && (
         <p className="bad wrapped" role="status">
           <Said text={upper(error?.message ?? "The job has failed.")} />
         </p>

@@ -3,8 +3,8 @@
 import { useQuery } from "@tanstack/react-query";
 import { useState } from "react";
 import { rebalance } from "../../api/actions";
-import { send } from "../../api/client";
-import { post } from "../../api/request";
+import { planDetails } from "../../api/client";
+import { planPost } from "../../api/request";
 import { useResources } from "../../api/resources";
 import type { BalanceMove } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
@@ -23,7 +23,7 @@ export function Balance() {
   const systems = useResources("system").resources;
   const { data, error, isFetching } = useQuery({
     queryKey: ["balance", disks, round],
-    queryFn: () => send(post("/v1/balance/plan", {}, { disks })),
+    queryFn: () => planDetails(planPost("/v1/balance", {}, { disks })),
     enabled: round > 0,
     retry: false,
     staleTime: Infinity,

@@ -1,14 +1,16 @@
 //! The page of a node: state, services with their logs, pools, networks and systems, and the plan for draining it.
 
+import { useQuery } from "@tanstack/react-query";
 import { Link, useLocation, useNavigate, useParams } from "@tanstack/react-router";
 import { useCallback } from "react";
 import * as actions from "../../api/actions";
 import { unpark } from "../../api/actions";
-import { useApi } from "../../api/client";
+import { sendPlan } from "../../api/client";
 import { useMembers, useQuorum } from "../../api/live";
+import { type ApiRequest, request } from "../../api/request";
 import { nodeOf, placeOn, type Resource } from "../../api/resource";
 import { useResources } from "../../api/resources";
-import type { Kind, Node } from "../../api/schema";
+import type { Kind, Node, Plan } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Head, Meter, SystemLink, Waiting } from "../../components/basics";
@@ -309,7 +311,8 @@ function useQuestions(member: Node, members: Node[]): (Question | false)[] {
 
 /** The effects of removing a node, and what prevents it. */
 function Removal({ node }: { node: string }) {
-  const { data, error } = useApi("/v1/nodes/{node}/removal", { node });
+  const plan = request("DELETE", "/v1/nodes/{node}", { node, plan: true }) as ApiRequest<Plan>;
+  const { data, error } = useQuery({ queryKey: [plan], queryFn: () => sendPlan(plan), retry: false, gcTime: 0 });
   if (error) return <Failed error={error} />;
   if (!data) return <Waiting rows={3} />;
   return (

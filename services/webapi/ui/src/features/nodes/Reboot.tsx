@@ -1,7 +1,9 @@
 //! Rebooting and shutting down a host: the dialog with its plan, and the progress on the page of the node.
 
+import { useQuery } from "@tanstack/react-query";
 import { goDown, undrain } from "../../api/actions";
-import { useApi } from "../../api/client";
+import { planDetails } from "../../api/client";
+import { planPost } from "../../api/request";
 import type { Maintenance } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Waiting } from "../../components/basics";
@@ -43,7 +45,8 @@ export const askToGoDown = (node: string, action: "reboot" | "shutdown", isAlone
   });
 
 function Effects({ node, moveAll }: { node: string; moveAll: boolean }) {
-  const { data, error } = useApi("/v1/nodes/{node}/reboot-plan", { node, move_all: moveAll });
+  const plan = planPost("/v1/nodes/{node}/reboot", { node }, { move_all: moveAll });
+  const { data, error } = useQuery({ queryKey: [plan], queryFn: () => planDetails(plan), retry: false, gcTime: 0 });
   if (error) return <Failed error={error} />;
   if (!data) return <Waiting rows={2} />;
   const { migrations, shutdowns, unmovable, no_quorum } = data;

@@ -2,8 +2,8 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { changeUpgrade, rollBackUpgrade, skipUpgrade, startUpgrade } from "../../api/actions";
-import { send } from "../../api/client";
-import { post } from "../../api/request";
+import { planDetails } from "../../api/client";
+import { planPost } from "../../api/request";
 import { useResources } from "../../api/resources";
 import type { Maintenance, RebootPolicy, UpgradeRequest, UpgradeSpec } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
@@ -52,10 +52,10 @@ const START: Question = ask({
 
 /** A plan makes every node download its package lists, so it is not refreshed. */
 function Effects({ request }: { request: UpgradeRequest }) {
-  const plan = post("/v1/upgrade/plan", {}, request);
+  const plan = planPost("/v1/upgrade/start", {}, request);
   const { data, error } = useQuery({
     queryKey: [plan],
-    queryFn: () => send(plan),
+    queryFn: () => planDetails(plan),
     retry: false,
     staleTime: Infinity,
     gcTime: 0,

@@ -5,13 +5,13 @@ import { useQueries, useQuery } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import { Fragment, useEffect, useState } from "react";
 import { moveTo } from "../../api/actions";
-import { send } from "../../api/client";
+import { planDetails } from "../../api/client";
 import { useMembers } from "../../api/live";
 import { inWords } from "../../api/problem";
-import { post } from "../../api/request";
+import { planPost } from "../../api/request";
 import { nodeOf, type Resource, statusOf } from "../../api/resource";
 import { useResource, useResources } from "../../api/resources";
-import type { Node, PlanMoveReply } from "../../api/schema";
+import type { CheckMoveReply, Node } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Bar, Waiting } from "../../components/basics";
@@ -26,10 +26,10 @@ import { memberStyle } from "../../lib/states";
 const ASKED_MAX = 12;
 
 const planOf = (system: string, to: string, state?: unknown) => {
-  const plan = post("/v1/systems/{name}/move-plan", { name: system }, { to });
+  const plan = planPost("/v1/systems/{name}/move", { name: system }, { to });
   return {
     queryKey: [plan, state],
-    queryFn: () => send(plan),
+    queryFn: () => planDetails(plan),
     staleTime: 10_000,
     retry: false,
   };
@@ -84,13 +84,13 @@ function MemoryShift({ name, to }: { name: string; to: string }) {
   );
 }
 
-const Obstacles = ({ plan }: { plan: PlanMoveReply }) =>
+const Obstacles = ({ plan }: { plan: CheckMoveReply }) =>
   plan.obstacles.map((one) => (
     <p key={one} className="warn">
       <Glyph shape="warn" /> {upper(one)}
     </p>
   ));
-const Effect = ({ plan }: { plan: PlanMoveReply }) => (
+const Effect = ({ plan }: { plan: CheckMoveReply }) => (
   <p className="s2">
     {plan.is_running
       ? "Live migration: the guest keeps running, and pauses for a moment at the end."

@@ -88,10 +88,6 @@ export function createAction(choice: Choice): Action {
     container,
   };
   const command = ["acpctl system create", word(name || "NAME"), ...flags].filter(Boolean).join(" ");
-  const next = {
-    ...actions.start(name),
-    after: { system: name },
-    onFailure: `${name} was created, but could not be started`,
-  };
-  return { ...actions.create("system", name, spec), command, label: "Create and start", next };
+  const body = { name, spec, start: true };
+  return { ...actions.create("system", name, spec), body, command, label: "Create and start", isJob: true };
 }

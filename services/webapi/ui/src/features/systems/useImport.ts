@@ -3,9 +3,9 @@
 import { useEffect, useRef, useState } from "react";
 import type { Action } from "../../api/action";
 import * as actions from "../../api/actions";
-import { send } from "../../api/client";
+import { planDetails, send } from "../../api/client";
 import { inWords } from "../../api/problem";
-import { post } from "../../api/request";
+import { planPost } from "../../api/request";
 import type { ImportMachineRequest, ImportOptions, ImportPlan, Job } from "../../api/schema";
 import { beginImport, PART_BYTES, type Progress, sendImport } from "../../api/upload";
 import { perform } from "../../components/ActionButton";
@@ -32,7 +32,9 @@ export const fileOf = (file: Pick<File, "name" | "size">): ImportMachineRequest 
 });
 
 export const planOf = ({ node, name }: Place, file: File, options?: ImportOptions) =>
-  send(post("/v1/nodes/{node}/imports/{upload}/plan", { node, upload: name }, { ...fileOf(file), options }));
+  planDetails(
+    planPost("/v1/nodes/{node}/imports/{upload}/start", { node, upload: name }, { ...fileOf(file), options }),
+  );
 /** Errors are ignored, because the node discards idle uploads after a day. */
 const discard = ({ node, name }: Place) => send(actions.discardUpload(node, name)).catch(() => {});
 

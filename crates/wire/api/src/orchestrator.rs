@@ -1,0 +1,180 @@
+//! `acp.orchestrator`: procedures that consist of several changes.
+
+use acp_base::Name;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use zlink::introspect::Type;
+
+use crate::{
+    Empty,
+    cluster::BalancePlan,
+    jobs::{JobReply, JobRequest, StartedJob},
+};
+
+/// Noun of the daemon.
+pub const ORCHESTRATOR: &str = "orchestrator";
+
+interface! {
+    /// Procedures that consist of several changes. Each one is a job with the current rights of its caller. It continues
+    /// after a restart, and undoes its steps if it fails or is cancelled. Call these methods through the agent.
+    "acp.orchestrator";
+    /// Creates a system, starts it, and waits until a container is healthy. A system that does not start is kept.
+    Once LaunchSystem(LaunchSystemRequest) -> StartedJob | Empty, Write, [], system name;
+    /// Restarts a container with another image. If it does not become healthy, it gets back its image, its data and its
+    /// power state.
+    Once UpdateSystem(UpdateSystemRequest) -> StartedJob | Empty, Write, [], system name
+        => POST updateSystem "/systems/{name}/update";
+    /// Clones a system with its disks. No data is copied, and either system can be deleted afterwards.
+    Once CloneSystem(CloneSystemRequest) -> StartedJob | Empty, Write, [], system name => POST cloneSystem "/systems/{name}/clone";
+    /// Creates an image from the boot disk of a system.
+    Once PublishSystem(PublishSystemRequest) -> StartedJob | Empty, Write, [], system name
+        => POST publishSystem "/systems/{name}/publish";
+    /// Reinstalls a stopped system from an image. Its previous disk is kept as a volume.
+    Once RebuildSystem(RebuildSystemRequest) -> StartedJob | Empty, Write, [], system name
+        => POST rebuildSystem "/systems/{name}/rebuild";
+    /// Starts the containers of a stack in the order of their dependencies. After a failure, the started ones keep running.
+    Once StartStack(StartStackRequest) -> StartedJob | Empty, Write, [], manifest name => POST startStack "/stacks/{name}/start";
+    /// Starts a copy of a backup without networks, and checks that its guest responds. The copy is always deleted.
+    Once TestBackup(TestBackupRequest) -> StartedJob | Empty, Write, [], backup repository system
+        => POST testBackup "/backups/{repository}/{system}/test";
+    /// Migrates systems to satisfy placement rules or to relieve busy nodes. After a failure, finished migrations stay.
+    Once Balance(BalanceRequest) -> StartedJob | BalancePlan, Write, [], cluster => POST balance "/balance";
+    /// Continues a paused job, with the rights of this caller.
+    Once ResumeJob(JobRequest) -> JobReply, Write, [], job id => POST resumeJob "/jobs/{uid}/resume";
+    /// Ends a job without undoing its steps. The error of the job lists the steps that remain.
+    Once AbandonJob(JobRequest) -> JobReply, Write, [], job id => POST abandonJob "/jobs/{uid}/abandon";
+}
+
+/// See [`LaunchSystem`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct LaunchSystemRequest {
+    /// The new system.
+    pub name: Name,
+    /// Its spec. The image of the disk `root` may be a reference such as `nginx:1.27`, which is fetched if necessary.
+    pub spec: Value,
+    /// Time that a container gets to become healthy or to complete, in milliseconds; absent: it follows from its health
+    /// check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+}
+
+/// See [`UpdateSystem`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct UpdateSystemRequest {
+    /// The container.
+    pub name: Name,
+    /// An image, or a reference such as `nginx:1.28`; absent: the same tag is fetched again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// Whether to return to the image and the disks from before the last update, within 7 days.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rollback: bool,
+    /// Whether to run the container to its end, like the migration of a database, even if it is off now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub complete: bool,
+    /// Time that a container gets to become healthy or to complete, in milliseconds; absent: it follows from its health
+    /// check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+}
+
+/// See [`CloneSystem`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct CloneSystemRequest {
+    /// The system.
+    pub name: Name,
+    /// Name of the new system.
+    pub to: Name,
+    /// Snapshot to clone; absent: the present content of the disks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Name>,
+    /// Node whose replica is cloned. The clone is on that node, and has no network interfaces and no shares.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_replica: Option<Name>,
+}
+
+/// See [`PublishSystem`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PublishSystemRequest {
+    /// The system.
+    pub name: Name,
+    /// The new image.
+    pub image: Name,
+    /// Snapshot to use; absent: the present content of the disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Name>,
+}
+
+/// See [`RebuildSystem`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RebuildSystemRequest {
+    /// The system.
+    pub name: Name,
+    /// The image; absent: the image from which the system was created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<Name>,
+}
+
+/// See [`StartStack`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct StartStackRequest {
+    /// The stack.
+    pub name: Name,
+    /// The containers to start; absent: all of the stack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub systems: Option<Vec<Name>>,
+    /// Whether to start them without waiting for their dependencies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_dependencies: bool,
+    /// Time that a container gets to become healthy or to complete, in milliseconds; absent: it follows from its health
+    /// check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+}
+
+/// See [`TestBackup`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TestBackupRequest {
+    /// The repository.
+    pub repository: Name,
+    /// The backed up system.
+    pub system: Name,
+    /// Beginning of the backup's id or time, like `2026-12-20`; absent: the newest backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
+    /// Id of the other cluster that has made the backups, or its beginning or end; absent: this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// Text that the guest must print on its console; absent: its agent answers, or it shows a prompt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expect: Option<String>,
+    /// Time that the guest gets, in milliseconds; absent: five minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub within_ms: Option<u64>,
+    /// Whether the result of the job gets `screenshot`, a PNG file in Base64.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub screenshot: bool,
+}
+
+/// See [`Balance`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct BalanceRequest {
+    /// Whether pinned systems may be migrated too, with their disks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disks: bool,
+}

@@ -1,0 +1,40 @@
+//! The option `--plan` of the commands that make one change. The command runs as usual until that change, for which the
+//! service returns its plan.
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+
+const PLAN: &str = "plan_only";
+
+/// Commands with this option that are neither common to all kinds nor declared with their methods.
+const WRITTEN: [(&str, &[&str]); 6] = [
+    ("backup", &["test"]),
+    ("image", &["publish"]),
+    ("node", &["undrain"]),
+    ("system", &["clone", "move", "rebuild", "update"]),
+    ("upgrade", &["abort", "pause", "resume", "rollback", "skip"]),
+    ("volume", &["clone", "copy"]),
+];
+
+pub(super) fn flag() -> Arg {
+    Arg::new(PLAN)
+        .long("plan")
+        .action(ArgAction::SetTrue)
+        .help("Make all checks and show the effects, but change nothing")
+}
+
+/// Adds the option to the commands of [`WRITTEN`].
+pub(super) fn add(command: Command) -> Command {
+    WRITTEN.iter().fold(command, |command, (group, verbs)| {
+        command.mut_subcommand(group, |group| {
+            verbs.iter().fold(group, |group, verb| group.mut_subcommand(verb, |verb| verb.arg(flag())))
+        })
+    })
+}
+
+/// Returns whether a command line has the option.
+pub(super) fn is_requested(mut matches: &ArgMatches) -> bool {
+    while let Some((_verb, inner)) = matches.subcommand() {
+        matches = inner;
+    }
+    matches.try_get_one::<bool>(PLAN).is_ok_and(|value| value == Some(&true))
+}

@@ -1,0 +1,224 @@
+//! Handlers of the methods that have a plan. The owner task repeats their checks when it begins the operation.
+
+use acp_core_system::work::Work;
+use std::time::Duration;
+
+use acp_base::{Code, Failure, Name, Uid};
+use acp_core_system::Task;
+use acp_io_daemon::{Call, CallContext, Caller, PreparedCall, Router};
+use acp_wire_api::{
+    Empty, Method,
+    cluster::{Delete, DeleteRequest, Update},
+    hypervisor::{
+        DeleteSystem, MoveDisk, MoveSystem, MoveSystemRequest, PauseSystem, ResetSystem, RestartSystem, ResumeSystem,
+        RevertSystem, ShutdownSystem, StartSystem, StopSystem, SystemRequest, TakeSnapshot, TakeSnapshotRequest,
+    },
+    jobs::StartedJob,
+    plan::Plan,
+    vmm,
+};
+use acp_wire_model::Kind;
+
+use super::Handlers;
+use crate::{
+    operations::snapshots::LayerOperation,
+    service::{Check, Message},
+};
+
+type PreparedJob = Result<PreparedCall<StartedJob>, Failure>;
+
+impl Handlers {
+    pub(super) fn planned_routes(&self, router: &mut Router) {
+        let mut routes = router.with(self);
+        routes.planned::<StartSystem, _>(|this, Call { request, caller, context, .. }| {
+            this.prepare_start(request.name, Task::Start, request.hold, caller, context)
+        });
+        routes.planned::<RestartSystem, _>(|this, Call { request, caller, context, .. }| async move {
+            let task = this.shutdown_task(&request, true).await?;
+            this.prepare_start(request.name, task, false, caller, context).await
+        });
+        routes.planned::<StopSystem, _>(|this, call| {
+            this.prepare_task(call.request.name, Task::Stop, "is powered off", call.caller.actor())
+        });
+        routes.planned::<ShutdownSystem, _>(|this, call| async move {
+            let task = this.shutdown_task(&call.request, false).await?;
+            this.prepare_task(call.request.name, task, "is asked to shut down", call.caller.actor()).await
+        });
+        routes.planned::<ResetSystem, _>(|this, call| {
+            this.prepare_button::<vmm::Reset>(call.request, None, "reset", call.caller, |_reply| None)
+        });
+        routes.planned::<PauseSystem, _>(|this, call| {
+            this.prepare_button::<vmm::Pause>(call.request, Some(true), "paused", call.caller, |_reply| None)
+        });
+        routes.planned::<ResumeSystem, _>(|this, call| {
+            this.prepare_button::<vmm::Resume>(call.request, Some(false), "resumed", call.caller, |reply| {
+                Some(reply.reason)
+            })
+        });
+        routes.planned::<DeleteSystem, _>(Self::prepare_delete);
+        routes.planned::<TakeSnapshot, _>(Self::prepare_snapshot);
+        routes.planned::<RevertSystem, _>(Self::prepare_revert);
+        routes.planned::<MoveSystem, _>(Self::prepare_move);
+        routes.planned::<MoveDisk, _>(Self::prepare_disk_move);
+    }
+
+    async fn check(&self, name: &Name, check: Check) -> Result<(Uid, bool), Failure> {
+        self.ask_owner(name, |reply| Message::Check { name: name.clone(), check: check.clone(), reply }).await
+    }
+
+    async fn prepare_task(self, name: Name, task: Task, effect: &'static str, by: String) -> PreparedJob {
+        let (_uid, has_effect) = self.check(&name, Check::Task(task)).await?;
+        let plan = if has_effect { Plan::effect(format!("system {name} {effect}")) } else { Plan::default() };
+        Ok(PreparedCall::new(plan, self.ask(name, task, by)))
+    }
+
+    /// Prepares a start or a restart.
+    async fn prepare_start(
+        self,
+        name: Name,
+        task: Task,
+        hold: bool,
+        caller: Caller,
+        context: CallContext,
+    ) -> PreparedJob {
+        let change = self.hold_change(&name, hold, task != Task::Start, &caller).await?;
+        // The other checks of the owner task depend on the hold, which it does not have yet.
+        let check = if change.is_some() && context.is_plan { Check::Work(task.into()) } else { Check::Task(task) };
+        let has_effect = (change.is_some() && !context.is_plan) || self.check(&name, check).await?.1;
+        if let Some(change) = change.clone().filter(|_| context.is_plan) {
+            self.context.client.service("cluster").plan::<Update>(change).await?;
+        }
+        let effect = format!("system {name} is {}", if task == Task::Start { "started" } else { "restarted" });
+        let plan = if has_effect {
+            Plan::effect(effect).without_checking("whether its guest starts")
+        } else {
+            Plan::default()
+        };
+        Ok(PreparedCall::new(plan, async move {
+            if let Some(change) = change {
+                self.set_hold(&name, hold, change, &caller.actor()).await?;
+            }
+            self.ask(name, task, caller.actor()).await
+        }))
+    }
+
+    /// Prepares a reset, a pause or a resume. `note` returns the remark in the reply of the machine monitor.
+    async fn prepare_button<M: Method<Request = Empty>>(
+        self,
+        SystemRequest { name }: SystemRequest,
+        pauses: Option<bool>,
+        done: &'static str,
+        caller: Caller,
+        note: fn(M::Reply) -> Option<String>,
+    ) -> PreparedJob {
+        self.check(&name, Check::Button).await?;
+        Ok(PreparedCall::new(Plan::effect(format!("system {name} is {done}")), async move {
+            let note = note(self.press::<M>(name, pauses, caller.actor(), done).await?);
+            Ok(StartedJob { notes: note.into_iter().filter(|note| !note.is_empty()).collect(), job: None })
+        }))
+    }
+
+    async fn prepare_delete(self, Call { request, caller, context, .. }: Call<DeleteSystem>) -> PreparedJob {
+        let (name, force) = (request.name, request.force);
+        let (uid, has_effect) = self.check(&name, Check::Task(if force { Task::Stop } else { Task::Delete })).await?;
+        let mut plan = Plan::default();
+        if context.is_plan {
+            plan = match self
+                .context
+                .client
+                .service("cluster")
+                .plan::<Delete>(DeleteRequest { kind: Kind::System, uid })
+                .await
+            {
+                Err(failure) if failure.code == Code::NotFound => {
+                    Plan::effect(format!("system {name} is deleted from this node"))
+                }
+                planned => planned?,
+            };
+            plan.effects.extend((force && has_effect).then(|| format!("system {name} is powered off first")));
+        }
+        Ok(PreparedCall::new(plan, async move {
+            if force {
+                self.clone().stop(&name, &caller.actor()).await?;
+            }
+            self.ask(name, Task::Delete, caller.actor()).await
+        }))
+    }
+
+    async fn prepare_snapshot(
+        self,
+        Call { request, caller, context, .. }: Call<TakeSnapshot>,
+    ) -> Result<PreparedCall<Empty>, Failure> {
+        let TakeSnapshotRequest { name, snapshot, keep_ms, memory } = request;
+        if context.is_plan {
+            let disks =
+                self.ask_owner(&name, |reply| Message::CheckSnapshot { name: name.clone(), memory, reply }).await?;
+            disks.check_disks()?;
+            disks.check_take(&snapshot, memory).await?;
+        }
+        let plan = Plan::effect(format!("snapshot {name}/{snapshot} is taken"))
+            .without_checking("the free space of the pools");
+        Ok(PreparedCall::new(plan, async move {
+            let (event, keep) = (format!("snapshot {snapshot} taken"), keep_ms.map(Duration::from_millis));
+            let operation = LayerOperation::Take { snapshot, keep, memory, schedule: None };
+            self.change_and_audit(&name, operation, &caller.actor(), &event).await.map(|_outcome| Empty {})
+        }))
+    }
+
+    async fn prepare_revert(self, Call { request, caller, context, .. }: Call<RevertSystem>) -> PreparedJob {
+        let name = &request.name;
+        if context.is_plan {
+            self.check(name, if request.restart { Check::Task(Task::Stop) } else { Check::Work(Work::Revert) }).await?;
+            let disks = self.ask_owner(name, |reply| Message::PlanRevert { name: name.clone(), reply }).await?;
+            disks.check_disks()?;
+            let planned = disks.plan_revert(&request.snapshot, request.disk.as_ref(), request.no_memory).await;
+            planned.map_err(|failure| if request.restart { failure } else { crate::service::missing_part(failure) })?;
+        }
+        let effect =
+            format!("system {name} is reverted to snapshot {}; its present state is kept for 7 days", request.snapshot);
+        Ok(PreparedCall::new(Plan::effect(effect), self.revert(request, caller.actor())))
+    }
+
+    async fn prepare_move(self, Call { request, caller, context, .. }: Call<MoveSystem>) -> PreparedJob {
+        let (MoveSystemRequest { name, to, reason }, by) = (request.clone(), caller.actor());
+        let mut plan = Plan::default();
+        if context.is_plan && to == self.context.node() {
+            self.ask_hold(&name).await?;
+        } else if context.is_plan {
+            // The job asks the target in the same way.
+            let found = self.clone().plan_move(request).await?;
+            let how = if found.is_running { "while it runs" } else { "as it is off" };
+            let effect = format!("system {name} can go to {to} {how}, with {} of disks", found.disk_bytes);
+            let refusal = |all: &[String]| {
+                Failure::precondition(format!("system {name} cannot be migrated to {to}: {}", all.join("; ")))
+            };
+            plan = Plan { obstacles: found.obstacles.clone(), ..Plan::effect(effect) }
+                .with_details::<MoveSystem>(&found)
+                .check(refusal)?;
+        }
+        let reason = reason.unwrap_or_else(|| format!("requested by {by}"));
+        Ok(PreparedCall::new(plan, async move {
+            let message = |reply| Message::Move {
+                name: name.clone(),
+                to: to.clone(),
+                by: by.clone(),
+                reason: reason.clone(),
+                reply,
+            };
+            self.ask_owner(&name, message).await
+        }))
+    }
+
+    async fn prepare_disk_move(self, Call { request, caller, context, .. }: Call<MoveDisk>) -> PreparedJob {
+        let mut plan = Plan::default();
+        // The real call first waits for operations that end within moments.
+        if context.is_plan && self.check(&request.name, Check::MoveDisk(request.clone())).await?.1 {
+            let effect = format!("disk {} of system {} is moved to pool {}", request.disk, request.name, request.to);
+            plan = Plan::effect(effect).without_checking("whether the pool can store the disk and its snapshots");
+        }
+        Ok(PreparedCall::new(plan, async move {
+            let message = |reply| Message::MoveDisk { request: request.clone(), by: caller.actor(), reply };
+            self.ask_owner(&request.name, message).await
+        }))
+    }
+}

@@ -1,0 +1,93 @@
+//! Methods of `acp.orchestrator` and `acp.jobs`.
+
+use acp_base::{Failure, Uid};
+use acp_client::Connection;
+use acp_io_daemon::{Call, PreparedCall, Router, new_uid};
+use acp_io_jobs::steps::Command;
+use acp_wire_api::{
+    Access, Method, Scope,
+    hub::Delegate,
+    jobs::{Cancel, JobReply, StartedJob},
+    orchestrator::{
+        AbandonJob, Balance, CloneSystem, LaunchSystem, PublishSystem, RebuildSystem, ResumeJob, StartStack,
+        TestBackup, UpdateSystem,
+    },
+};
+use acp_wire_model::job::JobState;
+
+use crate::{
+    procedures::{Procedure, backup_test, balance, copy, launch, rebuild, stack, update},
+    service::Service,
+};
+
+pub(crate) fn router(service: &Service) -> Router {
+    let mut router = Router::new();
+    acp_io_jobs::queries(&mut router, service.jobs.clone());
+    procedure::<LaunchSystem, _>(&mut router, service, launch::prepare);
+    procedure::<UpdateSystem, _>(&mut router, service, update::prepare);
+    procedure::<CloneSystem, _>(&mut router, service, copy::prepare_clone);
+    procedure::<PublishSystem, _>(&mut router, service, copy::prepare_publish);
+    procedure::<RebuildSystem, _>(&mut router, service, rebuild::prepare);
+    procedure::<StartStack, _>(&mut router, service, stack::prepare);
+    procedure::<TestBackup, _>(&mut router, service, backup_test::prepare);
+    procedure::<Balance, _>(&mut router, service, balance::prepare);
+    let mut routes = router.with(service);
+    routes.once::<Cancel, _>(cancel);
+    routes.once::<ResumeJob, _>(resume);
+    routes.once::<AbandonJob, _>(abandon);
+    router
+}
+
+/// Adds a procedure. `prepare` gets a connection with the rights of the caller that can only read and plan.
+fn procedure<M, F>(router: &mut Router, service: &Service, prepare: fn(Connection, M::Request) -> F)
+where
+    M: Method<Reply = StartedJob>,
+    F: Future<Output = Result<Procedure, Failure>> + Send + 'static,
+{
+    router.with(service).planned::<M, _>(move |service, call: Call<M>| async move {
+        let (acp, id) = (service.on_behalf(&call.caller)?.with_request_id(&call.context.id), new_uid());
+        let procedure = prepare(acp.planning(), call.request).await?;
+        if procedure.steps.is_empty() {
+            return Ok(PreparedCall::unchanged(StartedJob::default()).map_plan(|_empty| procedure.plan));
+        }
+        service.jobs.admit(procedure.object.0, &procedure.object.1)?;
+        if call.context.is_plan {
+            acp.service("hub")?
+                .plan::<Delegate>(service.delegation(id, procedure.verb, procedure.objects.clone())?)
+                .await?;
+        }
+        Ok(PreparedCall::new(procedure.plan.clone(), service.start(acp, id, procedure, call.caller.actor())))
+    });
+}
+
+async fn cancel(service: Service, call: Call<Cancel>) -> Result<JobReply, Failure> {
+    call.caller.check("Cancel for a procedure", Access { scope: Scope::Write, callers: &[] })?;
+    let job = service.unfinished(call.request.id)?;
+    let revision = match job.state {
+        JobState::Paused => Some(service.delegate_again(&job, &call.caller).await?),
+        _ => None,
+    };
+    service.command(job.id, Command::Cancel(revision)).await?;
+    current(&service, job.id)
+}
+
+async fn resume(service: Service, call: Call<ResumeJob>) -> Result<JobReply, Failure> {
+    let job = service.unfinished(call.request.id)?;
+    if job.state == JobState::Paused {
+        service.command(job.id, Command::Resume(service.delegate_again(&job, &call.caller).await?)).await?;
+    }
+    current(&service, job.id)
+}
+
+async fn abandon(service: Service, call: Call<AbandonJob>) -> Result<JobReply, Failure> {
+    let id = service.unfinished(call.request.id)?.id;
+    service.command(id, Command::Abandon).await?;
+    if let Some(mut changes) = service.jobs.watch(id) {
+        drop(changes.wait_for(|job| job.state.is_final()).await);
+    }
+    current(&service, id)
+}
+
+fn current(service: &Service, id: Uid) -> Result<JobReply, Failure> {
+    service.jobs.get(id).map(|job| JobReply { job }).ok_or_else(|| Failure::not_found(format!("there is no job {id}")))
+}

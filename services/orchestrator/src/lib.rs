@@ -1,0 +1,44 @@
+#![doc = include_str!("../README.md")]
+
+mod calls;
+mod config;
+mod containers;
+mod handlers;
+mod procedures;
+mod service;
+mod steps;
+
+use acp_io_daemon::{Context, Daemon, Fatal};
+use acp_io_jobs::Jobs;
+use acp_wire_api::{Interface, orchestrator::ORCHESTRATOR};
+
+pub use config::Config;
+
+use service::Service;
+
+/// The orchestrator as a daemon.
+#[derive(Clone, Copy, Debug)]
+pub struct Orchestrator;
+
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Orchestrator>()
+}
+
+impl Daemon for Orchestrator {
+    const NOUN: &'static str = ORCHESTRATOR;
+    const INTERFACES: fn() -> Vec<Interface> =
+        || vec![acp_wire_api::orchestrator::interface(), acp_wire_api::jobs::interface()];
+    type Config = Config;
+
+    async fn run(_config: Config, context: Context) -> Result<(), Fatal> {
+        let (jobs, interrupted) = Jobs::open(&context.paths.state.join("jobs"), ORCHESTRATOR, context.reporter())?;
+        let service = Service::new(context.clone(), jobs);
+        interrupted.into_iter().for_each(|job| service.spawn(job));
+        context.spawn("unused delegations", service.clone().end_unused_delegations());
+        context.serve(handlers::router(&service))?;
+        context.ready();
+        context.drain.cancelled().await;
+        Ok(())
+    }
+}

@@ -1,0 +1,216 @@
+//! Starts a copy of a backup without a network, and checks that its guest responds. The copy is always deleted.
+
+use std::time::Duration;
+
+use acp_base::{Code, Failure, Name, to_base64};
+use acp_client::Connection;
+use acp_io_daemon::wall_now;
+use acp_wire_api::{
+    backup::{RestoreBackup, RestoreBackupRequest, STEP_RUNNING},
+    jobs::{JobRequest, Watch},
+    orchestrator::TestBackupRequest,
+    vmm::{ReadConsole, ReadConsoleRequest},
+};
+use acp_wire_model::{
+    Kind,
+    job::JobState,
+    system::{SystemState, SystemStatus},
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, interval};
+
+use super::Procedure;
+use crate::{
+    calls::{StepCalls, System, result_of, to_name},
+    steps::Step,
+};
+
+const BACKUP: &str = "backup";
+
+/// Maximum time that the guest gets.
+const WITHIN_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Maximum size of a screenshot in the result. The files of the last 256 jobs are kept.
+const SCREENSHOT_BYTES_MAX: usize = 4 << 20;
+
+/// Default time that the guest gets.
+const WITHIN: Duration = Duration::from_secs(300);
+
+/// Interval between two checks of the guest, and the time limit for its agent.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+const AGENT_LIMIT: Duration = Duration::from_secs(5);
+
+/// Size of the end of the console output that is searched.
+const CONSOLE_BYTES: u32 = 256 << 10;
+
+/// Text that most guests print on their console when they have booted.
+const LOGIN: &str = "login:";
+
+/// Ends of the prompts of shells.
+const PROMPTS: [&str; 2] = ["# ", "$ "];
+
+/// Time for which the program of a container must run.
+const STEADY: Duration = Duration::from_secs(10);
+
+pub(crate) async fn prepare(acp: Connection, request: TestBackupRequest) -> Result<Procedure, Failure> {
+    let TestBackupRequest { repository, system, at, from, expect, within_ms, screenshot } = request;
+    if within_ms.is_some_and(|within_ms| Duration::from_millis(within_ms) > WITHIN_MAX) {
+        return Err(Failure::invalid("within_ms: the maximum is one day"));
+    }
+    let (name, copy) = (format!("{repository}/{system}"), to_name(&format!("{system}-test"))?);
+    let r#as = Some(copy.clone());
+    let mut restore = RestoreBackupRequest {
+        repository,
+        system,
+        at,
+        from,
+        disk: None,
+        r#as,
+        pool: None,
+        restart: false,
+        start: true,
+        isolated: true,
+    };
+    let mut plan =
+        acp.service(BACKUP)?.plan::<RestoreBackup>(restore.clone()).await.map_err(|failure| match failure.code {
+            Code::AlreadyExists => {
+                Failure::precondition(format!("the test needs the name {copy}: rename or delete that system"))
+            }
+            _ => failure,
+        })?;
+    restore.at = Some(plan.details::<RestoreBackup>()?.backup);
+    plan.effects = vec![format!("system {copy} is created from the backup without networks, started, and deleted")];
+    (plan.details, plan.warnings) = (None, Vec::new());
+    let test = BackupTest { restore, copy, expect, within_ms, screenshot };
+    let steps = [Step::RestoreCopy, Step::WaitForGuest, Step::DeleteCopy].map(|step| step(test.clone())).to_vec();
+    Ok(Procedure { verb: "backup-test", object: (Kind::Backup, name), objects: Vec::new(), steps, undone: None, plan })
+}
+
+/// Parameters of all steps of a test.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct BackupTest {
+    restore: RestoreBackupRequest,
+    copy: Name,
+    expect: Option<String>,
+    within_ms: Option<u64>,
+    screenshot: bool,
+}
+
+impl BackupTest {
+    /// Restores the copy until it runs. It fetches the rest of its data meanwhile.
+    pub(crate) async fn restore(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
+        let id = calls.start_child::<RestoreBackup>(&calls.acp, BACKUP, self.restore.clone()).await?;
+        let mut states = calls.acp.service(BACKUP)?.stream::<Watch>(JobRequest { id }).await?;
+        while let Some(state) = calls.run.wait(async { states.next().await.transpose() }).await? {
+            if state.job.state.is_final() || state.job.step == STEP_RUNNING {
+                return result_of(&state.job);
+            }
+            if let Some(reason) = state.job.step.strip_prefix("waiting: the restore continues when the system runs; ") {
+                return Err(Failure::precondition(format!("the copy did not start: {reason}")));
+            }
+            calls.run.job.step(&state.job.step, state.job.percent);
+        }
+        Err(Failure::unavailable("the backup service has restarted"))
+    }
+
+    pub(crate) async fn wait_for_guest(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
+        self.is_copy(calls, &System::read(&calls.acp, &self.copy).await?)?;
+        let sign = calls.run.wait(sign_of_life(&calls.acp, &self.copy, self)).await;
+        let seconds = calls.run.job.job().map_or(0, |job| wall_now().0.saturating_sub(job.started_ms) / 1_000);
+        if self.screenshot {
+            match calls.acp.systems().screenshot(&self.copy).await {
+                Ok(picture) if picture.len() <= SCREENSHOT_BYTES_MAX => {
+                    calls.run.set_output("screenshot", to_base64(&picture))
+                }
+                Ok(_large) => calls.run.push_output("notes", "there is no screenshot: it is larger than 4 MiB"),
+                Err(failure) => calls.run.push_output("notes", format!("there is no screenshot: {failure}")),
+            }
+        }
+        calls.run.set_output("seconds", seconds);
+        calls.summarize(format!(
+            "backup {}/{} works: after {seconds} s, {}",
+            self.restore.repository, self.restore.system, sign?
+        ));
+        Ok(())
+    }
+
+    /// Deletes the copy. A restore that fails deletes it itself.
+    pub(crate) async fn delete_copy(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
+        let Some(child) = calls.child(&calls.acp, BACKUP).await? else { return Ok(()) };
+        let delete = async || match System::find(&calls.acp, &self.copy).await? {
+            // Somebody may have created another system of this name since.
+            Some(copy) if copy.spec.nics.0.is_empty() && self.is_copy(calls, &copy)? => {
+                calls.delete_system(&copy, true).await
+            }
+            _ => Ok(()),
+        };
+        if child.state == JobState::Running {
+            delete().await?;
+            calls.cancel(&calls.acp, &child).await?;
+        }
+        match calls.follow(&calls.acp, BACKUP, child.id).await?.state {
+            JobState::Succeeded => delete().await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether this is the first system of its name that the job sees.
+    fn is_copy(&self, calls: &StepCalls<'_>, system: &System) -> Result<bool, Failure> {
+        if calls.run.output("system").is_null() {
+            calls.run.set_output("system", system.object.uid);
+            calls.run.store_outputs()?;
+        }
+        Ok(system.name == self.copy && calls.run.output("system") == system.object.uid.to_string())
+    }
+}
+
+/// Waits for a sign of life, and describes it.
+async fn sign_of_life(acp: &Connection, copy: &Name, test: &BackupTest) -> Result<String, Failure> {
+    let (within, text) =
+        (test.within_ms.map_or(WITHIN, Duration::from_millis), test.expect.as_deref().unwrap_or(LOGIN));
+    let (until, mut ticks) = (Instant::now() + within.min(WITHIN_MAX), interval(LOOK_EVERY));
+    let steady = Instant::now() + STEADY;
+    while ticks.tick().await < until {
+        let printed = console(acp, copy).await?;
+        if printed.contains(text) {
+            return Ok(format!("its guest printed {text:?}"));
+        }
+        let last = printed.lines().next_back().unwrap_or_default();
+        if test.expect.is_none() && PROMPTS.iter().any(|prompt| last.split('\x1b').any(|part| part.ends_with(prompt))) {
+            return Ok("its guest shows the prompt of a shell".to_owned());
+        }
+        if test.expect.is_none() && Instant::now() > steady && is_container_running(acp, copy).await? {
+            return Ok("its program keeps running".to_owned());
+        }
+        if test.expect.is_none()
+            && acp.systems().execute(copy, "hostname".into(), Vec::new(), AGENT_LIMIT).await.is_ok()
+        {
+            return Ok("its guest agent answered".to_owned());
+        }
+    }
+    Err(Failure::precondition(format!(
+        "the guest did not print {text:?} within {} s; choose another text with --expect, or look at its screen with --screenshot",
+        within.as_secs()
+    )))
+}
+
+async fn is_container_running(acp: &Connection, copy: &Name) -> Result<bool, Failure> {
+    let system = acp.systems().get(copy).await?;
+    let runs = |status: SystemStatus| status.state == SystemState::Running && status.reason.is_empty();
+    Ok(system.spec["type"] == "container" && system.status_as().is_some_and(runs))
+}
+
+async fn console(acp: &Connection, copy: &Name) -> Result<String, Failure> {
+    let mut replies = acp
+        .systems()
+        .monitor(copy)
+        .await?
+        .stream::<ReadConsole>(ReadConsoleRequest { bytes: CONSOLE_BYTES, follow: false })
+        .await?
+        .bounded();
+    let mut text = String::new();
+    while let Some(reply) = replies.next().await {
+        text.push_str(&reply?.text);
+    }
+    Ok(text)
+}

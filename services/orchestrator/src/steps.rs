@@ -1,0 +1,120 @@
+//! All steps, as the files of jobs store them.
+
+use std::fmt;
+
+use acp_base::Failure;
+use acp_io_jobs::steps::Flow;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    calls::StepCalls,
+    procedures::{
+        backup_test::BackupTest,
+        balance::Migration,
+        copy::{NewImage, TemporarySnapshot},
+        launch::{Fetch, FirstStart, NewSystem},
+        rebuild::Rebuild,
+        stack::Stack,
+        update::Update,
+    },
+};
+
+/// A step with its parameters.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Step {
+    FetchImage(Fetch),
+    CreateSystem(NewSystem),
+    StartNewSystem(FirstStart),
+    TakeSnapshot(TemporarySnapshot),
+    DeleteSnapshot(TemporarySnapshot),
+    CreateImage(NewImage),
+    ReplaceDisk(Rebuild),
+    CheckUpdate(Update),
+    StopForUpdate(Update),
+    SnapshotForUpdate(Update),
+    SetImage(Update),
+    TryImage(Update),
+    FinishUpdate(Update),
+    StartStack(Stack),
+    RestoreCopy(BackupTest),
+    WaitForGuest(BackupTest),
+    DeleteCopy(BackupTest),
+    Migrate(Migration),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::FetchImage(_) => "fetch image",
+            Self::CreateSystem(_) => "create system",
+            Self::StartNewSystem(_) | Self::TryImage(_) | Self::StartStack(_) => "start",
+            Self::TakeSnapshot(_) | Self::SnapshotForUpdate(_) => "snapshot",
+            Self::DeleteSnapshot(_) => "delete snapshot",
+            Self::CreateImage(_) => "create image",
+            Self::ReplaceDisk(_) => "replace disk",
+            Self::CheckUpdate(_) => "check",
+            Self::StopForUpdate(_) => "stop",
+            Self::SetImage(_) => "set image",
+            Self::FinishUpdate(_) => "finish",
+            Self::RestoreCopy(_) => "restore copy",
+            Self::WaitForGuest(_) => "wait for guest",
+            Self::DeleteCopy(_) => "delete copy",
+            Self::Migrate(migration) => return write!(f, "migrate {} to {}", migration.name, migration.to),
+        })
+    }
+}
+
+impl Step {
+    pub(crate) async fn run(&self, calls: &StepCalls<'_>) -> Result<Flow, Failure> {
+        match self {
+            Self::FetchImage(fetch) => fetch.run(calls).await,
+            Self::CreateSystem(new) => new.create(calls).await,
+            Self::StartNewSystem(start) => start.run(calls).await,
+            Self::TakeSnapshot(snapshot) => snapshot.take(calls).await,
+            // It expires by itself.
+            Self::DeleteSnapshot(snapshot) => snapshot.delete(calls).await.or(Ok(())),
+            Self::CreateImage(image) => image.create(calls).await,
+            Self::ReplaceDisk(rebuild) => rebuild.run(calls).await,
+            Self::CheckUpdate(update) => return update.check(calls).await,
+            Self::StopForUpdate(update) => calls.stop(update.system).await,
+            Self::SnapshotForUpdate(update) => update.take_snapshot(calls).await,
+            Self::SetImage(update) => update.set_image(calls).await,
+            Self::TryImage(update) => update.try_image(calls).await,
+            Self::FinishUpdate(update) => update.finish(calls).await,
+            Self::StartStack(stack) => stack.start(calls).await,
+            Self::RestoreCopy(test) => test.restore(calls).await,
+            Self::WaitForGuest(test) => test.wait_for_guest(calls).await,
+            Self::DeleteCopy(test) => test.delete_copy(calls).await,
+            Self::Migrate(migration) => migration.run(calls).await,
+        }
+        .map(|()| Flow::Continue)
+    }
+
+    /// Undoes the step. Returns `false` if its changes stay.
+    pub(crate) async fn undo(&self, calls: &StepCalls<'_>) -> Result<bool, Failure> {
+        match self {
+            Self::FetchImage(_) => return Fetch::cancel(calls).await.map(|()| false),
+            Self::Migrate(migration) => return migration.cancel(calls).await.map(|()| false),
+            Self::CreateSystem(new) if !new.is_kept => return new.delete(calls).await,
+            Self::TakeSnapshot(snapshot) => snapshot.delete(calls).await,
+            Self::CreateImage(image) => image.delete(calls).await,
+            Self::ReplaceDisk(rebuild) => rebuild.undo(calls).await,
+            Self::StopForUpdate(update) => update.start_again(calls).await,
+            Self::SnapshotForUpdate(update) => update.delete_snapshot(calls).await,
+            Self::SetImage(update) => update.restore(calls).await,
+            // The undo of the step before it stops the container.
+            Self::TryImage(_) => Ok(()),
+            Self::RestoreCopy(test) => test.delete_copy(calls).await,
+            Self::CreateSystem(_)
+            | Self::StartNewSystem(_)
+            | Self::DeleteSnapshot(_)
+            | Self::CheckUpdate(_)
+            | Self::FinishUpdate(_)
+            | Self::StartStack(_)
+            | Self::WaitForGuest(_)
+            | Self::DeleteCopy(_) => return Ok(false),
+        }
+        .map(|()| true)
+    }
+}

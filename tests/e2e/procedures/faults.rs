@@ -1,0 +1,238 @@
+//! Runs each procedure with a crash, a repetition, an error and a cancellation at each step, and with a crash at each undo.
+
+use std::time::{Duration, Instant};
+
+use acp_dev_testkit::wait_for;
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use super::{wait_for_job, words};
+use crate::{
+    backups::Repository,
+    containers::{REGISTRY, Registry},
+    fixtures::{
+        failpoints::{Failpoints, Mode},
+        world::{LIMIT, World},
+    },
+};
+
+cases! {
+    slow {
+        an_update_survives_faults_at_each_step: update;
+        a_rollback_survives_faults_at_each_step: rollback;
+        copies_and_rebuilds_survive_faults_at_each_step: copies;
+        starts_and_backup_tests_survive_faults_at_each_step: starts;
+    }
+}
+
+/// Program of the containers. It writes the version of its image to its disk.
+const PROGRAM: &str = "sh -c 'echo v$VERSION > /data/version; echo ready; exec httpd -f -h /data'";
+
+/// A procedure with the states that it may leave.
+struct Case<'a> {
+    command: &'a str,
+    /// Creates the state before the command.
+    reset: &'a dyn Fn() -> Result<()>,
+    /// Checks the state after a success (`true`) or a rollback.
+    check: &'a dyn Fn(bool) -> Result<()>,
+}
+
+fn run(world: &World, line: &str) -> Result<String> {
+    world.node.run(&words(line))
+}
+
+/// Returns the names of the objects of a kind.
+fn names(world: &World, kind: &str) -> Result<Vec<String>> {
+    let all = world.node.json(&["object", "list", kind])?;
+    Ok(all.as_array().into_iter().flatten().filter_map(|object| Some(object["name"].as_str()?.to_owned())).collect())
+}
+
+/// Waits until the names of a kind that contain `part` are exactly these.
+fn expect(world: &World, kind: &str, part: &str, wanted: &[&str]) -> Result<()> {
+    wait_for(&format!("the {kind}s {wanted:?}"), LIMIT, || {
+        let mut found = names(world, kind).map_err(|error| format!("{error:#}"))?;
+        found.retain(|name| name.contains(part));
+        if found == wanted { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+}
+
+fn delete_all(world: &World, kind: &str, part: &str) -> Result<()> {
+    let force = if kind == "system" { " --force" } else { "" };
+    let found = names(world, kind)?;
+    found
+        .iter()
+        .filter(|name| name.contains(part))
+        .try_for_each(|name| run(world, &format!("{kind} delete {name}{force}")).map(drop))
+}
+
+fn sweep(world: &World, case: &Case<'_>) -> Result<()> {
+    let points = Failpoints::open(world.node.layout())?;
+    let steps = attempt(world, &points, case, &[])?["steps"].as_array().map_or(0, Vec::len);
+    ensure!(steps > 0, "`{}` has no steps", case.command);
+    for step in 1..=steps {
+        let fails_last = ("jobs.step.checked", Mode::Error, steps);
+        for faults in [
+            &[("jobs.step.recorded", Mode::Kill, step)][..],
+            &[("jobs.step.ran", Mode::Kill, step)],
+            &[("jobs.step.checked", Mode::Error, step)],
+            &[("jobs.step.ran", Mode::Errors, step)],
+            &[fails_last, ("jobs.undo.ran", Mode::Kill, step)],
+        ] {
+            attempt(world, &points, case, faults).with_context(|| format!("`{}` with {faults:?}", case.command))?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs a case with faults, and returns its job. A step that keeps failing is cancelled.
+fn attempt(world: &World, points: &Failpoints, case: &Case<'_>, faults: &[(&str, Mode, usize)]) -> Result<Value> {
+    (case.reset)()?;
+    faults.iter().try_for_each(|(point, mode, pass)| points.arm(point, *mode, *pass))?;
+    let id = match case.command.strip_prefix("stack ") {
+        Some(stack) => start_stack(world, stack)?,
+        None => world.node.json(&[words(case.command), vec!["--no-wait"]].concat())?["job"]
+            .as_str()
+            .context("no job")?
+            .to_owned(),
+    };
+    let mut end = "succeeded";
+    for (point, mode, _pass) in faults {
+        wait_for(point, LIMIT, || if points.has_fired(point) { Ok(()) } else { Err("it was not reached") })?;
+        match mode {
+            Mode::Error => end = "failed",
+            Mode::Errors => end = run(world, &format!("job cancel {id}")).map(|_said| "cancelled")?,
+            // This resets the pause that the framework makes after each crash.
+            Mode::Kill | Mode::Stop => drop(run(world, "service restart orchestrator")?),
+        }
+    }
+    let job = wait_for_job(world, &id, end, LIMIT)?;
+    faults.iter().try_for_each(|(point, _mode, _pass)| points.disarm(point))?;
+    (case.check)(end == "succeeded").with_context(|| job.to_string())?;
+    Ok(job)
+}
+
+/// Calls the procedure that `acpctl apply` calls for a compose file.
+fn start_stack(world: &World, name: &str) -> Result<String> {
+    let mut conversation = acp_dev_testkit::varlink::Conversation::open(&world.node.socket("agent"))?;
+    conversation
+        .send(&json!({ "method": "acp.agent.Open", "parameters": { "service": "orchestrator", "needs_handle": true }, "upgrade": true }))?;
+    conversation.receive()?;
+    let reply = conversation.call("acp.orchestrator.StartStack", json!({ "name": name }))?;
+    Ok(reply["parameters"]["job"].as_str().with_context(|| reply.to_string())?.to_owned())
+}
+
+/// Creates the running container `db` with the first version of its image.
+fn create_container(world: &World) -> Result<Registry> {
+    let registry = Registry::start(world)?;
+    run(world, &format!("registry create own --host {REGISTRY} --insecure"))?;
+    let line = format!(
+        "system create db --image {REGISTRY}/box:1 --disk data,size=64MiB,mount=/data --check hostname --tag stack=shop --start"
+    );
+    world.node.run(&[words(&line), vec!["--check-interval", "1s", "--command", PROGRAM]].concat())?;
+    Ok(registry)
+}
+
+fn inside(world: &World, script: &str) -> Result<String> {
+    world.node.run(&["system", "exec", "db", "--", "sh", "-c", script])
+}
+
+fn check_container(world: &World, expected: &str) -> Result<()> {
+    let found = inside(world, "echo -n v$VERSION:; busybox cat /data/rows")?;
+    ensure!(found == expected, "the container has {found:?} instead of {expected:?}");
+    Ok(())
+}
+
+fn update(world: &World) -> Result<()> {
+    let registry = create_container(world)?;
+    registry.publish(world, "VERSION=2")?;
+    let reset = || {
+        if world.show("db")?.spec["disks"]["root"]["image"] != "box-1" {
+            run(world, "system update db --image box-1")?;
+        }
+        delete_all(world, "snapshot", "before-revert")?;
+        inside(world, "echo -n rows > /data/rows").map(drop)
+    };
+    let check = |is_done: bool| check_container(world, if is_done { "v2:rows" } else { "v:rows" });
+    sweep(world, &Case { command: "system update db", reset: &reset, check: &check })?;
+    // The orchestrator restarts by itself, and continues at once.
+    let points = Failpoints::open(world.node.layout())?;
+    reset()?;
+    run(world, "service restart orchestrator")?;
+    points.arm("jobs.step.ran", Mode::Kill, 1)?;
+    let started = world.node.json(&words("system update db --image box-1 --no-wait"))?;
+    let began = Instant::now();
+    wait_for_job(world, started["job"].as_str().context("no job")?, "succeeded", Duration::from_secs(5))?;
+    ensure!(points.has_fired("jobs.step.ran"), "it was not killed");
+    eprintln!("the job has ended {:?} after its crash", began.elapsed());
+    Ok(())
+}
+
+fn rollback(world: &World) -> Result<()> {
+    let registry = create_container(world)?;
+    registry.publish(world, "VERSION=2")?;
+    inside(world, "echo -n old > /data/rows")?;
+    let reset = || {
+        if world.show("db")?.spec["disks"]["root"]["image"] == "box-1" {
+            run(world, "system update db")?;
+        }
+        delete_all(world, "snapshot", "before-revert")?;
+        inside(world, "echo -n new > /data/rows").map(drop)
+    };
+    let check = |is_done: bool| check_container(world, if is_done { "v:old" } else { "v2:new" });
+    sweep(world, &Case { command: "system update db --rollback", reset: &reset, check: &check })
+}
+
+fn copies(world: &World) -> Result<()> {
+    world.create("web")?;
+    for (command, kind) in [("system clone web twin", "system"), ("image publish twin --from web", "image")] {
+        let check = |is_done: bool| {
+            expect(world, kind, "twin", if is_done { &["twin"] } else { &[] })?;
+            expect(world, "volume", "twin", if is_done && kind == "system" { &["default/twin-root"] } else { &[] })?;
+            expect(world, "snapshot", "web", &[])
+        };
+        sweep(world, &Case { command, reset: &|| delete_all(world, kind, "twin"), check: &check })?;
+        delete_all(world, kind, "twin")?;
+    }
+    let reset = || {
+        delete_all(world, "system", "web")?;
+        delete_all(world, "volume", "web")?;
+        world.create("web")
+    };
+    let check = |is_done: bool| {
+        let volume = &world.show("web")?.spec["disks"]["root"]["volume"];
+        ensure!(volume == if is_done { "web-root-2" } else { "web-root" }, "the system has {volume}");
+        expect(world, "volume", "web", &["default/web-root", "default/web-root-2"][..=usize::from(is_done)])
+    };
+    sweep(world, &Case { command: "system rebuild web", reset: &reset, check: &check })?;
+    world.start_system("web")
+}
+
+fn starts(world: &World) -> Result<()> {
+    let _registry = create_container(world)?;
+    let command = "system create new --image box-1 --command httpd\t-f --start";
+    // A system that was created stays after a failure.
+    let check = |is_done: bool| {
+        if is_done {
+            world.wait_state("new", "running", LIMIT).map(drop)
+        } else {
+            expect(world, "system", "new", &["new"])
+        }
+    };
+    sweep(world, &Case { command, reset: &|| delete_all(world, "system", "new"), check: &check })?;
+
+    let reset = || run(world, "system shutdown db").map(drop);
+    sweep(
+        world,
+        &Case {
+            command: "stack shop",
+            reset: &reset,
+            check: &|_is_done| world.wait_state("db", "running", LIMIT).map(drop),
+        },
+    )?;
+
+    Repository::create(world, "nas", &world.scratch("nas")?)?;
+    run(world, "backup create nas/db")?;
+    let check =
+        |_is_done: bool| expect(world, "system", "test", &[]).and_then(|()| expect(world, "volume", "test", &[]));
+    sweep(world, &Case { command: "backup test nas/db --expect ready", reset: &|| Ok(()), check: &check })
+}
