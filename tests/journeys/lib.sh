@@ -82,6 +82,37 @@ start_nodes() {
 # Creates the directory `backups` for a repository. Without the Debian package, the user acp-backup has only a number.
 make_backup_directory() { run install -d -o "$(stat --format %u lab/n1/state/backup)" backups; }
 
+### REST
+
+# use_key NAME: creates an API key for `rest`, in a file that curl reads.
+use_key() {
+    install -m 600 /dev/null header
+    echo "Authorization: Bearer $(acpctl key create "$1" --scope "${2:-write}")" >header
+}
+
+# rest METHOD PATH [BODY]: sends a request to the API of n1, and prints the response. An error status is a failure.
+rest() {
+    on n1 curl --fail-with-body --silent --show-error --header "@$work/header" --request "$1" ${3:+--json "$3"} \
+        --write-out '\n' "http://127.0.0.1:9933/v1/$2"
+}
+
+# start_job PATH [BODY]: starts a job without waiting for it, and stores its ID in `$job`.
+start_job() {
+    show rest POST "$@"
+    job=$(rest POST "$1?wait=false" "${2:-}" | tee /dev/stderr | jq --exit-status --raw-output .job)
+}
+
+# job_is STATE: succeeds if the job `$job` has this state.
+job_is() { rest GET "jobs/$job" | jq --exit-status --arg state "$1" 'select(.state == $state) | del(.result.screenshot)'; }
+
+# finish_job STATE: waits until the job `$job` no longer runs, and fails unless it has this state.
+finish_job() {
+    eventually job_has_halted
+    job_is "$1" >/dev/null
+}
+
+job_has_halted() { rest GET "jobs/$job" | jq --exit-status --compact-output 'select(.state != "running") | {state, error, steps}'; }
+
 ### The site
 
 # at HOST COMMAND...: runs a command on the `router` or the `client`.
