@@ -126,9 +126,27 @@ impl StepCalls<'_> {
         result_of(&self.follow(&system.home, HYPERVISOR, id).await?)
     }
 
+    /// Returns the request ID of all calls of this job.
+    fn request_id(&self) -> String {
+        format!("job-{}", self.run.job.id())
+    }
+
+    /// Returns whether somebody else has stopped a system, and not started it again, since this job first acted on it.
+    pub(crate) async fn was_stopped_by_another(&self, system: &System) -> Result<bool, Failure> {
+        let own = Some(self.request_id());
+        let jobs = system.home.call::<jobs::List>(HYPERVISOR, Empty {}).await?.jobs;
+        let since_first = jobs.iter().skip_while(|job| job.request_id != own);
+        let of_others = since_first.filter(|job| job.request_id != own && job.object_name == system.name.as_str());
+        Ok(of_others.fold(false, |is_stopped, job| match job.verb.as_str() {
+            "system-stop" | "system-shutdown" => job.state == JobState::Succeeded,
+            "system-start" => false,
+            _ => is_stopped,
+        }))
+    }
+
     /// Returns the job that this job has started in another service. A job has at most one child per service.
     pub(crate) async fn child(&self, acp: &Connection, owner: &str) -> Result<Option<Job>, Failure> {
-        let request_id = Some(format!("job-{}", self.run.job.id()));
+        let request_id = Some(self.request_id());
         Ok(acp.call::<jobs::List>(owner, Empty {}).await?.jobs.into_iter().rfind(|job| job.request_id == request_id))
     }
 

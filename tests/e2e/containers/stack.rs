@@ -170,7 +170,7 @@ fn updates(world: &World) -> Result<()> {
 
     // What a version that never becomes healthy has written is undone.
     shop.registry.publish(world, "VERSION=broken")?;
-    shop.run("system update shop-db", 4, &["was undone, and image box-1 runs again", "health check fails"])?;
+    shop.run("system update shop-db", 4, &["was undone, and the image is box-1 again", "health check fails"])?;
     shop.inside("shop-db", "echo $VERSION; busybox cat /data/starts", "\n\n\n\n")?;
 
     // A backup contains the variables and files, which a container cannot do without.

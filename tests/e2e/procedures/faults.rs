@@ -164,7 +164,23 @@ fn update(world: &World) -> Result<()> {
     wait_for_job(world, started["job"].as_str().context("no job")?, "succeeded", Duration::from_secs(5))?;
     ensure!(points.has_fired("jobs.step.ran"), "it was not killed");
     eprintln!("the job has ended {:?} after its crash", began.elapsed());
-    Ok(())
+
+    // If an operator stops the container while its new image runs, the undo does not start it.
+    reset()?;
+    run(world, "system set db --check no-such-program --check-grace 10m")?;
+    let started = world.node.json(&words("system update db --no-wait"))?;
+    let id = started["job"].as_str().context("no job")?;
+    wait_for("the start of the new image", LIMIT, || {
+        let reply =
+            world.call("orchestrator", "acp.jobs.Get", json!({ "id": id })).map_err(|error| format!("{error:#}"))?;
+        let is_waiting = reply["job"]["step"].as_str().is_some_and(|step| step.starts_with("waiting for db"));
+        if is_waiting { Ok(()) } else { Err(reply.to_string()) }
+    })?;
+    run(world, "system shutdown db")?;
+    let job = wait_for_job(world, id, "failed", LIMIT)?;
+    let db = world.show("db")?;
+    ensure!(db.spec["disks"]["root"]["image"] == "box-1" && job["result"]["notes"][0].is_string(), "{job}");
+    world.wait_state("db", "stopped", LIMIT).map(drop)
 }
 
 fn rollback(world: &World) -> Result<()> {

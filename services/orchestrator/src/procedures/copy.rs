@@ -88,6 +88,11 @@ pub(crate) async fn prepare_clone(acp: Connection, request: CloneSystemRequest) 
 pub(crate) async fn prepare_publish(acp: Connection, request: PublishSystemRequest) -> Result<Procedure, Failure> {
     let PublishSystemRequest { name, image, snapshot } = request;
     let system = System::read(&acp, &name).await?;
+    if system.spec.is_container() {
+        return Err(Failure::precondition(format!(
+            "system {name} is a container; only a virtual machine can be published as an image"
+        )));
+    }
     let (part, disk) =
         system.spec.first_disk().ok_or_else(|| Failure::precondition(format!("system {name} has no disks")))?;
     check_free(&acp, Kind::Image, &image).await?;

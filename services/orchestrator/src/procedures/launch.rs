@@ -42,7 +42,9 @@ pub(crate) async fn prepare(acp: Connection, request: LaunchSystemRequest) -> Re
     let mut plan = match &fetch {
         Some(fetch) => {
             check_free(&acp, Kind::System, &name).await?;
-            fetch.plan().without_checking("the spec, which depends on the image")
+            let mut plan = fetch.plan().without_checking("the spec, which depends on the image");
+            plan.effects.push(format!("system {name} is created"));
+            plan
         }
         None => new.plan(&acp).await?,
     };

@@ -73,11 +73,7 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateSystemRequest) -> Re
         check_reverts(&system).await?;
         describe(&mut plan, &system, &update);
     }
-    let undone = Some(format!(
-        "the update was undone, and image {} {} again",
-        update.old,
-        if update.starts() { "runs" } else { "is set" }
-    ));
+    let undone = Some(format!("the update was undone, and the image is {} again", update.old));
     let mut steps = Vec::from_iter(fetch.map(Step::FetchImage));
     let all = [
         Step::CheckUpdate,
@@ -256,7 +252,14 @@ impl Update {
     }
 
     pub(crate) async fn start_again(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
-        if self.starts() && System::find(&calls.acp, &self.system).await?.is_some() {
+        let Some(system) = System::find(&calls.acp, &self.system).await?.filter(|_| self.starts()) else {
+            return Ok(());
+        };
+        if calls.was_stopped_by_another(&system).await? {
+            calls
+                .run
+                .push_output("notes", format!("{} stays off, because it was stopped during the update", system.name));
+        } else {
             calls.start(self.system).await?;
             match calls.wait_until_ready(self.system, self.timeout_ms).await {
                 // It may not have worked before the update either.
@@ -342,6 +345,9 @@ impl Update {
         }
         // A program that runs to its end, such as the migration of a database, runs once.
         if !(self.completes && calls.is_marked(STARTED)) {
+            if calls.was_stopped_by_another(&calls.system(self.system).await?).await? {
+                return Err(Failure::precondition("it was stopped during the update"));
+            }
             calls.start(self.system).await?;
             calls.mark(STARTED)?;
         }
