@@ -51,6 +51,14 @@ impl System {
         Ok(Some(Self { spec: spec_of(&object)?, status: object.status_as(), object, ..found }))
     }
 
+    /// Returns whether the last request for its power was a stop or a shutdown.
+    pub(crate) async fn was_asked_to_stop(&self) -> Result<bool, Failure> {
+        let jobs = self.home.call::<jobs::List>(HYPERVISOR, Empty {}).await?.jobs;
+        let is_power = |job: &&Job| matches!(job.verb.as_str(), "system-start" | "system-stop" | "system-shutdown");
+        let last = jobs.iter().filter(is_power).rfind(|job| job.object_name == self.name.as_str());
+        Ok(last.is_some_and(|job| job.verb != "system-start"))
+    }
+
     pub(crate) fn is_on(&self) -> bool {
         let state = self.status.as_ref().map(|status| status.state);
         matches!(state, Some(SystemState::Starting | SystemState::Running | SystemState::Paused))
@@ -126,27 +134,9 @@ impl StepCalls<'_> {
         result_of(&self.follow(&system.home, HYPERVISOR, id).await?)
     }
 
-    /// Returns the request ID of all calls of this job.
-    fn request_id(&self) -> String {
-        format!("job-{}", self.run.job.id())
-    }
-
-    /// Returns whether somebody else has stopped a system, and not started it again, since this job first acted on it.
-    pub(crate) async fn was_stopped_by_another(&self, system: &System) -> Result<bool, Failure> {
-        let own = Some(self.request_id());
-        let jobs = system.home.call::<jobs::List>(HYPERVISOR, Empty {}).await?.jobs;
-        let since_first = jobs.iter().skip_while(|job| job.request_id != own);
-        let of_others = since_first.filter(|job| job.request_id != own && job.object_name == system.name.as_str());
-        Ok(of_others.fold(false, |is_stopped, job| match job.verb.as_str() {
-            "system-stop" | "system-shutdown" => job.state == JobState::Succeeded,
-            "system-start" => false,
-            _ => is_stopped,
-        }))
-    }
-
     /// Returns the job that this job has started in another service. A job has at most one child per service.
     pub(crate) async fn child(&self, acp: &Connection, owner: &str) -> Result<Option<Job>, Failure> {
-        let request_id = Some(self.request_id());
+        let request_id = Some(format!("job-{}", self.run.job.id()));
         Ok(acp.call::<jobs::List>(owner, Empty {}).await?.jobs.into_iter().rfind(|job| job.request_id == request_id))
     }
 

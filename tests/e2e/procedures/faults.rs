@@ -173,7 +173,7 @@ fn update(world: &World) -> Result<()> {
     wait_for("the start of the new image", LIMIT, || {
         let reply =
             world.call("orchestrator", "acp.jobs.Get", json!({ "id": id })).map_err(|error| format!("{error:#}"))?;
-        let is_waiting = reply["job"]["step"].as_str().is_some_and(|step| step.starts_with("waiting for db"));
+        let is_waiting = reply["job"]["step"].as_str().is_some_and(|step| step.ends_with("to become healthy"));
         if is_waiting { Ok(()) } else { Err(reply.to_string()) }
     })?;
     run(world, "system shutdown db")?;

@@ -78,10 +78,10 @@ def whole_life(client, kind, plural):
     assert write(body=read["spec"])["version"] == read["version"], f"writing back has changed {read}"
     patch = {"notes": {"description": "changed"}}
     assert call(client, f"{plural}.patch_{kind}", read["uid"], body=patch, wait=False)["spec"]["notes"] == patch["notes"]
-    assert write(body=read["spec"], plan=True)["changes"] == [{"path": "description", "old": "changed"}]
+    assert write(body=read["spec"], plan=True)["changes"][0]["changes"] == [{"path": "description", "old": "changed"}]
     assert write(body=read["spec"])["spec"] == read["spec"]
     call(client, f"{plural}.delete_{kind}", read["uid"])
-    assert "generated" not in [one["name"] for one in call(client, f"{plural}.list_{kind}s")["items"]]
+    assert "generated" not in [one["name"] for one in call(client, f"{plural}.list_{plural}")["items"]]
 
 
 replaced = {path: item["put"] for path, item in paths.items() if "put" in item and "{node}" not in path}

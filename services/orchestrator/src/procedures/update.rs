@@ -31,9 +31,10 @@ use crate::{
 const BEFORE_UPDATE: &str = "before-update";
 const BEFORE_ROLLBACK: &str = "before-rollback";
 
-/// Marks of a job: a rollback has begun to revert the disks; the new image has been started.
+/// Marks of a job: a rollback has begun to revert the disks; the new image was started; somebody has stopped it.
 const REVERTING: &str = "is_reverting";
 const STARTED: &str = "is_started";
+const STOPPED: &str = "is_stopped";
 
 /// Time for which the snapshots are kept, in milliseconds.
 const KEEP_MS: u64 = 7 * 24 * 3_600_000;
@@ -255,7 +256,7 @@ impl Update {
         let Some(system) = System::find(&calls.acp, &self.system).await?.filter(|_| self.starts()) else {
             return Ok(());
         };
-        if calls.was_stopped_by_another(&system).await? {
+        if calls.is_marked(STOPPED) {
             calls
                 .run
                 .push_output("notes", format!("{} stays off, because it was stopped during the update", system.name));
@@ -345,12 +346,18 @@ impl Update {
         }
         // A program that runs to its end, such as the migration of a database, runs once.
         if !(self.completes && calls.is_marked(STARTED)) {
-            if calls.was_stopped_by_another(&calls.system(self.system).await?).await? {
-                return Err(Failure::precondition("it was stopped during the update"));
-            }
             calls.start(self.system).await?;
             calls.mark(STARTED)?;
         }
+        let result = self.wait_until_it_works(calls).await;
+        if result.is_err() && calls.system(self.system).await?.was_asked_to_stop().await? {
+            calls.mark(STOPPED)?;
+            return Err(Failure::precondition("somebody has stopped it during the update"));
+        }
+        result
+    }
+
+    async fn wait_until_it_works(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         if self.completes {
             return calls.wait_for(self.system, DependencyCondition::Completed, self.timeout_ms).await;
         }
