@@ -67,8 +67,17 @@ fn reboots(cluster: &Cluster) -> Result<()> {
     let direct = format!("{:?}", cluster.call(NodeId::N1, "cluster", "acp.cluster.Update", direct));
     ensure!(direct.contains("cannot be changed directly"), "a patch of the maintenance: {direct}");
 
-    // The node gives up by itself if nobody has asked for the plan, and takes back the guest that has left.
-    cluster.call(NodeId::N1, "cluster", "acp.cluster.RebootNode", json!({ "node": "n3", "move_all": true }))?;
+    // A machine without an operating system ignores its power button.
+    cluster.run(NodeId::N1, &["system", "set", "bound", "--stop-timeout", "1s"])?;
+    cluster.run(NodeId::N1, &["system", "set", "mobile", "--stop-timeout", "2s"])?;
+
+    // If a guest does not power off, the node gives up by itself, and takes back the guest that has left.
+    cluster.call(
+        NodeId::N1,
+        "cluster",
+        "acp.cluster.RebootNode",
+        json!({ "node": "n3", "move_all": true, "stop": true }),
+    )?;
     let failure = wait_for("the reboot to fail", BOOT_LIMIT, || {
         let node = shown(cluster, "node", "n3").map_err(|error| format!("{error:#}"))?;
         if node["spec"]["maintenance"].is_null() {
@@ -77,12 +86,12 @@ fn reboots(cluster: &Cluster) -> Result<()> {
             Err(node.to_string())
         }
     })?;
-    ensure!(failure.contains("system bound stays") && !request(cluster).exists(), "the failure is {failure}");
+    ensure!(
+        failure.contains("system bound did not power off") && !request(cluster).exists(),
+        "the failure is {failure}"
+    );
     all_run_on_n3(cluster)?;
 
-    // A machine without an operating system ignores its power button.
-    cluster.run(NodeId::N1, &["system", "set", "bound", "--stop-timeout", "1s"])?;
-    cluster.run(NodeId::N1, &["system", "set", "mobile", "--stop-timeout", "2s"])?;
     let pid = shown(cluster, "system", "bound")?["status"]["pid"].take();
     refused(&["--yes", "node", "reboot", "n3"], "system bound did not power off within 1 s")?;
     all_run_on_n3(cluster)?;
