@@ -133,6 +133,8 @@ fn node_and_log_settle_on_the_last_request() {
         if steps.is_empty() {
             let (power, owner) = world.head();
             assert_eq!([power.intent, world.nodes[owner].record.intent], [world.expected; 2], "{world:?}");
+            // A request that stays open would later override a poweroff of the guest.
+            assert_eq!(world.nodes[owner].record.observed, Some(power.generation), "{world:?}");
         }
         assert!(world.log.len() < 20, "the reports do not end: {world:?}");
         let events = if world.events < EVENTS_MAX { world.events() } else { Vec::new() };
