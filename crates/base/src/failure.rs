@@ -1,5 +1,6 @@
 //! Common error type of all operations.
 
+use crate::Remedy;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -153,6 +154,12 @@ pub struct Failure {
     /// Plan of the call that has ended with this error, as a `Plan` of the API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<Box<serde_json::Value>>,
+    /// JSON pointer to the field of the request that has caused the error, like `/spec/vm/firmware`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub field: Option<Box<str>>,
+    /// Actions that remove the cause, repairs first.
+    #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
+    pub remedies: Box<[Remedy]>,
 }
 
 impl Failure {
@@ -170,7 +177,17 @@ impl Failure {
             Code::DataLoss => (Party::Operator, Retry::Never),
             Code::Internal => (Party::Acp, Retry::Never),
         };
-        Self { code, message: message.into(), responsible, changed: Change::None, retry, busy_with: None, plan: None }
+        Self {
+            code,
+            message: message.into(),
+            responsible,
+            changed: Change::None,
+            retry,
+            busy_with: None,
+            plan: None,
+            field: None,
+            remedies: Box::default(),
+        }
     }
 
     /// Creates an error for an invalid call.
@@ -209,6 +226,13 @@ impl Failure {
     #[must_use]
     pub fn busy_with(mut self, operation: &str) -> Self {
         self.busy_with = Some(operation.to_owned());
+        self
+    }
+
+    /// Sets the actions that remove the cause. The message should name their commands, too.
+    #[must_use]
+    pub fn with_remedies(mut self, remedies: impl IntoIterator<Item = Remedy>) -> Self {
+        self.remedies = remedies.into_iter().collect();
         self
     }
 

@@ -3,6 +3,7 @@
 //! **Invariant**: no entry is skipped silently. A node refuses a cursor whose entry is not in its log, because the log
 //! was trimmed or because the cluster continued without the entry in another epoch. A gap in the stream is an error.
 
+use acp_wire_api::cluster::EventSummary;
 use std::{str::FromStr, time::Duration};
 
 use acp_base::Failure;
@@ -34,13 +35,22 @@ pub struct Event {
     pub refused: Option<String>,
     /// Cursor to continue after this entry on any node: `<epoch>:<index>`.
     pub cursor: String,
+    /// Its description.
+    pub summary: EventSummary,
 }
 
 impl From<LogEntry> for Event {
     fn from(said: LogEntry) -> Self {
         let index = said.entry["index"].as_u64().unwrap_or_default();
         let entry = serde_json::from_value(said.entry).ok();
-        Self { index, entry, hash: said.hash, refused: said.refused, cursor: said.cursor }
+        Self {
+            index,
+            entry,
+            hash: said.hash,
+            refused: said.refused,
+            cursor: said.cursor,
+            summary: said.summary.unwrap_or_default(),
+        }
     }
 }
 
@@ -71,8 +81,8 @@ impl FromStr for EventStart {
 impl EventStart {
     fn request(&self, follow: bool) -> ReadLogRequest {
         match self {
-            Self::Index(index) => ReadLogRequest { from: *index, cursor: None, follow },
-            Self::After(cursor) => ReadLogRequest { from: 0, cursor: Some(cursor.clone()), follow },
+            Self::Index(index) => ReadLogRequest { from: *index, cursor: None, follow, describe: true },
+            Self::After(cursor) => ReadLogRequest { from: 0, cursor: Some(cursor.clone()), follow, describe: true },
         }
     }
 }
@@ -243,7 +253,7 @@ mod tests {
         };
         let said = |index: u64| {
             let cursor = format!("1-000000aa:{index}");
-            LogEntry { entry: entry(index), hash: "00".into(), refused: None, cursor }
+            LogEntry { entry: entry(index), hash: "00".into(), refused: None, cursor, summary: None }
         };
         ReadLogReply { entries: indexes.map(said).collect() }
     }
@@ -258,9 +268,12 @@ mod tests {
 
     #[test]
     fn start_position_parses_as_index_or_cursor() {
-        assert_eq!(start("17").request(true), ReadLogRequest { from: 17, cursor: None, follow: true });
+        assert_eq!(start("17").request(true), ReadLogRequest { from: 17, cursor: None, follow: true, describe: true });
         let cursor = Some("1-000000aa:4".to_owned());
-        assert_eq!(start("1-000000aa:4").request(false), ReadLogRequest { from: 0, cursor, follow: false });
+        assert_eq!(
+            start("1-000000aa:4").request(false),
+            ReadLogRequest { from: 0, cursor, follow: false, describe: true }
+        );
         for bad in ["0", "", "-1", "n1"] {
             assert!(bad.parse::<EventStart>().is_err(), "{bad}");
         }

@@ -24,8 +24,6 @@
 mod conditions;
 mod connection;
 mod copies;
-mod diff;
-mod event_formatter;
 mod events;
 mod fields;
 pub mod home;
@@ -53,8 +51,6 @@ pub use acp_wire_model as model;
 pub use conditions::conditions;
 pub use connection::Connection;
 pub use copies::without_identity;
-pub use diff::{FieldChange, diff};
-pub use event_formatter::{EventFormatter, membership_in_words};
 pub use events::{Event, EventStart, Events, EventsWatch};
 pub use fields::{Field, Fields};
 pub use jobs::{JOB_LIMIT, JobNews, Jobs, until_end};

@@ -1,11 +1,16 @@
 //! Error responses in the format `application/problem+json` (RFC 9457).
 
+use crate::operation::{Operation, Verb};
+use acp_base::Remedy;
 use acp_base::{Change, Code, Failure, Party, Retry};
+use acp_wire_api::plan::Plan;
+use acp_wire_model::{Kind, field_pointer::field_pointer, resource::KindInfo};
 use axum::{
     body::Body,
     http::{HeaderValue, Response, StatusCode, header},
 };
 use serde::Serialize;
+use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 /// Media type of all errors.
@@ -36,7 +41,14 @@ pub(crate) struct ErrorBody {
     busy_with: Option<String>,
     /// The plan with all obstacles, if they are why the request was refused.
     #[serde(skip_serializing_if = "Option::is_none")]
-    plan: Option<acp_wire_api::plan::Plan>,
+    plan: Option<Plan>,
+    /// JSON pointer to the field that has caused the error, like `/spec/vm/firmware`. Fields of a spec are below `/spec`, also if
+    /// the body is only a spec or a patch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    field: Option<String>,
+    /// Actions that remove the cause, repairs first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    remedies: Vec<Remedy>,
     /// ID of the request, as in all logs.
     request_id: String,
 }
@@ -48,13 +60,13 @@ pub struct Refusal {
     /// Last part of the problem's type URI.
     kind: &'static str,
     title: &'static str,
-    pub(crate) failure: Failure,
+    pub(crate) failure: Box<Failure>,
 }
 
 impl From<Failure> for Refusal {
     fn from(failure: Failure) -> Self {
         let (status, title) = of(failure.code);
-        Self { status, kind: failure.code.name(), title, failure }
+        Self { status, kind: failure.code.name(), title, failure: Box::new(failure) }
     }
 }
 
@@ -78,8 +90,8 @@ pub(crate) const fn of(code: Code) -> (StatusCode, &'static str) {
 }
 
 impl Refusal {
-    const fn new(status: StatusCode, kind: &'static str, title: &'static str, failure: Failure) -> Self {
-        Self { status, kind, title, failure }
+    fn new(status: StatusCode, kind: &'static str, title: &'static str, failure: Failure) -> Self {
+        Self { status, kind, title, failure: Box::new(failure) }
     }
 
     /// Response for a missing or unknown API key.
@@ -95,7 +107,7 @@ impl Refusal {
     }
 
     /// Response if the version in If-Match is outdated.
-    pub(crate) const fn changed_meanwhile(failure: Failure) -> Self {
+    pub(crate) fn changed_meanwhile(failure: Failure) -> Self {
         Self::new(StatusCode::PRECONDITION_FAILED, "Conflict", "It was changed meanwhile", failure)
     }
 
@@ -202,8 +214,31 @@ impl Refusal {
             changed: self.failure.changed,
             retry: self.failure.retry,
             busy_with: self.failure.busy_with.clone(),
-            plan: acp_wire_api::plan::Plan::in_failure(&self.failure),
+            plan: Plan::in_failure(&self.failure),
+            field: self.failure.field.as_deref().map(str::to_owned),
+            remedies: self.failure.remedies.to_vec(),
             request_id: request_id.to_owned(),
         }
     }
+}
+
+/// Adds the pointers of the fields in a request body that an error and its obstacles are about.
+pub(crate) fn with_fields(mut failure: Failure, operation: &Operation, body: &[u8]) -> Failure {
+    let Ok(mut body) = serde_json::from_slice::<Value>(body) else { return failure };
+    let is_its = |kind: &&Kind| {
+        KindInfo::of(**kind)
+            .is_some_and(|info| operation.path.trim_end_matches("/{name}").strip_prefix('/') == Some(info.plural))
+    };
+    let kind = Kind::DECLARED.iter().find(is_its).copied();
+    if kind.is_some() && operation.verb != Verb::Post {
+        body = json!({ "spec": body });
+    }
+    if let Some(mut plan) = Plan::in_failure(&failure) {
+        for obstacle in plan.obstacles.iter_mut().filter(|obstacle| obstacle.field.is_none()) {
+            obstacle.field = field_pointer(kind, &body, &obstacle.message);
+        }
+        failure.plan = Some(Box::new(json!(plan)));
+    }
+    failure.field = failure.field.take().or_else(|| field_pointer(kind, &body, &failure.message).map(Into::into));
+    failure
 }

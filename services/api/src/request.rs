@@ -235,12 +235,13 @@ async fn execute(operation: &Operation, call: Call) -> Result<Reply, Refusal> {
     let (verb, path) = (operation.verb.name(), operation.path);
     let (key, id) = (call.identity.as_ref().map(Arc::clone), call.request_id.clone());
     let system = call.path::<Name>("name").ok().filter(|_| operation.path.starts_with("/systems/{name}"));
-    let acp = call.acp();
+    let (acp, body) = (call.acp(), call.body.clone());
     let answer = async {
         match ((operation.handler)(call).await, system) {
             (Err(failure), Some(system)) => Err(acp.systems().explain(&system, failure).await),
             (answer, _) => answer,
         }
+        .map_err(|failure| crate::problem::with_fields(failure, operation, &body))
     };
     let result = timeout_at(until, answer).await.unwrap_or_else(|_elapsed| {
         let changed = if is_get { Change::None } else { Change::Unknown };

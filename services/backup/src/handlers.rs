@@ -126,7 +126,7 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
 "system {name} is on node {node}, which is offline; fetch the backup and take the system over instead: acpctl \
              backup restore {}/{name} --on {here}",
 repository.name
-));
+).into());
     }
     let order = restore::JobDetail {
         repository: repository.uid,

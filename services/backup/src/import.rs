@@ -67,8 +67,10 @@ pub(crate) async fn start(api: Api, call: Call<StartImport>) -> Result<PreparedC
     }
     let plan = plan_upload(&api, &request, &upload).await?;
     planned.effects.push(format!("system {} is created on {}", plan.name, plan.node));
-    (planned.obstacles, planned.warnings) =
-        (plan.problems.clone(), plan.omitted.iter().map(|part| format!("not imported: {part}")).collect());
+    (planned.obstacles, planned.warnings) = (
+        plan.problems.iter().cloned().map(Into::into).collect(),
+        plan.omitted.iter().map(|part| format!("not imported: {part}")).collect(),
+    );
     let refusal = |all: &[String]| in_context(&request, Failure::precondition(all.join("\n  also: ")));
     let planned =
         planned.with_details::<StartImport>(&plan).without_checking("the content of the disks").check(refusal)?;

@@ -91,7 +91,7 @@ pub(crate) async fn describe(
             });
         }
         if !request.restart && !request.start && disks.iter().any(|disk| disk.action == DiskAction::Restore) {
-            plan.obstacles.extend(crate::restore::check_off(&system).err().map(|failure| failure.message));
+            plan.obstacles.extend(crate::restore::check_off(&system).err().map(Into::into));
         }
         for (disk, _spec) in deleted.disks {
             disks.push(if request.disk.as_ref().is_some_and(|only| *only != disk.name) {
@@ -109,7 +109,7 @@ pub(crate) async fn describe(
     let system = selection.new.as_ref().map_or(&request.system, |new| &new.name).clone();
     let (id, taken_ms, is_new) = (backup.id.clone(), backup.state.taken_ms, selection.new.is_some());
     if !disks.iter().any(|disk| matches!(disk.action, DiskAction::Restore | DiskAction::Create)) && !is_new {
-        plan.obstacles.push("the backup contains no disk that can be restored".to_owned());
+        plan.obstacles.push("the backup contains no disk that can be restored".to_owned().into());
     }
     plan.effects = disks.iter().map(|disk| format!("disk {} of system {system}: {}", disk.disk, disk.reason)).collect();
     let (failed_node, notes) = (selection.failed_node.clone(), plan.warnings.clone());

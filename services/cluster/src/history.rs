@@ -2,6 +2,8 @@
 //!
 //! The oldest possible index is that of the anchor, the oldest stored snapshot.
 
+mod replay;
+
 use std::sync::Arc;
 
 use acp_base::{Code, Failure, WallTime};
@@ -15,6 +17,8 @@ use crate::{
     handlers::secrets::Viewer,
 };
 
+pub(crate) use replay::Describer;
+
 /// Maximum number of states that are rebuilt at the same time. Each one needs as much memory as a replica.
 const MAKING_MAX: usize = 1;
 
@@ -23,11 +27,12 @@ const MAKING_MAX: usize = 1;
 pub(crate) struct History {
     store: Arc<Store>,
     making: Arc<Semaphore>,
+    replay: Arc<acp_base::Mutex<std::sync::Weak<tokio::sync::Mutex<replay::Replay>>>>,
 }
 
 impl History {
     pub(crate) fn new(store: Arc<Store>) -> Self {
-        Self { store, making: Arc::new(Semaphore::new(MAKING_MAX)) }
+        Self { store, making: Arc::new(Semaphore::new(MAKING_MAX)), replay: Arc::default() }
     }
 
     /// Returns the state just after the entry with this index. The store must contain that entry.

@@ -203,7 +203,7 @@ impl Upgrader {
             line.problems.iter().map(|problem| HealthError {
                 key: format!("{} {} {}", line.rule, line.kind, problem.name),
                 node: problem.node.clone(),
-                text: format!("{} {}: {}", line.kind, problem.name, problem.text),
+                text: format!("{} {}: {}", line.kind, problem.name, problem.text()),
             })
         });
         Some(errors.collect())

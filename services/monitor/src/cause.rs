@@ -74,7 +74,7 @@ async fn at(
 }
 
 async fn entry(client: &Client, index: u64, field: &str, was: &Value, now: &Value) -> Result<Option<Cause>, Failure> {
-    let request = ReadLogRequest { from: index, cursor: None, follow: false };
+    let request = ReadLogRequest { from: index, cursor: None, follow: false, describe: false };
     let mut replies = client.service("cluster").stream::<ReadLog>(request).await?.bounded();
     let Some(reply) = replies.next().await.transpose()? else { return Ok(None) };
     let Some(entry) =

@@ -74,8 +74,7 @@ impl Daemon for Monitor {
         let measuring = polling::measurements(schedule, context.clone(), measured, history.clone());
         context.spawn("measurements", measuring);
         context.spawn("causes", cause::find(context.client.clone(), asked, answers));
-        let kinds = Kind::ALL.iter().copied().filter(|kind| *kind != Kind::Job).collect();
-        let objects = Mirror::new(context.client.clone(), kinds).of_all_nodes().brief();
+        let objects = Mirror::new(context.client.clone(), Kind::ALL.to_vec()).of_all_nodes().brief();
         let inputs = Inputs { objects, nodes: nodes_seen, measured: measured_seen, answered };
         let service = Service::new(config.haste, questions, score, beneath);
         context.spawn("service", service.run(every(service::PERIOD, "health score"), inputs));

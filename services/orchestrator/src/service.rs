@@ -19,7 +19,7 @@ use acp_wire_api::{
     hub::{Delegate, EndDelegation},
     jobs::{JobRequest, StartedJob},
 };
-use acp_wire_model::job::{Job, JobState};
+use acp_wire_model::job::Job;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{calls::StepCalls, procedures::Procedure, steps::Step};
@@ -48,7 +48,6 @@ struct ActiveJob(Service, Uid);
 impl Drop for ActiveJob {
     fn drop(&mut self) {
         self.0.active.lock().remove(&self.1);
-        self.0.report_paused_jobs();
     }
 }
 
@@ -102,31 +101,9 @@ impl Service {
         self.active.lock().insert(active.1, Some(commands));
         let executor = JobExecutor { service: self.clone(), client: Client::new(&self.context.paths.run) };
         self.context.spawn("job", async move {
-            tokio::select! {
-                () = steps::run(&executor, job, received) => {}
-                () = executor.service.report_pauses(active.1) => {}
-            }
+            steps::run(&executor, job, received).await;
             drop(active);
         });
-    }
-
-    /// Reports the health of the daemon whenever a job is paused or continues. Never returns.
-    async fn report_pauses(&self, id: Uid) {
-        if let Some(mut changes) = self.jobs.watch(id) {
-            let mut state = JobState::Running;
-            while let Ok(new) = changes.wait_for(|job| job.state != state).await.map(|job| job.state) {
-                state = new;
-                self.report_paused_jobs();
-            }
-        }
-        std::future::pending().await
-    }
-
-    fn report_paused_jobs(&self) {
-        let paused = self.jobs.list().into_iter().filter(|job| job.state == JobState::Paused);
-        let reasons =
-            paused.filter_map(|job| Some(format!("{} {}: {}", job.verb, job.object_name, job.error?.message)));
-        self.context.health.degrade(reasons.collect::<Vec<_>>().join("; "));
     }
 
     /// Returns a job that has not ended.

@@ -6,10 +6,11 @@
 //! **Invariant**: the cursor passes an entry only after the receiver has answered. If entries are no longer in the log, the
 //! receiver gets a message with the verb `begin` in their place.
 
+use acp_wire_api::cluster::EventObject;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
-use acp_client::{Connection, Event, EventFormatter, EventStart, home::CLUSTER};
+use acp_client::{Connection, Event, EventStart, home::CLUSTER};
 use acp_io_daemon::wall_now;
 use acp_io_rpc::Client;
 use acp_wire_api::{
@@ -182,24 +183,19 @@ impl EventSender {
             Err(failure) if failure.code == Code::FailedPrecondition => return Ok(after_gap()),
             events => events?,
         };
-        let (mut formatter, mut messages) = (EventFormatter::new(acp), Vec::new());
-        for event in &events {
-            let message = to_message(event, &mut formatter).await;
-            if self.pipeline.spec.filter.as_ref().is_none_or(|only| only.holds(&message)) {
-                messages.push(message);
-            }
-        }
+        let is_wanted = |message: &Message| self.pipeline.spec.filter.as_ref().is_none_or(|only| only.holds(message));
+        let messages = events.iter().map(to_message).filter(is_wanted).collect();
         Ok(events.last().map(|last| (messages, last.cursor.clone())))
     }
 }
 
 /// Describes an entry. The message has no values from specs except in its text, which hides secrets.
-async fn to_message(event: &Event, formatter: &mut EventFormatter) -> Message {
-    let mut text = formatter.describe_event(event).await;
+fn to_message(event: &Event) -> Message {
+    let mut text = event.summary.text.clone();
     let mut body = json!({ "index": event.index, "verb": "unknown" });
     if let Some(entry) = &event.entry {
         (body["verb"], body["by"]) = (json!(entry.action)["type"].take(), json!(entry.actor));
-        if let Some((kind, uid, name)) = formatter.subject(entry).await {
+        if let Some(EventObject { kind, uid, name }) = &event.summary.object {
             (body["kind"], body["uid"], body["name"]) = (json!(kind), json!(uid), json!(name));
         }
         if let Action::Update { patch, .. } = &entry.action {

@@ -67,7 +67,7 @@ fn told(five: &Five, leader: usize, begun: u64, cut: &[usize]) -> Result<()> {
     let events = |at: usize| -> Result<Vec<String>> {
         let rows = five.json(at, &["event", "list", "--from", &from, "--limit", "1000"])?;
         let is_verdict = |row: &&Value| row["action"]["type"] == "verdict" && row["refused"].is_null();
-        let what = |row: &Value| row["description"].as_str().unwrap_or_default().to_owned();
+        let what = |row: &Value| row["text"].as_str().unwrap_or_default().to_owned();
         Ok(rows.as_array().into_iter().flatten().filter(is_verdict).map(what).collect())
     };
     let whole = |events: &[String]| {

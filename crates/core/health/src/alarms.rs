@@ -1,12 +1,13 @@
 //! Turns problems into alarms: creates, updates, ends and deletes them, and composes the notifications.
 
+use acp_base::Remedy;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
 use acp_base::{BootInstant, Name, Uid, WallTime, fnv1a};
-use acp_wire_api::monitor::{AffectedObjects, Problem, ProblemGroup, Score, Severity, Step};
+use acp_wire_api::monitor::{AffectedObjects, Problem, ProblemGroup, Score, Severity};
 use acp_wire_model::{
     Kind,
     alarm::{AlarmSpec, MuteSpec},
@@ -178,7 +179,9 @@ pub(crate) fn named(rule: &str, kind: Kind, object: &str, node: Option<&Name>) -
 }
 
 fn begun(by: u64, line: &ProblemGroup, problem: &Problem) -> AlarmSpec {
-    let remedy: Vec<String> = problem.remedies.iter().map(typed).collect();
+    // Remedies are alternatives, except that undoing the cause precedes the first one.
+    let remedy: Vec<String> =
+        problem.remedies.iter().take(1 + usize::from(problem.cause.is_some())).map(Remedy::instruction).collect();
     // Omit a remedy that is too long: half a command is useless, and the log would refuse the whole alarm.
     let remedy = Some(remedy.join(" && ")).filter(|all| all.len() <= REMEDY_BYTES_MAX).unwrap_or_default();
     AlarmSpec {
@@ -206,12 +209,7 @@ fn text(problem: &Problem) -> String {
         problem.affected.iter().map(|AffectedObjects { kind, count }| counted(*count, *kind)).collect();
     let affected = if affected.is_empty() { String::new() } else { format!("; also affects {}", affected.join(", ")) };
     let room = TEXT_MAX.saturating_sub(affected.chars().count());
-    problem.text.chars().filter(|c| !c.is_control()).take(room).chain(affected.chars()).collect()
-}
-
-/// Returns the command of a step, with the host if it must run on a certain one. On another host it might do harm.
-fn typed(Step { command, host, .. }: &Step) -> String {
-    host.as_ref().map_or_else(|| command.clone(), |host| format!("on the host {host}: {command}"))
+    problem.text().chars().filter(|c| !c.is_control()).take(room).chain(affected.chars()).collect()
 }
 
 /// Maximum size of a remedy in the log, in bytes.

@@ -4,8 +4,8 @@
 //! [`Health`] remembers since when they exist, waits for the hold time, and applies hysteresis to measured values. This
 //! crate does no I/O: it neither collects the data nor sends notifications, and does not store measurements.
 //!
-//! **Invariants**: A problem that results from another problem is counted and not listed. Each remedy is a complete
-//! command. All monitors with the same data give the same result.
+//! **Invariants**: A problem that results from another problem is counted and not listed. A remedy never comes from the text of a
+//! report, which can quote a guest. All monitors with the same data give the same result.
 
 mod alarms;
 mod backups;
@@ -17,6 +17,7 @@ mod root_cause;
 mod rules;
 mod score;
 mod subject;
+mod wording;
 
 pub use alarms::{Alarm, Alarms, Order, is_muted, is_outdated, message, unmuted_ms, unwritten};
 pub use episodes::{Health, Question};

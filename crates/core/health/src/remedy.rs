@@ -1,211 +1,267 @@
-//! Remedies: commands that fix or examine a problem, and the equivalent HTTP calls.
+//! The remedies of the rules.
 
 use std::collections::BTreeSet;
 
-use acp_base::Name;
-use acp_wire_api::monitor::Step;
+use acp_base::{Name, Remedy, RemedyView, Risk, Uid};
+pub(crate) use acp_wire_api::remedy::{start_system, system_log};
+use acp_wire_api::{
+    Empty,
+    backup::{CreateBackup, CreateBackupRequest, ReplicaRequest, SyncReplica},
+    cluster::{ResumeUpgrade, SkipUpgradeNode, SkipUpgradeNodeRequest, StartUpgrade, UndrainNode, UndrainNodeRequest},
+    framework::{RestartUnit, StartUnit, UnitRequest},
+    hub::{NodeRequest, Park, RoleRequest, SetRole},
+    hypervisor::MoveSystem,
+    remedy::{Request, abandon_job, cancel_job, restart_system, resume_job, view},
+    storage::DeleteVolume,
+};
 use acp_wire_model::{Kind, repository::NO_BACKUP};
+use serde_json::{Value, json};
 
-fn step(command: String, path: &str) -> Step {
-    Step { command: format!("acpctl {command}"), host: None, post: Some(format!("/v1/{path}")) }
+/// Returns the remedies that a service may suggest for its own object. A report only selects among them, because it can
+/// quote a guest.
+pub(crate) fn candidates(kind: Kind, name: &str, node: &Name) -> Vec<Remedy> {
+    match (kind, name.parse::<Name>(), name.parse::<Uid>()) {
+        (Kind::Job, _, Ok(id)) => vec![resume_job(id), cancel_job(id), abandon_job(id)],
+        (Kind::System, Ok(system), _) => {
+            vec![start_system(&system), restart_system(&system), system_log(name), set_memory(name)]
+        }
+        (Kind::Service, ..) => {
+            vec![start_service(node, name), restart_service(node, name), service_log(node, name), roles()]
+        }
+        (Kind::Schedule, ..) => vec![protect(name, None)],
+        (Kind::Ingress, ..) => vec![roles()],
+        _ => Vec::new(),
+    }
 }
 
-pub(crate) fn start_system(name: &str) -> Step {
-    step(format!("system start {name}"), &format!("systems/{name}/start"))
+fn set_memory(system: &str) -> Remedy {
+    let request = Request::patch(Kind::System, system, json!({}), "--memory SIZE");
+    Request { inputs: &["memory_bytes"], ..request }.remedy("Change memory", Risk::Safe)
 }
 
-/// Command that trusts a guest's interface. There is no button for it, because only somebody who knows the guest can
-/// decide this.
-pub(crate) fn trust(system: &str, nic: &Name) -> Step {
-    Step { command: format!("acpctl system set {system} --nic {nic},trusted=yes"), host: None, post: None }
+/// Trusts a guest's interface. Only somebody who knows the guest can decide this.
+pub(crate) fn trust(system: &str, nic: &Name) -> Remedy {
+    let patch = json!({ "nics": { nic.as_str(): { "trusted": true } } });
+    Request::patch(Kind::System, system, patch, &format!("--nic {nic},trusted=yes"))
+        .remedy("Trust interface", Risk::Disruptive)
 }
 
-pub(crate) fn service(node: &Name, verb: &str, unit: &str) -> Step {
-    step(format!("--node {node} service {verb} {unit}"), &format!("nodes/{node}/services/{unit}/{verb}"))
+pub(crate) fn start_service(node: &Name, unit: &str) -> Remedy {
+    Request::of::<StartUnit>(&UnitRequest { name: unit.to_owned() })
+        .on(node)
+        .remedy(&format!("Start {unit}"), Risk::Safe)
 }
 
-/// Command that prints the console log of a virtual machine or the output of a container.
-pub(crate) fn system_log(name: &str) -> Step {
-    Step { command: format!("acpctl system log {name}"), host: None, post: None }
+/// Restarts a service. Guests keep running.
+pub(crate) fn restart_service(node: &Name, unit: &str) -> Remedy {
+    Request::of::<RestartUnit>(&UnitRequest { name: unit.to_owned() })
+        .on(node)
+        .remedy(&format!("Restart {unit}"), Risk::Safe)
 }
 
-/// Command that prints the log of a pipeline's program.
-pub(crate) fn pipeline_log(name: &str) -> Step {
-    Step { command: format!("acpctl pipeline log {name}"), host: None, post: None }
+pub(crate) fn pipeline_log(name: &str) -> Remedy {
+    view("Show log", (Kind::Pipeline, Some(name)), RemedyView::Log, &format!("pipeline log {name}"))
 }
 
-/// Command that deletes a volume. There is no button for it, because the data is lost.
-pub(crate) fn delete_volume(node: &Name, volume: &str) -> Step {
-    Step { command: format!("acpctl --node {node} volume delete {volume}"), host: None, post: None }
+pub(crate) fn service_log(node: &Name, unit: &str) -> Remedy {
+    let command = format!("--node {node} service log {unit}");
+    Remedy { node: Some(node.clone()), ..view("Show log", (Kind::Service, Some(unit)), RemedyView::Log, &command) }
 }
 
-/// Command that backs up a system now.
-pub(crate) fn back_up(repository: &str, system: &str) -> Step {
-    step(format!("backup create {repository}/{system}"), &format!("backups/{repository}/{system}/create"))
+pub(crate) fn delete_volume(node: &Name, pool: &str, volume: &str) -> Remedy {
+    let request = Request::with_inputs::<DeleteVolume>(&json!({ "pool": pool, "volume": volume }), &[]);
+    request.on(node).remedy("Delete volume", Risk::Destructive)
 }
 
-/// Command that updates a replica now.
-pub(crate) fn sync_replica(node: &str, system: &str) -> Step {
-    step(format!("replica sync {node}/{system}"), &format!("replicas/{node}/{system}/sync"))
+pub(crate) fn back_up(repository: &str, system: &str) -> Option<Remedy> {
+    let request =
+        CreateBackupRequest { repository: repository.parse().ok()?, system: system.parse().ok()?, keep_ms: None };
+    Some(Request::of::<CreateBackup>(&request).remedy("Back up now", Risk::Safe))
 }
 
-/// Command that adds a node to a schedule of replicas. The operator has to choose the node.
-pub(crate) fn add_replica_node(schedule: &str, nodes: &str) -> Step {
-    Step { command: format!("acpctl schedule set {schedule} --replicate {nodes},NODE"), host: None, post: None }
+pub(crate) fn sync_replica(node: &str, system: &str) -> Option<Remedy> {
+    let request = ReplicaRequest { target: node.parse().ok()?, system: system.parse().ok()? };
+    Some(Request::of::<SyncReplica>(&request).remedy("Sync now", Risk::Safe))
 }
 
-/// Command that changes the systems of a schedule. There is no button for it, because backups need space.
-pub(crate) fn protect(schedule: &str, systems: &str) -> Step {
-    Step { command: format!("acpctl schedule set {schedule} --systems '{systems}'"), host: None, post: None }
+/// Adds a node to a schedule of replicas. The operator has to choose the node.
+pub(crate) fn add_replica_node(schedule: &str, nodes: &[String]) -> Remedy {
+    let options = format!("--replicate {},NODE", nodes.join(","));
+    let request = Request::patch(Kind::Schedule, schedule, json!({ "replicate": nodes }), &options);
+    Request { inputs: &["replicate"], ..request }.remedy("Add node", Risk::Safe)
 }
 
-/// Command that creates a schedule of daily backups. There is no button for it, because backups need space.
-pub(crate) fn add_schedule(schedule: &str, systems: &str, repository: &str) -> Step {
-    let command = format!("acpctl schedule create {schedule} --systems '{systems}' --backup {repository}");
-    Step { command, host: None, post: None }
+/// Changes the systems of a schedule; without a filter, the operator has to give one. Backups need space, so it is confirmed.
+pub(crate) fn protect(schedule: &str, systems: Option<&str>) -> Remedy {
+    let request = match systems {
+        Some(systems) => {
+            Request::patch(Kind::Schedule, schedule, json!({ "systems": systems }), &format!("--systems '{systems}'"))
+        }
+        None => {
+            Request { inputs: &["systems"], ..Request::patch(Kind::Schedule, schedule, json!({}), "--systems FILTER") }
+        }
+    };
+    request.remedy("Change schedule", Risk::Disruptive)
 }
 
-/// Command that declares that an object needs no backup. There is no button for it, because its data can be lost.
-pub(crate) fn accept_no_backup(kind: Kind, name: &str) -> Step {
-    Step { command: format!("acpctl {kind} set {name} --tag {NO_BACKUP}"), host: None, post: None }
+/// Creates a schedule of daily backups. Backups need space, so it is confirmed.
+pub(crate) fn add_schedule(schedule: &str, systems: &str, repository: &str) -> Remedy {
+    let (spec, options) =
+        (json!({ "systems": systems, "backup": repository }), format!("--systems '{systems}' --backup {repository}"));
+    Request::create(Kind::Schedule, schedule, &spec, &options).remedy("Create schedule", Risk::Disruptive)
 }
 
-/// Command that saves the configuration of the cluster.
-pub(crate) fn save_configuration() -> Step {
-    Step { command: "acpctl cluster backup FILE".to_owned(), host: None, post: None }
+/// Declares that an object needs no backup.
+pub(crate) fn accept_no_backup(kind: Kind, name: &str) -> Remedy {
+    let patch = json!({ "notes": { "tags": { NO_BACKUP: "" } } });
+    Request::patch(kind, name, patch, &format!("--tag {NO_BACKUP}")).remedy("Needs no backup", Risk::Destructive)
 }
 
-/// Command that exports the key of a repository.
-pub(crate) fn export_key(repository: &str) -> Step {
-    Step { command: format!("acpctl repository key {repository} > {repository}.key"), host: None, post: None }
+pub(crate) fn save_configuration() -> Remedy {
+    Remedy::host("Save configuration", Risk::Safe, None, "acpctl cluster backup FILE")
 }
 
-/// Command that lists the roles, to choose a node.
-pub(crate) fn roles() -> Step {
-    Step { command: "acpctl role list".to_owned(), host: None, post: None }
+pub(crate) fn export_key(repository: &str) -> Remedy {
+    Remedy::host("Export key", Risk::Safe, None, format!("acpctl repository key {repository} > {repository}.key"))
 }
 
-/// Command that sets the units of a role.
-pub(crate) fn set_units(role: &Name, units: &BTreeSet<&str>) -> Step {
-    let units: Vec<&str> = units.iter().copied().collect();
-    Step { command: format!("acpctl role set {role} --units {}", units.join(",")), host: None, post: None }
+pub(crate) fn roles() -> Remedy {
+    view("Show roles", (Kind::Node, None), RemedyView::Roles, "role list")
 }
 
-/// Command that prints the log of a service, which has more details than its status.
-pub(crate) fn service_log(node: &Name, unit: &str) -> Step {
-    Step { command: format!("acpctl --node {node} service log {unit}"), host: None, post: None }
+fn role(name: &Name) -> RoleRequest {
+    RoleRequest { name: name.clone(), units: None, nodes: None, requires: None, bootstrap: None }
 }
 
-/// Command that lists the volumes of a pool, to find some to delete or move.
-pub(crate) fn volumes(node: &Name, pool: &str) -> Step {
-    Step { command: format!("acpctl --node {node} volume list --where pool={pool}"), host: None, post: None }
+/// Sets the units of a role.
+pub(crate) fn set_units(name: &Name, units: &BTreeSet<&str>) -> Remedy {
+    let units = Some(units.iter().filter_map(|unit| unit.parse().ok()).collect());
+    Request::of::<SetRole>(&RoleRequest { units, ..role(name) }).remedy("Correct role", Risk::Disruptive)
 }
 
-/// Command that lists the systems of a node, to find some to move or to give less memory.
-pub(crate) fn systems(node: &Name) -> Step {
-    Step { command: format!("acpctl system list --where node={node}"), host: None, post: None }
+/// Sets the nodes of a role.
+pub(crate) fn set_role<'a>(name: &Name, nodes: impl Iterator<Item = &'a Name>) -> Remedy {
+    let nodes = Some(nodes.cloned().collect());
+    Request::of::<SetRole>(&RoleRequest { nodes, ..role(name) }).remedy("Add node to role", Risk::Disruptive)
 }
 
-pub(crate) fn park(node: &Name) -> Step {
-    step(format!("node park {node}"), &format!("nodes/{node}/park"))
+/// Lists the volumes of a pool, to find some to delete or move.
+pub(crate) fn volumes(node: &Name, pool: &str) -> Remedy {
+    let command = format!("--node {node} volume list --where pool={pool}");
+    Remedy { node: Some(node.clone()), ..view("Show volumes", (Kind::Pool, Some(pool)), RemedyView::Volumes, &command) }
 }
 
-pub(crate) fn undrain(node: &Name) -> Step {
-    step(format!("node undrain {node}"), &format!("nodes/{node}/undrain"))
+/// Lists the systems of a node, to find some to move or to give less memory.
+pub(crate) fn systems(node: &Name) -> Remedy {
+    view(
+        "Show systems",
+        (Kind::Node, Some(node.as_str())),
+        RemedyView::Systems,
+        &format!("system list --where node={node}"),
+    )
 }
 
-pub(crate) fn resume_upgrade() -> Step {
-    step("upgrade resume".to_owned(), "upgrade/resume")
+/// Parks a node, which also ends its alarms.
+pub(crate) fn park(node: &Name) -> Remedy {
+    Request::of::<Park>(&NodeRequest { name: node.clone() }).remedy("Park", Risk::Disruptive)
 }
 
-pub(crate) fn plan_host_upgrade() -> Step {
-    Step { command: "acpctl upgrade plan --keep-version --host --reboot needed".to_owned(), host: None, post: None }
+pub(crate) fn undrain(node: &Name) -> Remedy {
+    let request = Request::of::<UndrainNode>(&UndrainNodeRequest { node: node.clone() });
+    request.with_command(format!("node undrain {node}")).remedy("Undrain", Risk::Safe)
 }
 
-pub(crate) fn move_system(system: &str) -> Step {
-    Step { command: format!("acpctl system move {system}"), host: None, post: None }
+pub(crate) fn resume_upgrade() -> Remedy {
+    Request::of::<ResumeUpgrade>(&Empty {}).with_command("upgrade resume").remedy("Resume", Risk::Disruptive)
 }
 
-/// Command that lists the nodes that can run a system.
-pub(crate) fn reason(system: &str) -> Step {
-    Step { command: format!("acpctl why {system}"), host: None, post: None }
+pub(crate) fn skip_upgrade(node: &Name) -> Remedy {
+    let request = Request::of::<SkipUpgradeNode>(&SkipUpgradeNodeRequest { name: node.clone() });
+    request.with_command(format!("upgrade skip {node}")).remedy(&format!("Skip {node}"), Risk::Disruptive)
 }
 
-pub(crate) fn skip_upgrade(node: &Name) -> Step {
-    Step { command: format!("acpctl upgrade skip {node}"), host: None, post: None }
+pub(crate) fn upgrade_hosts() -> Remedy {
+    let request =
+        Request::with_inputs::<StartUpgrade>(&json!({ "keep_version": true, "host": true, "reboot": "needed" }), &[]);
+    request.with_command("upgrade start --keep-version --host --reboot needed").remedy("Update hosts", Risk::Disruptive)
 }
 
-pub(crate) fn undo(index: u64) -> Step {
-    step(format!("--yes event undo {index}"), &format!("events/{index}/undo"))
+pub(crate) fn move_system(system: &str) -> Remedy {
+    let request = Request::with_inputs::<MoveSystem>(&json!({ "name": system }), &["to"]);
+    request.with_command(format!("system move {system}")).remedy("Move", Risk::Disruptive)
 }
 
-pub(crate) fn quorum() -> Step {
-    Step { command: "acpctl hub status".to_owned(), host: None, post: None }
+/// Lists the nodes that can run a system.
+pub(crate) fn placement(system: &str) -> Remedy {
+    view("Show placement", (Kind::System, Some(system)), RemedyView::Placement, &format!("why {system}"))
 }
 
-/// Command that sets the nodes of a role.
-pub(crate) fn set_role<'a>(role: &Name, nodes: impl Iterator<Item = &'a Name>) -> Step {
-    let nodes: Vec<&str> = nodes.map(Name::as_str).collect();
-    Step { command: format!("acpctl role set {role} --nodes {}", nodes.join(",")), host: None, post: None }
+pub(crate) fn undo(index: u64) -> Remedy {
+    let (path, command) = (format!("/events/{index}/undo"), format!("--yes event undo {index}"));
+    Request { operation: "undoEvent".to_owned(), method: "POST", path, body: Value::Null, command, inputs: &[] }
+        .remedy("Undo", Risk::Safe)
 }
 
-/// Command that renews the membership of a node that the others refuse. It keeps its systems, gets a new certificate
-/// and prompts for the token.
-pub(crate) fn rejoin(node: &Name, member: &str) -> Step {
+pub(crate) fn quorum() -> Remedy {
+    view("Show voters", (Kind::Node, None), RemedyView::Quorum, "hub status")
+}
+
+/// Shows the packet loss between the nodes.
+pub(crate) fn connectivity() -> Remedy {
+    view("Show connectivity", (Kind::Node, None), RemedyView::Connectivity, "network doctor")
+}
+
+/// Renews the membership of a node that the others refuse. It keeps its systems, gets a new certificate and prompts for the
+/// token.
+pub(crate) fn rejoin(node: &Name, member: &str) -> Remedy {
     let command = format!("acpctl node rejoin {member} --token-file - # of acpctl node token create on another node");
-    Step { command, host: Some(node.clone()), post: None }
+    Remedy::host("Rejoin", Risk::Safe, Some(node), command)
 }
 
-/// Command that lists the largest directories on the file system of this directory.
-pub(crate) fn largest(node: &Name, directory: &str) -> Step {
+/// Lists the largest directories on the file system of this directory.
+pub(crate) fn largest(node: &Name, directory: &str) -> Remedy {
     let command = format!("du -xahd3 $(findmnt -no TARGET -T {directory}) | sort -h | tail");
-    Step { command, host: Some(node.clone()), post: None }
+    Remedy::host("Find large files", Risk::Safe, Some(node), command)
 }
 
-/// Command that lets the traffic of guests pass the firewall of a host, as its network service has reported it.
-pub(crate) fn allow_guests(node: &Name, command: &str) -> Step {
-    Step { command: command.to_owned(), host: Some(node.clone()), post: None }
+/// Lets the traffic of guests pass the firewall of a host, as its network service has reported it.
+pub(crate) fn allow_guests(node: &Name, command: &str) -> Remedy {
+    Remedy::host("Open the host's firewall", Risk::Disruptive, Some(node), command)
 }
 
-/// Command that corrects the clock with chrony or systemd-timesyncd. ACP does not set clocks itself.
-pub(crate) fn set_clock(node: &Name) -> Step {
-    let command = "chronyc makestep || systemctl restart systemd-timesyncd".to_owned();
-    Step { command, host: Some(node.clone()), post: None }
+/// Corrects the clock with chrony or systemd-timesyncd. ACP does not set clocks itself.
+pub(crate) fn set_clock(node: &Name) -> Remedy {
+    Remedy::host("Set clock", Risk::Safe, Some(node), "chronyc makestep || systemctl restart systemd-timesyncd")
 }
 
-/// Command that starts the agent. It must run on the host, because the node is unreachable without its agent.
-pub(crate) fn start_agent(node: &Name) -> Step {
-    Step { command: "acpctl service start agent".to_owned(), host: Some(node.clone()), post: None }
+/// Starts the agent. It must run on the host, because the node is unreachable without its agent.
+pub(crate) fn start_agent(node: &Name) -> Remedy {
+    Remedy::host("Start agent", Risk::Safe, Some(node), "acpctl service start agent")
 }
 
-/// Command that restarts the framework. Units and guests keep running.
-pub(crate) fn reload(node: &Name) -> Step {
-    Step { command: "systemctl reload acp".to_owned(), host: Some(node.clone()), post: None }
+/// Restarts the framework. Units and guests keep running.
+pub(crate) fn reload(node: &Name) -> Remedy {
+    Remedy::host("Reload ACP", Risk::Safe, Some(node), "systemctl reload acp")
 }
 
-/// Command that shows the packet loss between the nodes.
-pub(crate) fn ways() -> Step {
-    Step { command: "acpctl network doctor".to_owned(), host: None, post: None }
-}
-
-/// Command that an operator has specified in a rule, if any.
-pub(crate) fn of_operators(command: &str) -> Vec<Step> {
-    let given = (!command.is_empty()).then(|| Step { command: command.to_owned(), host: None, post: None });
-    given.into_iter().collect()
+/// Returns the command that an operator has specified in a rule, if any. Its risk is unknown.
+pub(crate) fn of_operators(command: &str) -> Vec<Remedy> {
+    Vec::from_iter((!command.is_empty()).then(|| Remedy::host("Run command", Risk::Disruptive, None, command)))
 }
 
 /// Returns one example of each remedy. Tests of the command line and of the HTTP API check them.
-pub fn examples() -> Vec<Step> {
+pub fn examples() -> Vec<Remedy> {
     let node: Name = "n3".parse().expect("a name");
-    vec![
-        start_system("web"),
-        reason("web"),
-        service(&node, "start", "storage"),
-        service(&node, "restart", "storage"),
-        service_log(&node, "storage"),
+    let mut all = vec![
+        placement("web"),
         volumes(&node, "bulk"),
         systems(&node),
         park(&node),
+        undrain(&node),
+        resume_upgrade(),
+        skip_upgrade(&node),
+        upgrade_hosts(),
+        move_system("web"),
         undo(17),
         quorum(),
         set_role(&node, [&node].into_iter()),
@@ -213,18 +269,23 @@ pub fn examples() -> Vec<Step> {
         largest(&node, "/var/lib/acp/cluster"),
         set_clock(&node),
         start_agent(&node),
-        ways(),
+        connectivity(),
         reload(&node),
         trust("web", &node),
-        system_log("web"),
         pipeline_log("eth"),
-        delete_volume(&node, "bulk/web-root"),
-        roles(),
+        delete_volume(&node, "bulk", "web-root"),
         set_units(&node, &["dns", "ingress"].into()),
-        back_up("nas", "web"),
-        protect("nightly", "db-*,web"),
-        sync_replica("n2", "web"),
-        add_replica_node("dr", "n2"),
+        protect("nightly", Some("db-*,web")),
+        add_schedule("nightly", "web", "nas"),
+        accept_no_backup(Kind::Share, "media"),
+        add_replica_node("dr", &["n2".to_owned()]),
+        save_configuration(),
         export_key("nas"),
-    ]
+    ];
+    all.extend(back_up("nas", "web").into_iter().chain(sync_replica("n2", "web")));
+    let job = Uid::from_u128(7).to_string();
+    let subjects =
+        [(Kind::Job, job.as_str()), (Kind::System, "web"), (Kind::Service, "storage"), (Kind::Schedule, "nightly")];
+    all.extend(subjects.into_iter().flat_map(|(kind, name)| candidates(kind, name, &node)));
+    all
 }

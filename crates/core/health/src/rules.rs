@@ -5,6 +5,7 @@ mod declared;
 mod elements;
 mod killed;
 mod maintenance;
+mod measured;
 mod omitted;
 mod placement;
 mod pools;
@@ -14,13 +15,12 @@ mod silent;
 mod unapplied;
 mod unused;
 
+use crate::wording::take_remedies;
+use acp_base::Remedy;
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
 use acp_base::{BootInstant, Name, Uid, WallTime};
-use acp_wire_api::{
-    hub::{MemberLiveness, NodePresence},
-    monitor::Step,
-};
+use acp_wire_api::hub::{MemberLiveness, NodePresence};
 use acp_wire_model::{
     Kind,
     network::TO_ALLOW,
@@ -91,6 +91,8 @@ const NO_MAJORITY: Rule = rule(MAJORITY, 10, [40, 40]);
 const REASON: Rule = rule("reason", 10, [5, 40]);
 /// A service reports a failure of any other object.
 const MINOR_REASON: Rule = rule("reason", 10, [2, 10]);
+/// A job waits for an operator, and keeps its objects busy.
+const PAUSED_JOB: Rule = rule("paused", 0, [2, 10]);
 /// A service works but lacks something, for example a valid certificate.
 const LACKS: Rule = rule("lacks", 10, [2, 10]);
 /// An operation of a service fails repeatedly.
@@ -184,7 +186,7 @@ pub(crate) struct Finding {
     pub(crate) about: Option<(String, u64)>,
     /// Possible causes on the same node, by kind and name, in the order in which they are checked.
     pub(crate) lies_on: Vec<(Kind, String)>,
-    pub(crate) remedy: Vec<Step>,
+    pub(crate) remedy: Vec<Remedy>,
 }
 
 /// Returns all problems at this instant.
@@ -196,7 +198,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
         Some(database) => found.push(database),
         None => found.extend(silent(known)),
     }
-    found.extend(measured(known));
+    found.extend(measured::measured(known));
     found.extend(roles(known));
     found.extend(unknown_units(known));
     found.extend(unapplied(known));
@@ -258,13 +260,13 @@ fn away(known: &RuleInput<'_>, node: &NodePresence) -> Option<Finding> {
 
 /// Returns a hint and the command that brings a member back. If the cause is unknown, the operator should start the
 /// host or park the node.
-fn recovery(known: &RuleInput<'_>, node: &NodePresence, agent: Option<&Complaint>) -> (String, Vec<Step>) {
+fn recovery(known: &RuleInput<'_>, node: &NodePresence, agent: Option<&Complaint>) -> (String, Vec<Remedy>) {
     let name = &node.node.name;
     let standing = node.liveness.as_ref().map(|judged| judged.state);
     // With such a wrong clock, all certificates appear invalid. The node renews its own once the clock is correct.
     let offset = known.measured.clocks.get(name).filter(|_| is_clock_wrong(known, name));
     if let Some(offset) = offset.filter(|_| standing != Some(MemberLiveness::Down)) {
-        return (format!("; {}", off(*offset)), vec![remedy::set_clock(name)]);
+        return (format!("; {}", measured::off(*offset)), vec![remedy::set_clock(name)]);
     }
     match agent.map(|said| said.mend) {
         _ if agent.is_some_and(|said| said.text.contains(EXPIRED)) => (String::new(), renewal(known, name)),
@@ -272,7 +274,7 @@ fn recovery(known: &RuleInput<'_>, node: &NodePresence, agent: Option<&Complaint
             (String::new(), vec![remedy::start_agent(name)])
         }
         // The session is still open, so the node needs neither a start nor parking.
-        _ if standing == Some(MemberLiveness::Isolated) => (String::new(), vec![remedy::ways()]),
+        _ if standing == Some(MemberLiveness::Isolated) => (String::new(), vec![remedy::connectivity()]),
         // Parking requires a quorum.
         _ if !known.degraded.is_empty() => (String::new(), Vec::new()),
         _ => ("; start it, or park it if it should stay off".to_owned(), vec![remedy::park(name)]),
@@ -280,7 +282,7 @@ fn recovery(known: &RuleInput<'_>, node: &NodePresence, agent: Option<&Complaint
 }
 
 /// Returns the command that gives a node a new certificate if it cannot renew its own. It requires a controller.
-fn renewal(known: &RuleInput<'_>, node: &Name) -> Vec<Step> {
+fn renewal(known: &RuleInput<'_>, node: &Name) -> Vec<Remedy> {
     let controller = known.nodes.iter().find(|one| one.node.controller && is_online(one));
     controller.map(|one| remedy::rejoin(node, &one.node.address)).into_iter().collect()
 }
@@ -317,9 +319,15 @@ pub(crate) fn of_complaint(known: &RuleInput<'_>, subject: &Subject, complaint: 
     let rule = match complaint.mend {
         RemedyKind::Lack => LACKS,
         RemedyKind::Repeated => REPEATED,
+        _ if subject.kind == Kind::Job => PAUSED_JOB,
         RemedyKind::Start | RemedyKind::Log | RemedyKind::Unknown if is_depended_on(subject.kind) => REASON,
         RemedyKind::Start | RemedyKind::Log | RemedyKind::Unknown => MINOR_REASON,
     };
+    let (text, mut remedy) =
+        take_remedies(&complaint.text, &remedy::candidates(subject.kind, &subject.name, &complaint.node));
+    remedy.extend(mend(known, subject, complaint).into_iter().filter(|one| !remedy.contains(one)).collect::<Vec<_>>());
+    // Repairs come before views.
+    remedy.sort_by_key(|one| one.view.is_some());
     Finding {
         rule,
         strength: Strength::Raises,
@@ -327,11 +335,11 @@ pub(crate) fn of_complaint(known: &RuleInput<'_>, subject: &Subject, complaint: 
         name: called(known, subject),
         uid: subject.uid,
         node: Some(complaint.node.clone()),
-        text: complaint.text.clone(),
+        text,
         since_ms: complaint.since_ms.map(|since| known.measured.time_of(&complaint.node, since)),
         about: complaint.about.clone().map(|field| (field, subject.version)),
         lies_on: lies_on(known, subject, complaint),
-        remedy: mend(known, subject, complaint),
+        remedy,
     }
 }
 
@@ -390,7 +398,7 @@ fn lies_on(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> V
     [node, service].into_iter().chain(neighbours).chain(named(known, subject)).collect()
 }
 
-fn mend(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> Vec<Step> {
+fn mend(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> Vec<Remedy> {
     let disk = complaint.text.split_once(DISK_OF).and_then(|(_, rest)| rest.split_once(" is "));
     if let Some((directory, _percent)) = disk {
         return vec![remedy::largest(&complaint.node, directory)];
@@ -400,8 +408,8 @@ fn mend(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> Vec<
         return vec![remedy::allow_guests(&complaint.node, rest.split("; ").next().unwrap_or(rest))];
     }
     match (subject.kind, complaint.mend) {
-        (Kind::System, RemedyKind::Start) => vec![remedy::start_system(&subject.name)],
-        (Kind::Service, RemedyKind::Start) => vec![remedy::service(&complaint.node, "start", &subject.name)],
+        (Kind::System, RemedyKind::Start) => subject.name.parse().iter().map(remedy::start_system).collect(),
+        (Kind::Service, RemedyKind::Start) => vec![remedy::start_service(&complaint.node, &subject.name)],
         (Kind::System, RemedyKind::Log) => vec![remedy::system_log(&subject.name)],
         (Kind::Service, RemedyKind::Log | RemedyKind::Lack | RemedyKind::Repeated) => {
             vec![remedy::service_log(&complaint.node, &called(known, subject))]
@@ -415,64 +423,4 @@ fn mend(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> Vec<
             Vec::new()
         }
     }
-}
-
-fn measured(known: &RuleInput<'_>) -> Vec<Finding> {
-    let mut found = pools::space(known);
-    found.extend(unheard(known));
-    for ((uid, node), free) in &known.measured.memory {
-        let Some(strength) = MEMORY_PERCENT.judge(*free) else { continue };
-        let one = of_node(MEMORY, strength, (*uid, node), format!("{free:.0} % of its memory is free"));
-        found.push(Finding { remedy: vec![remedy::systems(node)], ..one });
-    }
-    // While a node is offline, do not warn about the failure of another one.
-    let is_whole = known.nodes.iter().all(|node| node.node.parked || is_online(node));
-    for node in known.nodes {
-        let name = &node.node.name;
-        let homeless = known.measured.homeless.get(name).filter(|_| is_whole);
-        found.extend(homeless.map(|text| of_node(SPARE, Strength::Raises, (node.node.uid, name), text.clone())));
-        let Some(offset) = known.measured.clocks.get(name) else { continue };
-        let size = offset.unsigned_abs();
-        let Some(strength) = CLOCK_MS.judge(u32::try_from(size).map_or(f64::MAX, f64::from)) else { continue };
-        let rule = if is_clock_wrong(known, name) { CLOCK_FAR } else { CLOCK };
-        let one = of_node(rule, strength, (node.node.uid, name), off(*offset));
-        found.push(Finding { remedy: vec![remedy::set_clock(name)], ..one });
-    }
-    found
-}
-
-/// Describes the offset of a clock, given in milliseconds.
-fn off(offset: i64) -> String {
-    let size = offset.unsigned_abs();
-    let far = match size {
-        ..10_000 => format!("{size} ms"),
-        10_000..7_200_000 => format!("{} s", size / 1_000),
-        7_200_000..172_800_000 => format!("{} h", (size + 1_800_000) / 3_600_000),
-        _ => format!("{} days", (size + 43_200_000) / 86_400_000),
-    };
-    format!("its clock is {far} {}", if offset > 0 { "ahead" } else { "behind" })
-}
-
-/// Finds guests whose packets are dropped because they route or share an address without being trusted.
-fn unheard(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
-    known.measured.unheard.iter().filter_map(|((uid, node, nic), packets)| {
-        let (system, strength) = (known.subjects.get(uid)?, SPOOFING_PER_S.judge(*packets)?);
-        let text = format!(
-            "packets that its guest sends on {nic} from other addresses are dropped; if the guest is a router, or \
-             shares an address with others, mark the interface as trusted"
-        );
-        Some(Finding {
-            rule: SPOOFING,
-            strength,
-            kind: Kind::System,
-            name: system.name.clone(),
-            uid: *uid,
-            node: Some(node.clone()),
-            text,
-            since_ms: None,
-            about: None,
-            lies_on: vec![(Kind::Node, node.to_string())],
-            remedy: vec![remedy::trust(&system.name, nic)],
-        })
-    })
 }

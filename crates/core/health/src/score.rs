@@ -16,7 +16,7 @@ use crate::{
 
 /// Maximum number of problems listed in one line; the total count is always exact. The value equals the maximum number
 /// of alarms, so that no alarm is missing or ends early because of older problems.
-const TROUBLES_MAX: usize = 1_000;
+const PROBLEMS_MAX: usize = 1_000;
 
 /// Points for one object from which a problem is an error and not a warning.
 const ERROR_POINTS: u32 = 5;
@@ -91,7 +91,7 @@ fn line(
     let penalty = one + ((all - one) * (count - 1) * 2 + total) / (total * 2);
     let mut told: Vec<Problem> = problems.iter().map(|(key, episode)| problem(key, episode, with, causes)).collect();
     told.sort_by_key(|problem| problem.since_ms);
-    told.truncate(TROUBLES_MAX);
+    told.truncate(PROBLEMS_MAX);
     let severity = if one >= ERROR_POINTS { Severity::Error } else { Severity::Warning };
     ProblemGroup { rule: key.0.to_string(), kind: key.1, severity, penalty, count, total, problems: told }
 }
@@ -109,17 +109,13 @@ fn problem(
     for (kind, _) in with.get(key).into_iter().flatten() {
         *affected.entry(*kind).or_default() += 1;
     }
+    let (title, evidence) = crate::wording::title_and_evidence(&finding.text);
     Problem {
         name: finding.name.clone(),
         uid: finding.uid,
         node: finding.node.clone(),
-        text: if episode.recurs {
-            // A command at the end of the text must stay at its end, so that it can be copied.
-            let (text, command) = finding.text.split_at(finding.text.find(": acpctl ").unwrap_or(finding.text.len()));
-            format!("{text} ({} times){command}", episode.recurrence.count())
-        } else {
-            finding.text.clone()
-        },
+        title: if episode.recurs { format!("{title} ({} times)", episode.recurrence.count()) } else { title },
+        evidence,
         since_ms: episode.since_ms,
         first_ms: episode.first_ms,
         cause,

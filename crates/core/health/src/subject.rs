@@ -1,5 +1,6 @@
 //! Subjects: the part of each object that the rules need. It is small, because a monitor keeps one for every object.
 
+use acp_wire_model::job::Job;
 use std::collections::BTreeMap;
 
 use acp_base::{Name, Uid};
@@ -99,7 +100,7 @@ pub(crate) enum RemedyKind {
 }
 
 impl Subject {
-    /// Extracts the relevant part of an object. Returns `None` for jobs, which end by themselves, for objects that
+    /// Extracts the relevant part of an object. Returns `None` for jobs that are not paused, for objects that
     /// monitors write, and for kinds without a status.
     pub fn of(object: &Object) -> Option<Self> {
         if matches!(
@@ -108,7 +109,6 @@ impl Subject {
                 | Kind::Certificate
                 | Kind::Issuer
                 | Kind::Registry
-                | Kind::Job
                 | Kind::Manifest
                 | Kind::Mute
                 | Kind::Primary
@@ -116,6 +116,9 @@ impl Subject {
                 | Kind::Grant
                 | Kind::Window
         ) {
+            return None;
+        }
+        if object.kind == Kind::Job && object.slots.iter().all(|slot| slot.data["state"] != "paused") {
             return None;
         }
         // Unit that belongs to an object. The object reports its own status, but not always its restarts.
@@ -140,7 +143,7 @@ impl Subject {
             observed: observed.collect(),
             reaches_nobody: reaches_nobody(said.clone()),
             is_busy: said.clone().any(|slot| !slot.data["job"].is_null()),
-            is_part: is_made || matches!(object.kind, Kind::Rule | Kind::Upgrade),
+            is_part: is_made || matches!(object.kind, Kind::Rule | Kind::Upgrade | Kind::Job),
             is_on: said.clone().any(|slot| is_on(object.kind, slot)),
             is_reported: said.clone().next().is_some(),
             element: (object.kind == Kind::Element).then(|| object.spec_as().ok()).flatten(),
@@ -185,6 +188,7 @@ fn complaints_of(kind: Kind, slot: &Slot) -> Vec<Complaint> {
         Kind::Service => serde_json::from_value(slot.data.clone()).ok().as_ref().and_then(of_unit),
         // A failed backup is repeated. The rules about backups decide when that has lasted too long.
         Kind::Backup | Kind::Replica => None,
+        Kind::Job => serde_json::from_value(slot.data.clone()).ok().and_then(of_job),
         _other => slot.data["reason"].as_str().map(|text| (text.to_owned(), RemedyKind::Unknown)),
     };
     let Some((text, mend)) = found else { return Vec::new() };
@@ -230,6 +234,13 @@ fn of_system(status: &SystemStatus) -> Option<(String, RemedyKind)> {
         return Some((status.reason.clone(), mend));
     }
     (!status.problem.is_empty()).then(|| (status.problem.clone(), RemedyKind::Unknown))
+}
+
+/// Returns the complaint of a paused job.
+fn of_job(job: Job) -> Option<(String, RemedyKind)> {
+    let message = job.error?.message;
+    let reason = message.strip_prefix(&format!("job {} is paused: ", job.id)).unwrap_or(&message);
+    Some((format!("{} {} is paused: {reason}", job.verb, job.object_name), RemedyKind::Unknown))
 }
 
 const fn is_up(status: &SystemStatus) -> bool {

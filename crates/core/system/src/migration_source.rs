@@ -75,6 +75,7 @@ pub enum Input {
 
 /// Current action and its purpose.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "a migration has one stage")]
 enum Stage {
     Carrying,
     Offering,

@@ -30,7 +30,7 @@ pub use failover::{
     DisarmRequest, Failover, FloatingSystem, PromoteReplicaRequest, TakeOverSystemRequest, UnheardNode, VouchRequest,
 };
 pub use history::{GetAtReply, GetAtRequest, ListAtReply, ListAtRequest, PastObject, UndoRequest};
-pub use log::{LogEntry, ReadLogReply, ReadLogRequest, VerifyLogReply};
+pub use log::{EventObject, EventSummary, LogEntry, ReadLogReply, ReadLogRequest, UndoCheck, VerifyLogReply};
 pub use maintenance::{
     CheckRebootRequest, Drain, DrainNodeRequest, GetDrainRequest, MaintenanceReply, RebootNodeRequest, RebootPlan,
     RemainingSystem, RestoreSystemRequest, UndrainNodeRequest,

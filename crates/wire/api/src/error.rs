@@ -2,11 +2,7 @@
 
 use acp_base::{Code, Failure};
 use serde::{Deserialize, Serialize};
-use zlink::{
-    idl,
-    introspect::Type,
-    names::{FieldName, TypeName},
-};
+use zlink::{idl, introspect::Type};
 
 use crate::Interface;
 
@@ -30,6 +26,12 @@ pub struct Parameters {
     /// The plan with all obstacles, if they are why the call was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<serde_json::Value>,
+    /// JSON pointer to the field of the request that has caused the error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub field: Option<String>,
+    /// Actions that remove the cause, repairs first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedies: Option<Vec<serde_json::Value>>,
 }
 
 /// Returns the error name for a code, for example `acp.error.NotFound`.
@@ -50,6 +52,8 @@ pub fn to_failure(name: &str, parameters: &serde_json::Value) -> Failure {
             failure.retry = serde_json::from_value(field("retry")).unwrap_or(failure.retry);
             failure.busy_with = serde_json::from_value(field("busy_with")).unwrap_or_default();
             failure.plan = serde_json::from_value(field("plan")).unwrap_or_default();
+            failure.field = serde_json::from_value(field("field")).unwrap_or_default();
+            failure.remedies = serde_json::from_value(field("remedies")).unwrap_or_default();
             failure
         }
         None => {
@@ -68,41 +72,20 @@ pub fn to_failure(name: &str, parameters: &serde_json::Value) -> Failure {
 
 /// Returns the parameters for a failure.
 pub fn parameters(failure: &Failure) -> serde_json::Value {
-    let mut parameters = serde_json::json!({
-        "message": failure.message,
-        "responsible": failure.responsible,
-        "changed": failure.changed,
-        "retry": failure.retry,
-    });
-    if let Some(operation) = &failure.busy_with {
-        parameters["busy_with"] = serde_json::json!(operation);
-    }
-    if let Some(plan) = &failure.plan {
-        parameters["plan"] = serde_json::json!(plan);
-    }
+    let mut parameters = serde_json::json!(failure);
+    parameters.as_object_mut().map(|fields| fields.remove("code"));
     parameters
-}
-
-const fn text(name: &'static str) -> idl::Field<'static> {
-    idl::Field::new(FieldName::from_static_str_unchecked(name), &idl::Type::String, &[])
 }
 
 /// Describes this interface.
 pub fn interface() -> Interface {
-    static MESSAGE: idl::Field<'static> = text("message");
-    static RESPONSIBLE: idl::Field<'static> = text("responsible");
-    static CHANGED: idl::Field<'static> = text("changed");
-    static RETRY: idl::Field<'static> = text("retry");
-    static STRING: idl::Type<'static> = idl::Type::String;
-    static OPTIONAL: idl::Type<'static> = idl::Type::Optional(idl::TypeRef::new(&STRING));
-    static BUSY_WITH: idl::Field<'static> =
-        idl::Field::new(FieldName::from_static_str_unchecked("busy_with"), &OPTIONAL, &[]);
-    static PLAN: idl::Field<'static> =
-        idl::Field::new(FieldName::from_static_str_unchecked("plan"), <Option<serde_json::Value> as Type>::TYPE, &[]);
-    static FIELDS: [&idl::Field<'static>; 6] = [&MESSAGE, &RESPONSIBLE, &CHANGED, &RETRY, &BUSY_WITH, &PLAN];
+    let fields = Parameters::TYPE.as_object().expect("it is a struct");
     let errors = Code::ALL
         .into_iter()
-        .map(|code| idl::Error::new(TypeName::from_static_str_unchecked(code.name()), &FIELDS, &[]))
+        .map(|code| {
+            idl::Error::new_owned(code.name(), fields.iter().cloned().collect(), Vec::new())
+                .expect("codes are valid names")
+        })
         .collect();
     Interface {
         name: NAME,

@@ -28,6 +28,7 @@ pub mod orchestrator;
 pub mod pipeline;
 pub mod plan;
 pub mod principal;
+pub mod remedy;
 pub mod routing;
 pub mod storage;
 pub mod telemetry;

@@ -1,6 +1,6 @@
 //! `acp.monitor`: health of the cluster, with problems and the commands that fix them.
 
-use acp_base::{Name, Uid};
+use acp_base::{Name, Remedy, Uid};
 use acp_wire_model::Kind;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -147,8 +147,11 @@ pub struct Problem {
     /// The affected node; absent: none in particular.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Name>,
-    /// The problem, as a sentence.
-    pub text: String,
+    /// The problem, as one clause.
+    pub title: String,
+    /// Observations and reasons, as clauses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub evidence: Vec<String>,
     /// Start time, in milliseconds since the Unix epoch.
     pub since_ms: u64,
     /// First start time if the problem has come and gone since; absent: it has not.
@@ -160,9 +163,20 @@ pub struct Problem {
     /// Objects that are affected as a consequence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub affected: Vec<AffectedObjects>,
-    /// Commands that fix it, in this order; empty: none is known.
+    /// Actions that fix or examine it: repairs first, ways to silence it last; empty: none is known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub remedies: Vec<Step>,
+    pub remedies: Vec<Remedy>,
+}
+
+impl Problem {
+    /// Returns the title and the evidence as one sentence.
+    pub fn text(&self) -> String {
+        if self.evidence.is_empty() {
+            self.title.clone()
+        } else {
+            format!("{}: {}", self.title, self.evidence.join("; "))
+        }
+    }
 }
 
 /// Objects that are affected by another object's problem.
@@ -185,20 +199,6 @@ pub struct Cause {
     pub time_ms: u64,
     /// The user and the change, as a sentence.
     pub text: String,
-}
-
-/// A command that fixes a problem.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Step {
-    /// The command.
-    pub command: String,
-    /// The node on whose host it must run; absent: any node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub host: Option<Name>,
-    /// Path of an equivalent HTTP POST without a body; absent: there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub post: Option<String>,
 }
 
 /// Number of objects of a kind by health.

@@ -3,7 +3,7 @@
 //! A caller asks for a plan with the additional parameter `plan`. The plan needs the rights of the real call, and
 //! fails with its error.
 
-use acp_base::{Code, Failure};
+use acp_base::{Code, Failure, Remedy};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -21,8 +21,8 @@ pub struct Plan {
     pub changes: Vec<ObjectPlan>,
     /// Other effects, as sentences.
     pub effects: Vec<String>,
-    /// Reasons why the call is refused, as sentences. A plan with obstacles is a part of an error.
-    pub obstacles: Vec<String>,
+    /// Reasons why the call is refused. A plan with obstacles is a part of an error.
+    pub obstacles: Vec<Obstacle>,
     /// Facts to know before the call, as sentences.
     pub warnings: Vec<String>,
     /// Conditions that only the effect can show, such as the content of a download, as phrases.
@@ -33,7 +33,46 @@ pub struct Plan {
     pub details: Option<Value>,
 }
 
+/// A reason why a call is refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Obstacle {
+    /// The reason, as a sentence.
+    pub message: String,
+    /// JSON pointer to the field of the request that causes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub field: Option<String>,
+    /// Actions that remove it, repairs first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<Remedy>,
+}
+
+impl From<String> for Obstacle {
+    fn from(message: String) -> Self {
+        Self { message, field: None, remedies: Vec::new() }
+    }
+}
+
+impl From<Failure> for Obstacle {
+    fn from(failure: Failure) -> Self {
+        Self { message: failure.message, field: failure.field.map(String::from), remedies: failure.remedies.into() }
+    }
+}
+
+impl std::fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
 impl Plan {
+    /// Adds obstacles.
+    #[must_use]
+    pub fn with_obstacles(mut self, obstacles: impl IntoIterator<Item: Into<Obstacle>>) -> Self {
+        self.obstacles.extend(obstacles.into_iter().map(Into::into));
+        self
+    }
+
     /// Creates a plan with one effect.
     pub fn effect(sentence: impl Into<String>) -> Self {
         Self { effects: vec![sentence.into()], ..Self::default() }
@@ -69,7 +108,9 @@ impl Plan {
         if self.obstacles.is_empty() {
             return Ok(self);
         }
-        Err(Failure { plan: Some(Box::new(json!(self))), ..refusal(&self.obstacles) })
+        let messages: Vec<String> = self.obstacles.iter().map(ToString::to_string).collect();
+        let remedies = self.obstacles.iter().flat_map(|obstacle| obstacle.remedies.clone()).collect();
+        Err(Failure { plan: Some(Box::new(json!(self))), remedies, ..refusal(&messages) })
     }
 
     /// Returns the plan in an error, with or without obstacles.

@@ -1,7 +1,7 @@
 //! `acpctl event`: shows the entries of the cluster log.
 
 use acp_base::{Code, Failure};
-use acp_client::{Event, EventFormatter, EventStart, home::CLUSTER};
+use acp_client::{Event, EventStart, home::CLUSTER};
 use acp_wire_api::{Empty, cluster::GetStatus};
 use acp_wire_model::entry::Action;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ const COLUMNS: &[Column] = &[
     Column("INDEX", "/index", Style::Plain),
     Column("TIME", "/time_ms", Style::Instant),
     Column("ACTOR", "/actor", Style::Plain),
-    Column("WHAT", "/description", Style::Plain),
+    Column("WHAT", "/text", Style::Plain),
     Column("REFUSED", "/refused", Style::Plain),
 ];
 
@@ -48,11 +48,7 @@ async fn list(session: &mut Session, from: Option<StartArg>, limit: u32, by: Opt
         .retain(|event| by.as_ref().is_none_or(|by| event.entry.as_ref().is_some_and(|entry| is_by(&entry.actor, by))));
     events.drain(..if is_newest { events.len().saturating_sub(limit) } else { 0 });
     events.truncate(limit);
-    let mut formatter = EventFormatter::new(session.acp());
-    let mut rows = Vec::with_capacity(events.len());
-    for event in &events {
-        rows.push(row(event, &formatter.describe_event(event).await)?);
-    }
+    let rows = events.iter().map(row).collect::<Result<Vec<_>, _>>()?;
     session.out.list(&rows, COLUMNS)?;
     if session.out.is_for_people() {
         say_cursor(session, events.last().map(|event| event.cursor.as_str()));
@@ -77,7 +73,6 @@ async fn follow(session: &mut Session, from: Option<StartArg>) -> Result<u8, Fai
     let mut terminate = signal(SignalKind::terminate()).map_err(broken)?;
     // If no daemon is running, fail at once. If they are only restarting, the watch waits for them.
     session.service(CLUSTER)?;
-    let mut formatter = EventFormatter::new(session.acp());
     let mut watch = session.acp().events().follow(start);
     let mut cursor = None;
     let mut is_told = false;
@@ -91,8 +86,7 @@ async fn follow(session: &mut Session, from: Option<StartArg>) -> Result<u8, Fai
             Ok(events) => {
                 is_told = false;
                 for event in &events {
-                    let what = formatter.describe_event(event).await;
-                    session.out.item(&line(event, &what), &row(event, &what)?)?;
+                    session.out.item(&line(event), &row(event)?)?;
                     cursor = Some(event.cursor.clone());
                 }
             }
@@ -124,7 +118,7 @@ fn say_cursor(session: &Session, cursor: Option<&str>) {
 }
 
 /// Returns an event for the JSON and YAML output: the log entry, its result and a description.
-fn row(event: &Event, what: &str) -> Result<Value, Failure> {
+fn row(event: &Event) -> Result<Value, Failure> {
     let entry = event.entry.as_ref();
     Ok(json!({
         "index": event.index,
@@ -132,7 +126,10 @@ fn row(event: &Event, what: &str) -> Result<Value, Failure> {
         "time_ms": entry.map(|entry| entry.time.0),
         "actor": entry.map(|entry| entry.actor.clone()),
         "request": entry.map(|entry| entry.request.clone()),
-        "description": what,
+        "text": event.summary.text,
+    "object": event.summary.object,
+    "job": event.summary.job,
+    "undo": event.summary.undo,
         "action": entry.map(|entry| to_value(&entry.action)).transpose()?,
         "refused": event.refused,
         "hash": event.hash,
@@ -140,34 +137,24 @@ fn row(event: &Event, what: &str) -> Result<Value, Failure> {
     }))
 }
 
-fn line(event: &Event, what: &str) -> String {
+fn line(event: &Event) -> String {
     let entry = event.entry.as_ref();
     let time = entry.map_or_else(|| "-".to_owned(), |entry| entry.time.to_string());
     let actor = entry.map_or("-", |entry| entry.actor.as_str());
     let refused = event.refused.as_ref().map(|reason| format!(" -- REFUSED: {reason}")).unwrap_or_default();
-    format!("{:>8}  {time}  {actor}  {what}{refused}", event.index)
+    format!("{:>8}  {time}  {actor}  {}{refused}", event.index, event.summary.text)
 }
 
 async fn undo(session: &mut Session, index: u64) -> Result<u8, Failure> {
     let event = session.acp().events().get(index).await?;
-    let what = EventFormatter::new(session.acp()).describe_event(&event).await;
-    if let Some(reason) = &event.refused {
-        return Err(Failure::precondition(format!(
-            "event {index} ({what}) was refused, so there is nothing to undo: {reason}"
-        )));
+    let what = &event.summary.text;
+    if let Some(reason) = &event.summary.undo.reason {
+        return Err(Failure::precondition(format!("cannot undo event {index} ({what}): {reason}")));
     }
     let deed = match event.entry.as_ref().map(|entry| &entry.action) {
         Some(Action::Create { .. }) => "deletes it",
-        Some(Action::Update { .. }) => "restores the previous values",
         Some(Action::Rename { .. }) => "restores the previous name",
-        Some(Action::Delete { .. }) => {
-            "creates it again with the same settings; deleted data, like disks, is not restored"
-        }
-        _ => {
-            return Err(Failure::precondition(format!(
-                "event {index} ({what}) cannot be undone: it did not create, change or delete an object"
-            )));
-        }
+        _ => "restores the previous values",
     };
     session.confirm(&format!("undo event {index} ({what}): that {deed}"))?;
     let written = session.acp().events().undo(index).await?;

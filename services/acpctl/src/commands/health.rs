@@ -2,10 +2,11 @@
 
 mod local_fallback;
 
+use acp_base::Remedy;
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Code, Failure, by_reason, listed};
-use acp_wire_api::monitor::{AffectedObjects, GetScore, Problem, ProblemGroup, Score, ScoreRequest, Severity, Step};
+use acp_wire_api::monitor::{AffectedObjects, GetScore, Problem, ProblemGroup, Score, ScoreRequest, Severity};
 
 use crate::{
     args::HealthArgs,
@@ -71,7 +72,7 @@ fn check(asked: Result<Score, Failure>, found: Option<&String>) -> (u8, String) 
         Severity::Error => (2, "CRITICAL"),
     };
     let first = score.groups.first().and_then(|line| Some((line, line.problems.first()?)));
-    let first = first.map(|(line, problem)| format!(" {}: {}", place(line, &[problem]), problem.text));
+    let first = first.map(|(line, problem)| format!(" {}: {}", place(line, &[problem]), problem.text()));
     let text = format!("{}{}", score.summary, first.unwrap_or_default()).replace('|', "/");
     (status, format!("ACP {word} - {text} | score={};;;0;100", score.score))
 }
@@ -83,7 +84,7 @@ fn render(score: &Score, now_ms: u64) -> String {
         let mark = if line.severity == Severity::Error { 'x' } else { '!' };
         // Show a problem with several objects or nodes only once.
         let told = line.problems.iter();
-        let told = by_reason(told.map(|one| (one, (&one.text, &one.affected, &one.cause, remedy(&one.remedies)))));
+        let told = by_reason(told.map(|one| (one, (one.text(), &one.affected, &one.cause, remedy(&one.remedies)))));
         for (at, (alike, (.., remedy))) in told.iter().enumerate() {
             let problem = alike[0];
             let points = if at == 0 { format!("-{}", line.penalty) } else { String::new() };
@@ -91,7 +92,7 @@ fn render(score: &Score, now_ms: u64) -> String {
             let with = problem.affected.iter().map(affected).collect::<Vec<_>>();
             let with = if with.is_empty() { String::new() } else { format!("; {} with it", with.join(", ")) };
             // Nothing follows the text, because it can end with a command.
-            text.push_str(&format!("{points:>4} {mark} {} ({since}{with}): {}\n", place(line, alike), problem.text));
+            text.push_str(&format!("{points:>4} {mark} {} ({since}{with}): {}\n", place(line, alike), problem.text()));
             if let Some(cause) = &problem.cause {
                 text.push_str(&format!("       {} (event {})\n", cause.text, cause.index));
             }
@@ -130,18 +131,13 @@ fn place(line: &ProblemGroup, alike: &[&Problem]) -> String {
     format!("{} {}{place}", line.kind, all(&names))
 }
 
-fn remedy(steps: &[Step]) -> String {
-    let (there, here): (Vec<&Step>, Vec<&Step>) = steps.iter().partition(|step| step.host.is_some());
-    let mut text = String::new();
-    if !here.is_empty() {
-        let commands: Vec<&str> = here.iter().map(|step| step.command.as_str()).collect();
-        text.push_str(&format!("         {}\n", commands.join(" && ")));
-    }
-    for step in there {
-        let host = step.host.as_ref().map_or("", |host| host.as_str());
-        text.push_str(&format!("         on the host {host}: {}\n", step.command));
-    }
-    text
+/// Renders the remedies, each on its own line. If there is a choice, a comment says what each one does.
+fn remedy(remedies: &[Remedy]) -> String {
+    let line = |remedy: &Remedy| match remedies.len() {
+        1 => format!("         {}\n", remedy.instruction()),
+        _ => format!("         {}  # {}\n", remedy.instruction(), remedy.label),
+    };
+    remedies.iter().map(line).collect()
 }
 
 #[cfg(test)]
@@ -156,14 +152,15 @@ mod tests {
             name: name.to_owned(),
             uid: Uid::from_u128(1),
             node: node.parse().ok(),
-            text: text.to_owned(),
+            title: text.to_owned(),
+            evidence: Vec::new(),
             since_ms: 40_000,
             first_ms: None,
             cause: None,
             affected: Vec::new(),
             remedies: Vec::new(),
         };
-        let step = |command: &str| Step { command: command.to_owned(), host: None, post: None };
+        let step = |command: &str| Remedy::host("Fix", acp_base::Risk::Safe, None, command);
         let away = Problem {
             affected: vec![AffectedObjects { kind: Kind::System, count: 41 }],
             remedies: vec![step("acpctl node park n3")],
@@ -171,7 +168,7 @@ mod tests {
         };
         let clock = Problem {
             first_ms: Some(20_000),
-            remedies: vec![Step { host: "n7".parse().ok(), ..step("chronyc makestep") }],
+            remedies: vec![Remedy { node: "n7".parse().ok(), ..step("chronyc makestep") }],
             ..problem("n7", "n7", "its clock is 61 ms ahead")
         };
         let line = |severity, penalty, problems: Vec<Problem>| ProblemGroup {

@@ -113,7 +113,7 @@ async fn remove(session: &mut Session, names: &[Name]) -> Result<u8, Failure> {
 
 async fn plan_remove(session: &mut Session, name: &Name) -> Result<u8, Failure> {
     let mut plan = session.service(HUB)?.plan_with_obstacles::<RemoveNode>(NodeRequest { name: name.clone() }).await?;
-    plan.obstacles.extend(super::replica::stranded_by_removal(session, name).await);
+    plan = plan.with_obstacles(super::replica::stranded_by_removal(session, name).await);
     session.out.done(render(name, &plan).trim_end(), &to_value(&plan)?)?;
     Ok(if plan.obstacles.is_empty() { crate::DONE } else { CANNOT })
 }

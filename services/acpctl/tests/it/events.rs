@@ -1,5 +1,6 @@
 //! `event`, `object get|list --at`, `object diff`, `lease list`.
 
+use acp_wire_api::cluster::{EventSummary, UndoCheck};
 use std::sync::{Arc, Mutex};
 
 use acp_base::{Failure, Uid};
@@ -29,6 +30,11 @@ fn log() -> Vec<LogEntry> {
         hash: "ab".repeat(32),
         refused: refused.map(str::to_owned),
         cursor: format!("1-0000000a:{index}"),
+        summary: Some(EventSummary {
+            text: TOLD[usize::try_from(index - 40).expect("small")].to_owned(),
+            undo: UndoCheck { possible: index < 42, reason: (index >= 42).then(|| "it changed no spec".to_owned()) },
+            ..EventSummary::default()
+        }),
     };
     let update = |patch: Value| json!({"type": "update", "kind": "system", "uid": WEB, "patch": patch});
     vec![
@@ -54,7 +60,7 @@ fn node() -> (Node, RequestLog) {
     routes.stream::<ReadLog, _>(|noted, call, sink| {
         noted.lock().expect("no panic").push(json!(call.request));
         async move {
-            let ReadLogRequest { from, cursor, follow } = call.request;
+            let ReadLogRequest { from, cursor, follow, .. } = call.request;
             let seen = match cursor.as_deref() {
                 None => from - 1,
                 Some(cursor) => match cursor.strip_prefix("1-0000000a:") {
@@ -168,7 +174,7 @@ async fn events_are_listed_with_descriptions_and_a_resume_cursor() {
     let rows = node.run("event list --from 1-0000000a:42 --limit 1 -o json").await.json();
     assert_eq!(rows.as_array().map(Vec::len), Some(1));
     assert_eq!(
-        (&rows[0]["index"], &rows[0]["description"]),
+        (&rows[0]["index"], &rows[0]["text"]),
         (&json!(43), &json!("granted the lease of system web to node n2"))
     );
     assert_eq!((&rows[0]["cursor"], &rows[0]["epoch"]), (&json!("1-0000000a:43"), &json!("1-0000000a")));
@@ -222,10 +228,8 @@ async fn undo_describes_the_event_and_requires_confirmation() {
         "{}",
         run.err
     );
-    let run = node.run("event undo 42 -y").await;
-    assert!(run.status == Some(4) && run.err.contains("was refused, so there is nothing to undo"), "{run:?}");
     let run = node.run("event undo 43 -y").await;
-    assert!(run.status == Some(4) && run.err.contains("cannot be undone"), "{run:?}");
+    assert!(run.status == Some(4) && run.err.contains("to node n2): it changed no spec"), "{run:?}");
     assert_eq!(node.run("event undo 99 -y").await.status, Some(2));
     assert!(!heard.lock().expect("no panic").contains(&json!({ "index": 41 })));
     assert_eq!(node.run("event undo 41 -y").await.success(), "event 41 is undone by event 45\n");

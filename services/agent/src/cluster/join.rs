@@ -52,7 +52,7 @@ pub(crate) async fn plan(node: &Arc<Node>, request: &JoinClusterRequest) -> Resu
     let found = asking.hub.call::<PlanJoin>(&request, "plan-join", HUB_LIMIT).await?;
     let code = found.code.as_deref().and_then(Code::from_name).unwrap_or(Code::FailedPrecondition);
     let plan = Plan::effect(format!("this node joins cluster {} of {} nodes", found.cluster.name, found.nodes));
-    let plan = Plan { obstacles: found.obstacles.clone(), ..plan }.with_details::<JoinCluster>(&found);
+    let plan = plan.with_obstacles(found.obstacles.clone()).with_details::<JoinCluster>(&found);
     plan.check(|obstacles| Failure::new(code, obstacles.join("; ")))
 }
 

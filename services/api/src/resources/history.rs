@@ -2,6 +2,7 @@
 
 use acp_base::{Change, Failure, Uid};
 use acp_client::Event;
+use acp_wire_api::cluster::{EventObject, EventSummary, UndoCheck};
 use acp_wire_api::{
     Empty,
     cluster::{GetStatus, LogEntry, ReadLog, ReadLogReply, ReadLogRequest, Undo, WriteReply},
@@ -69,17 +70,28 @@ struct EventEntry {
     hash: String,
     /// Value of `after` to continue after this entry, on any node.
     cursor: String,
+    /// The change that the event has made, or would have made, with the names of that time and without secrets.
+    text: String,
+    /// The object of the event; absent: it concerns the whole cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    object: Option<EventObject>,
+    /// The job that has made the change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job: Option<Uid>,
+    /// Whether the event can be undone, at the time of reading.
+    undo: UndoCheck,
 }
 
 impl From<LogEntry> for EventEntry {
     fn from(said: LogEntry) -> Self {
         let action = said.entry.get("action").cloned();
-        let Event { index, entry, hash, refused, cursor } = said.into();
+        let Event { index, entry, hash, refused, cursor, summary: EventSummary { text, object, job, undo } } =
+            said.into();
         let (epoch, time_ms, actor, request) = match entry {
             Some(entry) => (Some(entry.epoch.to_string()), Some(entry.time.0), Some(entry.actor), Some(entry.request)),
             None => (None, None, None, None),
         };
-        Self { index, epoch, time_ms, actor, request, action, refused, hash, cursor }
+        Self { index, epoch, time_ms, actor, request, action, refused, hash, cursor, text, object, job, undo }
     }
 }
 
@@ -94,7 +106,7 @@ async fn list(call: Call) -> Result<OkResponse<List<EventEntry>>, Failure> {
             ((status.index + 1).saturating_sub(limit as u64).max(status.anchor + 1), None)
         }
     };
-    let request = ReadLogRequest { from, cursor, follow: false };
+    let request = ReadLogRequest { from, cursor, follow: false, describe: true };
     let mut replies = call.service("cluster").stream::<ReadLog>(request).await?.bounded();
     let mut items: Vec<EventEntry> = Vec::new();
     while let Some(reply) = replies.next().await {
@@ -117,7 +129,7 @@ async fn watch(call: Call) -> Result<Events, Failure> {
         (None, Some(from)) => (from, None),
         (None, None) => (call.ask::<GetStatus>(Empty {}).await?.index + 1, None),
     };
-    let request = ReadLogRequest { from, cursor, follow: true };
+    let request = ReadLogRequest { from, cursor, follow: true, describe: true };
     let replies = call.service("cluster").stream::<ReadLog>(request).await?;
     Events::start_quiet(&call, permit, replies, render).await
 }

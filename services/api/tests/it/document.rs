@@ -80,19 +80,25 @@ async fn every_documented_operation_has_its_route_and_no_path_has_others() {
 
 /// All HTTP calls suggested as remedies are valid operations.
 #[tokio::test]
-async fn every_remedy_is_an_operation_without_a_body() {
+async fn every_remedy_that_is_a_call_matches_its_operation() {
     let world = World::start().await;
     let document = document(&world).await;
     let operations = operations(&document);
-    for path in acp_core_health::examples().into_iter().filter_map(|step| step.post) {
+    for remedy in acp_core_health::examples() {
+        let (Some(id), Some(verb), Some(path)) = (&remedy.operation, &remedy.method, &remedy.path) else { continue };
         let is_it = |written: &str| {
             let parts = written.split('/').zip(path.split('/'));
             written.split('/').count() == path.split('/').count()
                 && parts.into_iter().all(|(written, said)| written == said || written.starts_with('{'))
         };
-        let found = operations.iter().find(|(method, _, written, _)| method == "POST" && is_it(written));
-        let (_, _, _, operation) = found.unwrap_or_else(|| panic!("POST {path} is no operation"));
-        assert_ne!(operation["requestBody"]["required"], true, "{path}");
+        let found = operations.iter().find(|(method, _, written, _)| method == verb && is_it(written));
+        let (_, _, _, operation) = found.unwrap_or_else(|| panic!("{verb} {path} is no operation"));
+        assert!(operation["operationId"].as_str().is_some_and(|own| own.starts_with(id)), "{remedy:?}");
+        let has_body = remedy.body.is_some() || !remedy.inputs.is_empty();
+        assert!(
+            if has_body { operation["requestBody"].is_object() } else { operation["requestBody"]["required"] != true },
+            "{remedy:?}"
+        );
     }
 }
 

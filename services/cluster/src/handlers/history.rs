@@ -101,8 +101,8 @@ pub(super) async fn undo(app: Arc<App>, call: Call<Undo>) -> Result<PreparedCall
         return Err(Failure::precondition(format!("entry {index} changed nothing: it was rejected ({reason})")));
     }
     let entry = decode(&row.bytes, index).map_err(|stall| Failure::new(Code::Unimplemented, stall.to_string()))?;
-    let before = app.history.at(index - 1).await?;
-    let action = app.database.look(move |state| state.undo(&entry, &before)).await??;
+    let described = app.history.at(index - 1).await?.replay(&entry, &row.bytes);
+    let action = app.database.look(move |state| state.undo(&entry, &described)).await??;
     // An undo must not do more than the same change would.
     if let Action::Update { kind, uid, patch, .. } = &action {
         app.check_patch(&call.caller, *kind, *uid, patch).await?;

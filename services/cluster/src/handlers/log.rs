@@ -1,5 +1,9 @@
 //! Handlers that read and verify the log.
 
+use crate::history::Describer;
+use acp_core_cdb::{DescribedEntry, State};
+use acp_wire_api::cluster::{EventSummary, UndoCheck};
+use acp_wire_model::entry::Entry;
 use std::sync::Arc;
 
 use acp_base::Failure;
@@ -18,6 +22,7 @@ const ENTRIES_MAX: usize = 64;
 pub(super) async fn read(app: Arc<App>, call: Call<ReadLog>, sink: Sink<ReadLog>) -> Result<ReadLogReply, Failure> {
     let _open = app.shares.open_watch(&call.caller)?;
     let viewer = Viewer::new(&call.caller);
+    let describer = call.request.describe.then(|| app.history.describer());
     let applied = app.database.standing().await?.index;
     let mut end = app.stored(applied).await?;
     let mut next = match (&call.request.cursor, call.request.from) {
@@ -36,15 +41,17 @@ pub(super) async fn read(app: Arc<App>, call: Call<ReadLog>, sink: Sink<ReadLog>
             let page = app.store.read(next, end).await.map_err(|error| read_failure(&error))?;
             let Some(last) = page.rows.last().map(|row| row.index) else { break };
             next = last + 1;
-            let mut entries: Vec<LogEntry> = page.rows.iter().map(|row| log_entry(row, &viewer)).collect();
-            while entries.len() > ENTRIES_MAX {
-                let rest = entries.split_off(ENTRIES_MAX);
-                sink.send(ReadLogReply { entries: std::mem::replace(&mut entries, rest) }).await?;
+            for rows in page.rows.chunks(ENTRIES_MAX) {
+                let mut entries: Vec<LogEntry> = rows.iter().map(|row| log_entry(row, &viewer)).collect();
+                if let Some(describer) = &describer {
+                    let summaries = app.summaries(describer, rows).await?;
+                    entries.iter_mut().zip(summaries).for_each(|(entry, summary)| entry.summary = Some(summary));
+                }
+                if !call.request.follow && rows.last().is_some_and(|row| row.index >= end) {
+                    return Ok(ReadLogReply { entries });
+                }
+                sink.send(ReadLogReply { entries }).await?;
             }
-            if next > end && !call.request.follow {
-                return Ok(ReadLogReply { entries });
-            }
-            sink.send(ReadLogReply { entries }).await?;
         }
         if !call.request.follow {
             return Ok(ReadLogReply { entries: Vec::new() });
@@ -64,6 +71,20 @@ pub(super) async fn verify(app: Arc<App>, _call: Call<VerifyLog>) -> Result<Veri
 }
 
 impl App {
+    /// Describes consecutive entries, and checks for each whether it can be undone now.
+    async fn summaries(&self, describer: &Describer, rows: &[Row]) -> Result<Vec<EventSummary>, Failure> {
+        let rows: Vec<_> = rows.iter().map(|row| (row, decode(&row.bytes, row.index).ok())).collect();
+        let described = describer.describe(&rows).await?;
+        let all: Vec<_> = rows
+            .into_iter()
+            .zip(described)
+            .map(|((row, entry), described)| (row.refused.is_some(), entry.zip(described)))
+            .collect();
+        self.database
+            .look(move |state| all.into_iter().map(|(is_refused, one)| summary(state, is_refused, one)).collect())
+            .await
+    }
+
     /// Waits until the stored log is complete up to this index. Returns the index up to which it is complete.
     pub(super) async fn stored(&self, index: u64) -> Result<u64, Failure> {
         let mut noted = self.noted.clone();
@@ -117,5 +138,26 @@ fn log_entry(row: &Row, viewer: &Viewer) -> LogEntry {
         hash: Hash::from_bytes(row.hash).to_string(),
         refused: row.refused.clone(),
         cursor: format!("{epoch}:{}", row.index),
+        summary: None,
+    }
+}
+
+fn summary(state: &State, is_refused: bool, described: Option<(Entry, DescribedEntry)>) -> EventSummary {
+    let Some((entry, described)) = described else {
+        return EventSummary {
+            text: "an event that this version of ACP does not support".to_owned(),
+            ..EventSummary::default()
+        };
+    };
+    let reason = match is_refused {
+        true => Some(format!("entry {} changed nothing, because it was rejected", entry.index)),
+        false => state.check_undo(&entry, &described).err().map(|refusal| refusal.message),
+    };
+    EventSummary {
+        text: described.text,
+        object: described.object,
+        // The calls of a job have its ID as their request ID.
+        job: entry.request.strip_prefix("job-").and_then(|job| job.parse().ok()),
+        undo: UndoCheck { possible: reason.is_none(), reason },
     }
 }

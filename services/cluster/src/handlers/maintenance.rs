@@ -76,7 +76,7 @@ async fn going_down(
     let shutdowns = shutdowns.map(|system| format!("{node}: system {system} is shut down, and starts again"));
     let plan = Plan {
         effects: migrations.chain(shutdowns).collect(),
-        obstacles: quorum.chain(unmovable).collect(),
+        obstacles: quorum.chain(unmovable).map(Into::into).collect(),
         ..Plan::default()
     };
     let verb = if action == MaintenanceAction::Reboot { "reboot" } else { "power off" };

@@ -6,10 +6,10 @@ use acp_wire_api::{Method, cluster, plan::Plan};
 use std::sync::Arc;
 
 use acp_base::{Failure, listed};
-use acp_client::{FieldChange, diff};
 use acp_core_cdb::{Key, Preview, Record, Spec, State, check_spec_keys};
 use acp_io_daemon::{Call, Caller};
 use acp_wire_api::cluster::{ObjectPlan, PlanAction, PlanReply, PlanStep, PlannedChange};
+use acp_wire_model::diff::{FieldChange, diff};
 use acp_wire_model::{
     Kind,
     entry::Action,

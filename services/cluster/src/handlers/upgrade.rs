@@ -32,7 +32,7 @@ pub(super) async fn start(app: Arc<App>, call: Call<StartUpgrade>) -> PreparedUp
     if obstacles.is_empty() && upgrade.nodes_in(UpgradeNodeState::Waiting).is_empty() {
         obstacles.push("there is nothing to do: all nodes are up to date".to_owned());
     }
-    let plan = Plan { effects, obstacles, ..Plan::default() }.with_details::<StartUpgrade>(&details);
+    let plan = Plan { effects, ..Plan::default() }.with_obstacles(obstacles).with_details::<StartUpgrade>(&details);
     let plan = plan.check(|all| {
         Failure::precondition(format!("cannot start the {}:\n  {}", upgrade.work.title(), all.join("\n  ")))
     })?;

@@ -152,7 +152,7 @@ async fn a_log_cursor_continues_after_its_entry() {
         node.create(Kind::System, name, system()).await.expect("free");
     }
     let read = async |from, cursor: Option<String>| {
-        let request = ReadLogRequest { from, cursor, follow: false };
+        let request = ReadLogRequest { from, cursor, follow: false, describe: false };
         let mut replies = node.service().stream::<api::ReadLog>(request).await.expect("sent");
         next(&mut replies).await.expect("answered").map(|reply| reply.entries)
     };

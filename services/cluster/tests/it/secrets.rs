@@ -68,7 +68,7 @@ async fn only_admins_can_read_secrets_and_declare_programs() {
             on_node: false,
             uids: false,
         };
-        let log = api::ReadLogRequest { from: written.index, follow: false, cursor: None };
+        let log = api::ReadLogRequest { from: written.index, follow: false, cursor: None, describe: false };
         let answers = [
             said::<api::Get>(&mut key, get).await,
             said::<api::List>(&mut key, all(Kind::Pipeline)).await,

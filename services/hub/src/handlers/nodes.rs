@@ -58,7 +58,7 @@ pub(super) async fn remove(app: Arc<App>, call: Call<api::RemoveNode>) -> Result
     {
         effects.push("another member becomes a voter instead, if there is one".to_owned());
     }
-    let plan = Plan { effects, obstacles: Vec::from_iter(obstacle), ..Plan::default() };
+    let plan = Plan { effects, ..Plan::default() }.with_obstacles(obstacle);
     let plan = plan.check(|all| Failure::precondition(format!("cannot remove node {name}: {}", all.join("; "))))?;
     app.check_for_plan(&command, &call.context).await?;
     Ok(PreparedCall::new(plan, async move {

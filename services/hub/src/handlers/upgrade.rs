@@ -52,8 +52,8 @@ pub(super) async fn upgrade(
     // The commit asks the members itself, because they can change meanwhile.
     if call.context.is_plan {
         let found = app.plan_upgrade().await;
-        (plan.effects, plan.obstacles) = (found.effects.clone(), found.obstacles.clone());
-        plan = plan.with_details::<api::Upgrade>(&found);
+        plan.effects.clone_from(&found.effects);
+        plan = plan.with_obstacles(found.obstacles.clone()).with_details::<api::Upgrade>(&found);
     }
     Ok(PreparedCall::new(plan, async move { app.upgrade(&call.caller.actor(), &call.context).await }))
 }

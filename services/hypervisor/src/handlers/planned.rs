@@ -192,7 +192,8 @@ impl Handlers {
             let refusal = |all: &[String]| {
                 Failure::precondition(format!("system {name} cannot be migrated to {to}: {}", all.join("; ")))
             };
-            plan = Plan { obstacles: found.obstacles.clone(), ..Plan::effect(effect) }
+            plan = Plan::effect(effect)
+                .with_obstacles(found.obstacles.clone())
                 .with_details::<MoveSystem>(&found)
                 .check(refusal)?;
         }

@@ -4,6 +4,7 @@
 
 use acp_base::{Code, Failure, Name, Retry, Uid};
 use acp_client::Connection;
+use acp_wire_api::remedy::stop_system;
 use acp_wire_api::{
     cluster::{Update, UpdateRequest},
     orchestrator::RebuildSystemRequest,
@@ -33,7 +34,8 @@ pub(crate) async fn prepare(
         return Err(Failure::precondition(text));
     }
     if system.status.as_ref().is_none_or(|status| status.state != SystemState::Stopped) {
-        return Err(Failure::precondition(format!("system {name} has to be stopped first: acpctl system stop {name}")));
+        return Err(Failure::precondition(format!("system {name} has to be stopped first: acpctl system stop {name}"))
+            .with_remedies([stop_system(&name)]));
     }
     let first = spec.first_disk().and_then(|(part, disk)| Some((part, disk, disk.place()?)));
     let (part, disk, (pool, volume)) =

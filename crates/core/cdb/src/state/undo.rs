@@ -3,6 +3,7 @@
 //! **Invariant**: undoing an entry restores exactly the fields that the entry changed. It is rejected if any of them
 //! was changed later, so an undo never reverts a later change.
 
+use crate::DescribedEntry;
 use acp_base::{Code, Name, Uid};
 use acp_wire_model::{
     Kind,
@@ -13,15 +14,14 @@ use acp_wire_model::{
 use serde_json::{Map, Value};
 
 use super::State;
-use crate::{codec::encode, refusal::Refusal};
+use crate::refusal::Refusal;
 
 impl State {
-    /// Returns the action that undoes an entry. `before` is the state just before the entry, `self` is the current
-    /// state.
+    /// Returns the action that undoes an entry. `described` comes from [`Self::replay`]; `self` is the current state.
     ///
     /// # Errors
     /// `Conflict` if the same fields were changed later, `FailedPrecondition` if the entry cannot be undone.
-    pub fn undo(&self, entry: &Entry, before: &Self) -> Result<Action, Refusal> {
+    pub fn undo(&self, entry: &Entry, described: &DescribedEntry) -> Result<Action, Refusal> {
         match &entry.action {
             Action::Create { kind, uid, .. } => self.undo_create(entry.index, *kind, *uid),
             Action::Update { kind, patch, .. } if is_progress(*kind, patch) => Err(Refusal::precondition(format!(
@@ -32,13 +32,13 @@ impl State {
                 "entry {} cannot be undone: it records a start, a stop, or a step of an operation",
                 entry.index
             ))),
-            Action::Update { kind, uid, .. } => self.undo_update(entry, *kind, *uid, before),
-            Action::Rename { kind, uid, name } => self.undo_rename(entry.index, *kind, *uid, name, before),
-            Action::Delete { kind, uid } => Err(Refusal::precondition(format!(
-                "entry {} deleted {kind} {uid}, and its uid cannot be used again: create a new object with the spec \
+            Action::Update { kind, uid, .. } => self.undo_update(entry, *kind, *uid, described),
+            Action::Rename { kind, uid, name } => self.undo_rename(entry.index, *kind, *uid, name, described),
+            Action::Delete { kind, .. } => Err(Refusal::precondition(format!(
+                "entry {} deleted the {kind}, and its uid cannot be used again: create a new object with the spec \
                  that it had at index {}",
                 entry.index,
-                before.index()
+                entry.index - 1
             ))),
             Action::Move { system, from, .. } => {
                 let name =
@@ -58,6 +58,11 @@ impl State {
         }
     }
 
+    /// Makes all checks of an undo that only need the log.
+    pub fn check_undo(&self, entry: &Entry, described: &DescribedEntry) -> Result<(), Refusal> {
+        self.preview(&self.undo(entry, described)?).map(drop)
+    }
+
     fn undo_create(&self, index: u64, kind: Kind, uid: Uid) -> Result<Action, Refusal> {
         let record = self.living(kind, uid)?;
         if record.version != index {
@@ -70,8 +75,15 @@ impl State {
         Ok(Action::Delete { kind, uid })
     }
 
-    fn undo_rename(&self, index: u64, kind: Kind, uid: Uid, name: &Name, before: &Self) -> Result<Action, Refusal> {
-        let (record, was) = (self.living(kind, uid)?, before.living(kind, uid)?);
+    fn undo_rename(
+        &self,
+        index: u64,
+        kind: Kind,
+        uid: Uid,
+        name: &Name,
+        described: &DescribedEntry,
+    ) -> Result<Action, Refusal> {
+        let (record, was) = (self.living(kind, uid)?, described.before.as_ref().ok_or_else(|| too_old(index))?);
         if record.name != *name {
             let message =
                 format!("{} has been renamed since entry {index}: undo the renaming first", self.describe(uid));
@@ -80,20 +92,13 @@ impl State {
         Ok(Action::Rename { kind, uid, name: was.name.clone() })
     }
 
-    fn undo_update(&self, entry: &Entry, kind: Kind, uid: Uid, before: &Self) -> Result<Action, Refusal> {
+    fn undo_update(&self, entry: &Entry, kind: Kind, uid: Uid, described: &DescribedEntry) -> Result<Action, Refusal> {
         let record = self.living(kind, uid)?;
-        let mut after = before.clone();
-        drop(after.apply(&encode(entry)));
-        let nothing =
-            || Refusal::precondition(format!("entry {} changed nothing, because it was refused", entry.index));
-        let then = before.get(uid).ok_or_else(nothing)?;
-        let patch = match after.get(uid) {
-            Some(changed) => {
-                let [then, changed, now] = [then, changed, record].map(|record| with_notes(&record.value));
-                reversal(&then, &changed, &now, "spec")
-            }
-            None => return Err(nothing()),
-        };
+        let nothing = || Refusal::precondition(format!("entry {} changed nothing", entry.index));
+        let (then, changed) =
+            described.before.as_ref().zip(described.after.as_ref()).ok_or_else(|| too_old(entry.index))?;
+        let [then, changed, now] = [then, changed, record].map(|record| with_notes(&record.value));
+        let patch = reversal(&then, &changed, &now, "spec");
         let patch = patch.map_err(|path| {
             let object = self.describe(uid);
             Refusal::new(
@@ -104,6 +109,10 @@ impl State {
         let patch = patch.ok_or_else(nothing)?;
         Ok(Action::Update { kind, uid, patch, runtime: None, if_version: Some(record.version) })
     }
+}
+
+fn too_old(index: u64) -> Refusal {
+    Refusal::precondition(format!("entry {index} cannot be undone: the spec before it is no longer kept"))
 }
 
 /// Whether a change records something that has happened. Reversing it would make a daemon repeat a step, like a reboot.

@@ -13,7 +13,7 @@ fn undo(world: &World, index: u64) -> Result<Action, acp_core_cdb::Refusal> {
     let mut before = State::default();
     world.log[..at].iter().for_each(|bytes| drop(before.apply(bytes)));
     let entry = decode(&world.log[at], index).expect("it was ordered");
-    world.state().undo(&entry, &before)
+    world.state().undo(&entry, &before.replay(&entry, &world.log[at]))
 }
 
 fn undone(world: &mut World, index: u64) {
@@ -89,6 +89,7 @@ fn a_step_of_a_maintenance_cannot_be_undone() {
     let mut entry = decode(&world.log[0], 1).expect("it was ordered");
     let patch = json!({"maintenance": {"step": "check"}});
     entry.action = Action::Update { kind: Kind::Node, uid: node, patch, runtime: None, if_version: None };
-    let refusal = world.state().undo(&entry, world.state()).expect_err("the host would go down again");
+    let refusal =
+        world.state().undo(&entry, &world.state().describe_entry(&entry)).expect_err("the host would go down again");
     assert!(refusal.message.contains("records the progress"), "{refusal}");
 }

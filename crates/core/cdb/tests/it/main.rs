@@ -3,6 +3,7 @@
 mod allocation;
 mod cluster;
 mod containers;
+mod field_pointers;
 mod fuzz;
 mod golden;
 mod heard;

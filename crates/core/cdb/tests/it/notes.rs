@@ -61,7 +61,7 @@ fn undoing_a_tag_keeps_tags_added_later() {
     let at = usize::try_from(index - 1).expect("small");
     world.log[..at].iter().for_each(|bytes| drop(before.apply(bytes)));
     let entry = decode(&world.log[at], index).expect("it was ordered");
-    let action = world.state().undo(&entry, &before).expect("it has not changed since");
+    let action = world.state().undo(&entry, &before.replay(&entry, &world.log[at])).expect("it has not changed since");
     assert!(matches!(world.order(action), Outcome::Done(_)));
     assert_eq!(world.spec_of(Kind::Node, "n2")["notes"], json!({"tags": {"ssd": ""}}));
 }

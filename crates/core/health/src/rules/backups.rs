@@ -14,7 +14,7 @@ use crate::{
     remedy,
 };
 
-/// Maximum number of systems that a remedy names. If there are more, the operator has to fill them in.
+/// Maximum number of systems that a remedy names. If there are more, the next remedy names the next ones.
 const NAMED_MAX: usize = 20;
 
 /// Returns the findings about backups.
@@ -60,7 +60,7 @@ fn late(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
             let found = finding(LATE, system, describe(now, schedule, newest));
             let mut lies_on = found.lies_on.clone();
             lies_on.push((Kind::Repository, schedule.repository.clone()));
-            let remedy = vec![remedy::back_up(&schedule.repository, &system.name)];
+            let remedy = Vec::from_iter(remedy::back_up(&schedule.repository, &system.name));
             (due, Finding { since_ms: Some(due).filter(|_due| !is_ahead), lies_on, remedy, ..found })
         })
     };
@@ -123,11 +123,11 @@ fn unprotected(known: &RuleInput<'_>) -> Vec<Finding> {
     let others: Vec<_> = needed.filter(|uid| !is_covered(uid)).filter_map(|uid| known.subjects.get(uid)).collect();
     let names: Vec<&str> = others.iter().map(|system| system.name.as_str()).collect();
     // The same command for each of them, so that nobody undoes one with the next.
-    let systems = if names.len() <= NAMED_MAX { names.join(",") } else { "NAMES".to_owned() };
+    let systems = names[..names.len().min(NAMED_MAX)].join(",");
     // A filter cannot say "this condition, or these names", and replacing it would change what is backed up.
     let lists = schedules().filter(|schedule| !schedule.filter.contains([' ', '=', '>', '<']));
     let remedy = if let Some(list) = lists.min_by_key(|schedule| &schedule.name) {
-        remedy::protect(&list.name, &format!("{},{systems}", list.filter))
+        remedy::protect(&list.name, Some(&format!("{},{systems}", list.filter)))
     } else {
         let name = first.map_or_else(|| "nightly".to_owned(), |first| format!("{}-2", first.name));
         remedy::add_schedule(&name, &systems, repository)
@@ -152,7 +152,7 @@ fn damaged(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
                 }
             },
         );
-        let remedy = known.subjects.get(system).map(|system| remedy::back_up(repository, &system.name));
+        let remedy = known.subjects.get(system).and_then(|system| remedy::back_up(repository, &system.name));
         Some(Finding { remedy: remedy.into_iter().collect(), ..found })
     })
 }

@@ -37,7 +37,7 @@ pub(super) fn upgrade(known: &RuleInput<'_>) -> Option<Finding> {
             (WAITING, format!("the {title} is waiting: {reason}"), skips.collect())
         }
         UpgradeState::Aborted if spec.is_refused() => {
-            (REFUSED, format!("{} could not start the {title}: {reason}", spec.by), vec![remedy::plan_host_upgrade()])
+            (REFUSED, format!("{} could not start the {title}: {reason}", spec.by), vec![remedy::upgrade_hosts()])
         }
         UpgradeState::Running | UpgradeState::Aborted | UpgradeState::Done => return None,
     };

@@ -48,7 +48,7 @@ pub(super) fn out_of_failovers(known: &RuleInput<'_>) -> impl Iterator<Item = Fi
             about: None,
             // The lost node is not given as the cause, because that would hide this problem.
             lies_on: Vec::new(),
-            remedy: vec![remedy::reason(&system.name)],
+            remedy: vec![remedy::placement(&system.name)],
         })
     })
 }

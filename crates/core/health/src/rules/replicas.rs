@@ -46,7 +46,7 @@ fn of_system(
     };
     if nodes.is_empty() {
         let text = format!("it has no replica, because it is on the only node that schedule {} names", schedule.name);
-        let remedy = vec![remedy::add_replica_node(&schedule.name, &schedule.nodes.join(","))];
+        let remedy = vec![remedy::add_replica_node(&schedule.name, &schedule.nodes)];
         return Vec::from_iter(due(None).map(|_due| Finding { remedy, ..finding(REPLICA, system, text) }));
     }
     let on_node = |node: &str| {
@@ -65,7 +65,7 @@ fn of_system(
         }
         let mut found = finding(REPLICA, system, text);
         found.lies_on.push((Kind::Node, node.to_owned()));
-        Some(Finding { since_ms, remedy: vec![remedy::sync_replica(node, &system.name)], ..found })
+        Some(Finding { since_ms, remedy: Vec::from_iter(remedy::sync_replica(node, &system.name)), ..found })
     };
     nodes.into_iter().filter_map(on_node).collect()
 }

@@ -71,6 +71,6 @@ fn silence(known: &RuleInput<'_>, node: &Name, noun: &str, age_ms: u64) -> Findi
         about: None,
         // A service that has stopped is also silent, so the service itself is a possible cause.
         lies_on: vec![(Kind::Node, node.to_string()), (Kind::Service, noun.to_owned())],
-        remedy: vec![if noun == FRAMEWORK { remedy::reload(node) } else { remedy::service(node, "restart", noun) }],
+        remedy: vec![if noun == FRAMEWORK { remedy::reload(node) } else { remedy::restart_service(node, noun) }],
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn unused(known: &RuleInput<'_>) -> Vec<Finding> {
             since_ms: None,
             about: None,
             lies_on: vec![(Kind::Node, node.to_string()), (Kind::Pool, pool.to_owned())],
-            remedy: vec![remedy::delete_volume(node, &volume.name)],
+            remedy: vec![remedy::delete_volume(node, pool, name)],
         })
     };
     volumes.filter_map(finding).collect()

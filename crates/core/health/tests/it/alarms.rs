@@ -1,10 +1,11 @@
 //! Alarms: orders of the primary while problems come and go.
 
+use acp_base::{Remedy, Risk};
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{BootInstant, Name, Uid, WallTime};
 use acp_core_health::{Alarm, Alarms, Order, is_muted, is_outdated, message};
-use acp_wire_api::monitor::{AffectedObjects, Problem, ProblemGroup, Score, Severity, Step};
+use acp_wire_api::monitor::{AffectedObjects, Problem, ProblemGroup, Score, Severity};
 use acp_wire_model::{Kind, alarm::MuteSpec, merge};
 
 /// A cluster log that executes all orders of the primary.
@@ -20,7 +21,8 @@ fn score(problems: &[&str]) -> Score {
         name: (*name).to_owned(),
         uid: Uid::from_u128(1),
         node: None,
-        text: "it is away".to_owned(),
+        title: "it is away".to_owned(),
+        evidence: Vec::new(),
         since_ms: 1,
         first_ms: None,
         cause: None,
@@ -120,12 +122,12 @@ fn many_alarms_are_sent_gradually_and_old_ones_are_dropped() {
 #[test]
 fn a_remedy_that_is_too_long_is_omitted() {
     let mut score = score(&["n3"]);
-    let step = |command: String| Step { command, host: None, post: None };
-    score.groups[0].problems[0].remedies = vec![step("a".to_owned()), step("b".repeat(1_024))];
+    let step = |command: String| Remedy::host("Fix", Risk::Safe, None, command);
+    score.groups[0].problems[0].remedies = vec![step("b".repeat(1_025))];
     let orders = Alarms::new(1).step(BootInstant::default(), WallTime(1), 7, &score, &BTreeMap::new());
     let [Order::Create(_, spec)] = orders.as_slice() else { panic!("{orders:?}") };
     assert_eq!(spec.remedy, "");
-    score.groups[0].problems[0].remedies = vec![Step { host: "n3".parse().ok(), ..step("a".to_owned()) }];
+    score.groups[0].problems[0].remedies = vec![Remedy { node: "n3".parse().ok(), ..step("a".to_owned()) }];
     let orders = Alarms::new(1).step(BootInstant::default(), WallTime(1), 7, &score, &BTreeMap::new());
     let [Order::Create(_, spec)] = orders.as_slice() else { panic!("{orders:?}") };
     assert_eq!(spec.remedy, "on the host n3: a");
@@ -154,10 +156,10 @@ fn a_worse_alarm_is_raised_again_with_the_new_cause() {
     let orders = step(&score, &alarms, 1);
     let [Order::Create(name, spec)] = orders.as_slice() else { panic!("{orders:?}") };
     alarms.insert(name.clone(), Alarm { uid: Uid::from_u128(1), version: 1, spec: spec.clone() });
-    "it is away for 7 s".clone_into(&mut score.groups[0].problems[0].text);
+    "it is away for 7 s".clone_into(&mut score.groups[0].problems[0].title);
     "it is away for 8 s".clone_into(&mut alarms.get_mut(name).expect("it began").spec.text);
     assert_eq!(step(&score, &alarms, 2), [], "numbers change all the time");
-    "its disk is full".clone_into(&mut score.groups[0].problems[0].text);
+    "its disk is full".clone_into(&mut score.groups[0].problems[0].title);
     let orders = step(&score, &alarms, 3);
     let [Order::Change(_, _, patch)] = orders.as_slice() else { panic!("it has another cause: {orders:?}") };
     assert!(patch["text"] == "its disk is full" && patch["notified"].is_null(), "{patch}");
@@ -197,7 +199,7 @@ fn a_chat_message_names_the_problem_its_place_and_its_start() {
     score.groups[0].kind = Kind::System;
     let problem = &mut score.groups[0].problems[0];
     (problem.node, problem.since_ms) = ("n4".parse().ok(), 1_795_269_720_000);
-    "QEMU was killed because its memory limit was reached".clone_into(&mut problem.text);
+    "QEMU was killed because its memory limit was reached".clone_into(&mut problem.title);
     problem.affected = vec![AffectedObjects { kind: Kind::Ingress, count: 2 }];
     let orders = Alarms::new(1).step(BootInstant::default(), WallTime(1), 7, &score, &BTreeMap::new());
     let [Order::Create(name, spec)] = orders.as_slice() else { panic!("{orders:?}") };

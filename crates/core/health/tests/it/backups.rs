@@ -113,7 +113,7 @@ fn a_system_without_a_recent_backup_is_reported_regardless_of_its_jobs() {
             let late = score.groups.iter().find(|line| line.rule == "late");
             if let Some(problem) = late.map(|line| &line.problems[0]).filter(|_late| found.is_none()) {
                 assert_eq!(problem.remedies[0].command, "acpctl backup create nas/web", "{what}");
-                found = Some((hour, problem.text.clone()));
+                found = Some((hour, problem.text()));
             }
         }
         match (expected, &found) {

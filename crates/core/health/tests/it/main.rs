@@ -7,6 +7,7 @@ mod forecast;
 mod killed;
 mod nodes;
 mod placement;
+mod remedies;
 mod transcripts;
 mod unnamed;
 mod world;

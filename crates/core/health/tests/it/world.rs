@@ -154,7 +154,7 @@ impl World {
                 let with: Vec<String> =
                     problem.affected.iter().map(|one| format!("+{} {}", one.count, one.kind)).collect();
                 let steps: Vec<&str> = problem.remedies.iter().map(|step| step.command.as_str()).collect();
-                let parts = [problem.name.clone(), problem.text.clone(), with.join(" "), steps.join(" && ")];
+                let parts = [problem.name.clone(), problem.text(), with.join(" "), steps.join(" && ")];
                 write!(text, " | {}", parts.join("; ")).expect("a string");
             }
         }

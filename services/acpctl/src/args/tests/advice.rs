@@ -85,7 +85,7 @@ fn every_suggested_command_parses() {
         collect(&root.join(place), &root, &mut all);
     }
     for remedy in acp_core_health::examples() {
-        match (remedy.command.starts_with("acpctl "), &remedy.host) {
+        match (remedy.command.starts_with("acpctl "), &remedy.node) {
             (true, _) => {
                 all.push(Advice { place: "a remedy of health".to_owned(), text: remedy.command, form: Form::Exact });
             }

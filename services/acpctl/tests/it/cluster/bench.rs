@@ -205,7 +205,7 @@ fn agent_router(heard: &RequestLog, cluster: Cluster, takes_root_key: bool, root
             root_key: takes_root_key,
         };
         let (plan, path) =
-            (Plan { obstacles, ..Plan::default() }.with_details::<agent::JoinCluster>(&details), path.clone());
+            (Plan::default().with_obstacles(obstacles).with_details::<agent::JoinCluster>(&details), path.clone());
         answer(PreparedCall::new(plan, async move { Ok(joined(call.request.root_key_hash.as_ref(), &path)) }))
     });
     control::add_to_agent(&mut router, heard);
@@ -310,7 +310,7 @@ fn hub_router(heard: &RequestLog) -> Router {
         let is_last = call.context.is_plan && call.request.name.as_str() == "n1";
         let obstacles = Vec::from_iter(is_last.then(|| "it is the last controller".to_owned()));
         answer(PreparedCall::new(
-            Plan { obstacles, ..Plan::effect("system web goes on as an orphan") },
+            Plan::effect("system web goes on as an orphan").with_obstacles(obstacles),
             answer(Empty {}),
         ))
     });

@@ -22,7 +22,7 @@ fn entry(index: u64) -> LogEntry {
         "action": {"type": "feature_level", "level": index},
     });
     let refused = (index == 2).then(|| "it is not above the present one".to_owned());
-    LogEntry { entry, hash: "ab".repeat(32), refused, cursor: format!("1-0000000a:{index}") }
+    LogEntry { entry, hash: "ab".repeat(32), refused, cursor: format!("1-0000000a:{index}"), summary: None }
 }
 
 fn status(entries: u64) -> Status {

@@ -1,7 +1,8 @@
 //! Compares two specs field by field.
 
-use acp_wire_model::{notes::with_notes, section::SECTIONS};
 use serde_json::Value;
+
+use crate::{notes::with_notes, section::SECTIONS};
 
 /// A field whose value differs.
 #[derive(Clone, Debug, PartialEq)]

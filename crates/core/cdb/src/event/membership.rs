@@ -5,7 +5,7 @@ use serde_json::Value;
 
 /// Describes a membership command, like `admitted node n4`. Nodes that the command refers to by ID are shown by ID; see
 /// `node_named`. An unknown command is described by its type.
-pub fn in_words(command: &Value) -> String {
+pub(super) fn in_words(command: &Value) -> String {
     let at = |pointer: &str| command.pointer(pointer).map_or_else(|| "?".to_owned(), plain);
     let newcomer = || format!("node {} at {}", at("/node/name"), at("/node/address"));
     let node = || format!("node {}", at("/node"));
@@ -44,11 +44,6 @@ pub fn in_words(command: &Value) -> String {
 /// Returns the node that the command refers to by ID.
 pub(super) fn node_named(command: &Value) -> Option<Uid> {
     command["node"].as_str()?.parse().ok()
-}
-
-/// Returns the new name that the command gives to a node.
-pub(super) fn name_given(command: &Value) -> Option<&str> {
-    if command["type"] == "rename" { command["to"].as_str() } else { None }
 }
 
 fn role(command: &Value, name: &str) -> String {
