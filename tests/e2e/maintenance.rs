@@ -23,6 +23,7 @@ cases! {
     }
     slow {
         a_reboot_is_refused_or_undone_if_a_system_cannot_stop: reboots;
+        several_nodes_reboot_without_their_command: rolling_reboot;
     }
 }
 
@@ -142,21 +143,51 @@ fn rebooted(cluster: &Cluster, options: &[&str], while_down: impl FnOnce() -> Re
         if command.is_finished() {
             return join(command);
         }
-        guard::take_down(cluster.layout(NodeId::N3))?;
-        let meanwhile = while_down();
-        fs::rename(request(cluster), request(cluster).with_extension("boot"))?;
-        // The hypervisor reads the ID of the boot from the kernel, which has not changed.
-        fs::remove_file(cluster.layout(NodeId::N3).state().join("hypervisor/boot"))?;
-        cluster.begin()?;
+        let meanwhile = reboot_host(cluster, NodeId::N3, while_down);
         meanwhile.and(join(command))
     })
+}
+
+/// Stops and starts a node that has asked for its reboot.
+fn reboot_host(cluster: &Cluster, node: NodeId, while_down: impl FnOnce() -> Result<()>) -> Result<()> {
+    guard::take_down(cluster.layout(node))?;
+    let meanwhile = while_down();
+    fs::rename(request(cluster), request(cluster).with_extension("boot"))?;
+    // The hypervisor reads the ID of the boot from the kernel, which has not changed.
+    fs::remove_file(cluster.layout(node).state().join("hypervisor/boot"))?;
+    cluster.begin()?;
+    meanwhile
+}
+
+/// The command ends at once. The nodes reboot one after the other, and the third one is left alone.
+fn rolling_reboot(cluster: &Cluster) -> Result<()> {
+    let program = install_host(cluster)?;
+    cluster.run(NodeId::N1, &["node", "drain", "n2"])?;
+    let said = cluster.acpctl(NodeId::N1, &["--yes", "node", "reboot", "n3", "n2"])?.stderr;
+    ensure!(said.contains("n2 is drained; reboot it alone"), "unexpected output: {said:?}");
+    cluster.run(NodeId::N1, &["node", "undrain", "n2"])?;
+    cluster.run(NodeId::N1, &["--yes", "node", "reboot", "n3", "n2", "--no-wait"])?;
+    for (node, name) in [(NodeId::N3, "n3"), (NodeId::N2, "n2")] {
+        wait_for("the request to reboot", BOOT_LIMIT, || if request(cluster).exists() { Ok(()) } else { Err(name) })?;
+        for other in ["n1", "n2", "n3"] {
+            let maintenance = shown(cluster, "node", other)?["spec"]["maintenance"].take();
+            ensure!(maintenance.is_null() == (other != name), "in the turn of {name}, {other} has {maintenance}");
+        }
+        reboot_host(cluster, node, || Ok(()))?;
+    }
+    wait_for("the end of the rolling reboot", BOOT_LIMIT, || {
+        let upgrade = shown(cluster, "upgrade", "cluster").map_err(|error| format!("{error:#}"))?["spec"].take();
+        let is_done = upgrade["state"] == "done" && upgrade["nodes"]["n1"]["state"] == "skipped";
+        if is_done { Ok(()) } else { Err(upgrade.to_string()) }
+    })?;
+    Ok(fs::remove_file(program)?)
 }
 
 /// Installs the script for the host. The time of the last request is the ID of the next boot.
 fn install_host(cluster: &Cluster) -> Result<PathBuf> {
     let (program, dir) = (cluster.bin().join("host"), cluster.scratch("host")?);
     let script = format!(
-        "#!/bin/sh\ncd {}\nif [ $1 = boot-id ]; then echo boot $(cat request.boot); else date +%s%N >request; fi\n",
+        "#!/bin/sh\ncd {}\ncase $1 in boot-id) echo boot $(cat request.boot) ;; version) echo 1.0 ;; *) date +%s%N >request ;; esac\n",
         dir.display()
     );
     fs::write(&program, script)?;

@@ -1,7 +1,7 @@
 //! `acpctl upgrade`. The cluster does the work; these commands start it, change it, and show its progress.
 
 mod finish;
-mod progress;
+pub(super) mod progress;
 
 use std::{fs, path::Path};
 

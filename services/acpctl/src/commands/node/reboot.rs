@@ -1,6 +1,9 @@
-//! `acpctl node reboot` and `shutdown`. The nodes do the work; this command starts it on one node after the other, and waits.
+//! `acpctl node reboot` and `shutdown`. The nodes do the work. Several reboots are an upgrade without packages,
+//! which continues without this command. Shutdowns are started on one node after the other.
 
+use acp_wire_api::cluster::{StartUpgrade, UpgradeRequest};
 use acp_wire_api::plan::Plan;
+use acp_wire_model::upgrade::RebootPolicy;
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, listed};
@@ -42,7 +45,8 @@ const NAMES_MAX: usize = 12;
 
 pub(super) async fn run(session: &mut Session, action: MaintenanceAction, how: RebootArgs) -> Result<u8, Failure> {
     let mut nodes = how.nodes.names.clone();
-    if how.wait.no_wait && nodes.len() > 1 {
+    let is_rolling = action == MaintenanceAction::Reboot && nodes.len() > 1;
+    if how.wait.no_wait && nodes.len() > 1 && !is_rolling {
         return Err(Failure::invalid("--no-wait takes one node, because each node waits for the one before it"));
     }
     session.check_known(Kind::Node, &nodes).await?;
@@ -53,7 +57,13 @@ pub(super) async fn run(session: &mut Session, action: MaintenanceAction, how: R
     for node in &nodes {
         plans.push((node, plan(session, action, node, &how).await?));
     }
-    let obstacles: Vec<String> = plans.iter().flat_map(|(_node, plan)| plan.obstacles.clone()).collect();
+    let mut obstacles: Vec<String> =
+        plans.iter().flat_map(|(_node, plan)| &plan.obstacles).map(ToString::to_string).collect();
+    let rolling = if is_rolling && obstacles.is_empty() {
+        Some(plan_rolling(session, &how, &mut obstacles).await?)
+    } else {
+        None
+    };
     if how.plan {
         let lines = plans.iter().flat_map(|(node, plan)| effects(node, plan));
         let text = lines.chain(obstacles.iter().cloned()).collect::<Vec<_>>().join("\n");
@@ -71,6 +81,10 @@ pub(super) async fn run(session: &mut Session, action: MaintenanceAction, how: R
         .map(|(node, plan)| Ok((*node, plan.details::<RebootNode>()?)))
         .collect::<Result<Vec<_>, Failure>>()?;
     session.confirm(&format!("{verb} {all}{}", interruptions(&details)))?;
+    if let Some(request) = rolling {
+        let started = session.patient().service(CLUSTER)?.of_controller().call::<StartUpgrade>(request).await?;
+        return crate::commands::upgrade::progress::follow(session, started, how.wait.no_wait).await;
+    }
     for (position, node) in nodes.iter().enumerate() {
         if let Err(mut failure) = one(session, action, node, *node == own, &how).await {
             if let Some(rest @ [_, ..]) = nodes.get(position + 1..) {
@@ -80,6 +94,48 @@ pub(super) async fn run(session: &mut Session, action: MaintenanceAction, how: R
         }
     }
     Ok(crate::DONE)
+}
+
+/// Plans the upgrade that reboots these nodes, and adds its obstacles.
+async fn plan_rolling(
+    session: &Session,
+    how: &RebootArgs,
+    obstacles: &mut Vec<String>,
+) -> Result<UpgradeRequest, Failure> {
+    let (mut skip, mut first) = (Vec::new(), None);
+    for node in session.list(Kind::Node, Vec::new()).await? {
+        let name: Name =
+            node.name.parse().map_err(|error| Failure::internal(format!("node {}: {error}", node.name)))?;
+        match how.nodes.names.iter().position(|given| *given == name || given.as_str() == node.uid.to_string()) {
+            None => skip.push(name),
+            // The upgrade would wait for it.
+            Some(_) if MaintenanceState::of(&node).is_some_and(|state| state.is_drained()) => {
+                obstacles.push(format!("{name} is drained; reboot it alone, or first: acpctl node undrain {name}"));
+            }
+            Some(0) => first = Some(name),
+            Some(_later) => {}
+        }
+    }
+    let request = UpgradeRequest {
+        sha256: None,
+        version: None,
+        keep_version: true,
+        host: false,
+        reboot: Some(RebootPolicy::Always),
+        move_all: how.move_all,
+        stop: how.stop,
+        first,
+        skip,
+        watch_s: Some(0),
+    };
+    let plan = session
+        .patient()
+        .service(CLUSTER)?
+        .of_controller()
+        .plan_with_obstacles::<StartUpgrade>(request.clone())
+        .await?;
+    obstacles.extend(plan.obstacles.iter().map(ToString::to_string));
+    Ok(request)
 }
 
 fn request(node: &Name, how: &RebootArgs) -> RebootNodeRequest {

@@ -64,7 +64,11 @@ pub(super) async fn show(session: &mut Session) -> Result<u8, Failure> {
 }
 
 /// Waits until the upgrade is no longer running. Fails if it was paused or aborted.
-pub(super) async fn follow(session: &mut Session, begun: UpgradeReply, no_wait: bool) -> Result<u8, Failure> {
+pub(in crate::commands) async fn follow(
+    session: &mut Session,
+    begun: UpgradeReply,
+    no_wait: bool,
+) -> Result<u8, Failure> {
     let running = format!("the {} is running; to see the progress: acpctl upgrade show", begun.upgrade.work.title());
     if no_wait {
         return session.out.done(&running, &begun.upgrade).map(|()| crate::DONE);
