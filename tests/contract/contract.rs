@@ -103,7 +103,7 @@ fn every_method_that_a_key_may_call_declares_its_target() {
 const WITHOUT_PLAN: [(&str, &str); 8] = [
     (
         "they carry a stream",
-        "agent.Measure agent.RequestJoin backup.ReadFiles backup.UploadImportPart cluster.UploadPackage \
+        "agent.Measure agent.RequestJoin backup.ReadFiles orchestrator.UploadImportPart cluster.UploadPackage \
         storage.ReadVolume storage.UploadImage storage.UploadPart storage.WriteVolume vmm.AttachConsole vmm.AttachDisplay \
         vmm.AttachProgram vmm.Execute telemetry.Send",
     ),
@@ -128,7 +128,7 @@ const WITHOUT_PLAN: [(&str, &str); 8] = [
     (
         "their checks are not separate from their effect yet",
         "agent.InitCluster agent.LeaveCluster agent.Rejoin backup.DeleteReplica \
-        backup.DiscardUpload backup.FetchBackup backup.SyncReplica cluster.Arm cluster.Disarm cluster.PromoteReplica \
+        orchestrator.DiscardUpload backup.FetchBackup backup.SyncReplica cluster.Arm cluster.Disarm cluster.PromoteReplica \
         cluster.TakeOverSystem cluster.Vouch hub.Approve hub.Reject hub.SetVoters",
     ),
 ];

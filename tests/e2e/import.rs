@@ -82,8 +82,7 @@ fn machines(world: &World) -> Result<()> {
     refused("cut.vmdk", &[], "truncated")?;
     refused("changed.ova", &[], "checksum")?;
     refused("outside.vmdk", &[], "same directory")?;
-    // The cluster rejects this only after the upload.
-    refused("disk.raw", &["--memory", "1MiB"], "nothing was imported")?;
+    refused("disk.raw", &["--memory", "1MiB"], "memory_bytes")?;
     let plan = world.node.json(&["system", "import", &path("box.ova"), "--network", "VM Network=default", "--plan"])?;
     ensure!(plan["spec"]["disks"]["root"]["bus"] == "sata" && plan["spec"]["vm"]["firmware"] == "bios", "{plan}");
     ensure!(state()? == before, "a rejected import or a plan has changed something");
@@ -113,14 +112,14 @@ fn machines(world: &World) -> Result<()> {
 }
 
 /// A client of the REST API for one upload.
-struct Upload<'a> {
+pub(crate) struct Upload<'a> {
     world: &'a World,
     header: String,
     file: Vec<u8>,
 }
 
 impl<'a> Upload<'a> {
-    fn new(world: &'a World, file: &Path) -> Result<Self> {
+    pub(crate) fn new(world: &'a World, file: &Path) -> Result<Self> {
         let secret = world.node.run(&["key", "create", "importer", "--scope", "write"])?;
         let header = format!("Authorization: Bearer {}\r\nContent-Type: application/json\r\n", secret.trim());
         Ok(Self { world, header, file: fs::read(file)? })
@@ -139,11 +138,11 @@ impl<'a> Upload<'a> {
         self.post(&path, &self.file[offset..self.file.len().min(offset + PART)], status)
     }
 
-    fn send_all(&self) -> Result<()> {
+    pub(crate) fn send_all(&self) -> Result<()> {
         (0..self.file.len()).step_by(PART).try_for_each(|offset| self.send(offset, 200).map(drop))
     }
 
-    fn ask(&self, verb: &str, options: &Value, status: u16) -> Result<Value> {
+    pub(crate) fn ask(&self, verb: &str, options: &Value, status: u16) -> Result<Value> {
         let request = json!({ "file_name": "box.ova", "file_bytes": self.file.len(), "options": options });
         self.post(verb, request.to_string().as_bytes(), status)
     }
@@ -158,7 +157,7 @@ impl<'a> Upload<'a> {
         })
     }
 
-    fn discard(&self) -> Result<()> {
+    pub(crate) fn discard(&self) -> Result<()> {
         let said = self
             .world
             .node
@@ -169,7 +168,7 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    fn end(self) -> Result<()> {
+    pub(crate) fn end(self) -> Result<()> {
         self.world.node.run(&["--yes", "key", "revoke", "importer"]).map(drop)
     }
 }
@@ -193,7 +192,7 @@ fn uploaded(world: &World) -> Result<()> {
     ensure!(plan["problems"].to_string().contains("no network vm-network"), "{plan}");
     ensure!(upload.ask("start", &options, 409)?.to_string().contains("other parts"), "an incomplete file was imported");
     upload.send(PART, 200)?;
-    world.node.run(&["service", "restart", "backup"])?;
+    world.node.run(&["service", "restart", "orchestrator"])?;
     ensure!(upload.send(0, 200)?["received_bytes"] == 2 * PART, "confirmed parts are lost");
     upload.send_all()?;
     let error = upload.import(&options)?;

@@ -41,12 +41,6 @@ pub(crate) struct Shared {
     pub(crate) transfers: Transfers,
     /// Held while files of a guest are read. One virtual machine at a time keeps the memory use low.
     pub(crate) reading_files: Arc<tokio::sync::Mutex<()>>,
-    /// Held while the unit `import@plan` reads a description.
-    pub(crate) surveying: Arc<tokio::sync::Mutex<()>>,
-    /// Held while the unit `import@convert` converts disks.
-    pub(crate) converting: Arc<tokio::sync::Mutex<()>>,
-    /// Held while a part of an upload is compared and stored.
-    pub(crate) storing_parts: Mutex<()>,
     /// Repositories and ids of the backups from which systems are running, by the systems.
     pub(crate) running_from: Mutex<BTreeMap<Uid, (Uid, String)>>,
 }

@@ -12,8 +12,7 @@ use acp_wire_api::{
     Access, Empty, Method as _, Scope,
     backup::{
         BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, DeleteBackupRequest, DeleteReplica,
-        DiscardUpload, FetchBackup, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, ReadFiles, RestoreBackup,
-        StartImport, SyncReplica, UploadImportPart,
+        FetchBackup, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, ReadFiles, RestoreBackup, SyncReplica,
     },
     jobs::StartedJob,
 };
@@ -23,7 +22,7 @@ use serde_json::Value;
 use crate::{
     api::Api,
     coverage::omissions,
-    create, guest_files, import, instant, new_system,
+    create, guest_files, instant, new_system,
     plan::{self, notes},
     replication, restore,
     selection::{Selection, backups, find},
@@ -48,12 +47,6 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<FindDiskSocket, _>(|api, call| instant::find_socket(api, call.request));
     routes.once::<SyncReplica, _>(|api, call| replication::sync(api, call.request));
     routes.once::<DeleteReplica, _>(|api, call| replication::delete(api, call.request));
-    routes.upgrade::<UploadImportPart, _, _, _>(|api, call| {
-        std::future::ready(import::uploads::receive(api, call.request))
-    });
-    routes.planned::<StartImport, _>(import::start);
-    routes
-        .once::<DiscardUpload, _>(|api, call| std::future::ready(import::uploads::remove(&api, &call.request.upload)));
 }
 
 /// Starts a job again that a restart of the daemon has interrupted.
@@ -73,7 +66,6 @@ pub(crate) async fn resume(api: Api, job: JobHandle, detail: Value) {
             Ok(pair) => return replication::run(api, job, pair).await,
             Err(error) => Err(unreadable(error)),
         },
-        import::VERB => import::after_restart(&api, &detail).await,
         other => Err(Failure::internal(format!("unknown job {other}"))),
     };
     job.finish(result);

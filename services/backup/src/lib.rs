@@ -11,7 +11,7 @@ mod firmware;
 mod freezing;
 mod guest_files;
 mod handlers;
-mod import;
+
 mod instant;
 mod maintenance;
 mod monitor;
@@ -73,7 +73,7 @@ pub fn start(config: Config, context: &Context) -> Result<(), Fatal> {
     let state = &context.paths.state;
     // Other users can enter the state directory, for the sockets of disks.
     let private = |name| std::fs::DirBuilder::new().recursive(true).mode(0o700).create(state.join(name));
-    ["repositories", "jobs", import::uploads::DIRECTORY]
+    ["repositories", "jobs"]
         .into_iter()
         .try_for_each(private)
         .map_err(|error| Fatal::of_state(format!("the state directory {}: {error}", state.display()), error))?;
@@ -91,7 +91,6 @@ pub fn start(config: Config, context: &Context) -> Result<(), Fatal> {
     context.spawn("service", service::run(api.clone(), repositories));
     context.spawn("schedules", schedules::run(api.clone()));
     context.spawn("replication", replication::schedules::run(api.clone()));
-    context.spawn("idle uploads", import::uploads::expire(api.clone()));
     for (job, detail) in interrupted {
         context.spawn("resumed job", handlers::resume(api.clone(), job, detail));
     }

@@ -93,6 +93,7 @@ pub(crate) fn result_of(job: &Job) -> Result<(), Failure> {
 pub(crate) struct StepCalls<'a> {
     pub(crate) acp: Connection,
     pub(crate) run: &'a StepRun,
+    pub(crate) uploads: &'a crate::uploads::Uploads,
 }
 
 impl StepCalls<'_> {

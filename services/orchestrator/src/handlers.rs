@@ -1,9 +1,11 @@
 //! Methods of `acp.orchestrator` and `acp.jobs`.
 
+use crate::{procedures::import, uploads};
 use acp_base::{Failure, Uid};
 use acp_client::Connection;
 use acp_io_daemon::{Call, PreparedCall, Router, new_uid};
 use acp_io_jobs::steps::Command;
+use acp_wire_api::orchestrator::{DiscardUpload, ImportConverted, StartImport, UploadImportPart};
 use acp_wire_api::{
     Access, Method, Scope,
     hub::Delegate,
@@ -14,6 +16,7 @@ use acp_wire_api::{
     },
 };
 use acp_wire_model::job::JobState;
+use std::future::ready;
 
 use crate::{
     procedures::{Procedure, backup_test, balance, copy, launch, rebuild, stack, update},
@@ -32,6 +35,16 @@ pub(crate) fn router(service: &Service) -> Router {
     procedure::<TestBackup, _>(&mut router, service, backup_test::prepare);
     procedure::<Balance, _>(&mut router, service, balance::prepare);
     let mut routes = router.with(service);
+    routes.planned::<StartImport, _>(|service, call| {
+        let (uploads, is_plan) = (service.uploads.clone(), call.context.is_plan);
+        prepare_job(service, call, move |acp, request| import::prepare_upload(acp, uploads, request, is_plan))
+    });
+    routes.planned::<ImportConverted, _>(|service, call| {
+        let (uploads, is_plan) = (service.uploads.clone(), call.context.is_plan);
+        prepare_job(service, call, move |acp, request| import::prepare_converted(acp, uploads, request, is_plan))
+    });
+    routes.upgrade::<UploadImportPart, _, _, _>(|service, call| ready(uploads::receive(service.uploads, call.request)));
+    routes.once::<DiscardUpload, _>(|service, call| ready(uploads::remove(&service.uploads, &call.request.upload)));
     routes.once::<Cancel, _>(cancel);
     routes.once::<ResumeJob, _>(resume);
     routes.once::<AbandonJob, _>(abandon);
@@ -44,20 +57,26 @@ where
     M: Method<Reply = StartedJob>,
     F: Future<Output = Result<Procedure, Failure>> + Send + 'static,
 {
-    router.with(service).planned::<M, _>(move |service, call: Call<M>| async move {
-        let (acp, id) = (service.on_behalf(&call.caller)?.with_request_id(&call.context.id), new_uid());
-        let procedure = prepare(acp.planning(), call.request).await?;
-        if procedure.steps.is_empty() {
-            return Ok(PreparedCall::unchanged(StartedJob::default()).map_plan(|_empty| procedure.plan));
-        }
-        service.jobs.admit(procedure.object.0, &procedure.object.1)?;
-        if call.context.is_plan {
-            acp.service("hub")?
-                .plan::<Delegate>(service.delegation(id, procedure.verb, procedure.objects.clone())?)
-                .await?;
-        }
-        Ok(PreparedCall::new(procedure.plan.clone(), service.start(acp, id, procedure, call.caller.actor())))
-    });
+    router.with(service).planned::<M, _>(move |service, call| prepare_job(service, call, prepare));
+}
+
+async fn prepare_job<M: Method, F: Future<Output = Result<Procedure, Failure>>>(
+    service: Service,
+    call: Call<M>,
+    prepare: impl FnOnce(Connection, M::Request) -> F,
+) -> Result<PreparedCall<StartedJob>, Failure> {
+    let (acp, id) = (service.on_behalf(&call.caller)?.with_request_id(&call.context.id), new_uid());
+    let procedure = prepare(acp.planning(), call.request).await?;
+    if procedure.steps.is_empty() {
+        return Ok(PreparedCall::unchanged(StartedJob::default()).map_plan(|_empty| procedure.plan));
+    }
+    service.jobs.admit(procedure.object.0, &procedure.object.1)?;
+    if call.context.is_plan {
+        acp.service("hub")?
+            .plan::<Delegate>(service.delegation(id, procedure.verb, procedure.objects.clone())?)
+            .await?;
+    }
+    Ok(PreparedCall::new(procedure.plan.clone(), service.start(acp, id, procedure, call.caller.actor())))
 }
 
 async fn cancel(service: Service, call: Call<Cancel>) -> Result<JobReply, Failure> {

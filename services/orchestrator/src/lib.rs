@@ -7,6 +7,7 @@ mod handlers;
 mod procedures;
 mod service;
 mod steps;
+mod uploads;
 
 use acp_io_daemon::{Context, Daemon, Fatal};
 use acp_io_jobs::Jobs;
@@ -33,7 +34,13 @@ impl Daemon for Orchestrator {
 
     async fn run(_config: Config, context: Context) -> Result<(), Fatal> {
         let (jobs, interrupted) = Jobs::open(&context.paths.state.join("jobs"), ORCHESTRATOR, context.reporter())?;
-        let service = Service::new(context.clone(), jobs);
+        let uploads = uploads::Uploads::open(&context)?;
+        context.spawn("idle uploads", uploads::expire(uploads.clone()));
+        if interrupted.iter().any(|(job, _progress)| jobs.get(job.id()).is_some_and(|job| job.verb == "system-import"))
+        {
+            procedures::import::reader::stop_conversion(uploads.clone()).await;
+        }
+        let service = Service::new(context.clone(), jobs, uploads);
         interrupted.into_iter().for_each(|job| service.spawn(job));
         context.spawn("unused delegations", service.clone().end_unused_delegations());
         context.serve(handlers::router(&service))?;

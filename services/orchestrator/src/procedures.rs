@@ -4,6 +4,7 @@
 pub(crate) mod backup_test;
 pub(crate) mod balance;
 pub(crate) mod copy;
+pub(crate) mod import;
 pub(crate) mod launch;
 pub(crate) mod rebuild;
 pub(crate) mod stack;

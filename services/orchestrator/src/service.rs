@@ -2,6 +2,8 @@
 //!
 //! **Invariant**: a job has its delegation before it has its file. A delegation without a running job is ended.
 
+use crate::uploads::Uploads;
+use acp_wire_api::cluster::GetStatus;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Mutex, Name, Uid};
@@ -38,6 +40,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Service {
     context: Context,
     pub(crate) jobs: Jobs,
+    pub(crate) uploads: Uploads,
     /// Command channels of the jobs that have not ended; `None` while a job gets its delegation.
     active: Arc<Mutex<BTreeMap<Uid, Option<mpsc::Sender<CommandRequest>>>>>,
 }
@@ -52,8 +55,8 @@ impl Drop for ActiveJob {
 }
 
 impl Service {
-    pub(crate) fn new(context: Context, jobs: Jobs) -> Self {
-        Self { context, jobs, active: Arc::default() }
+    pub(crate) fn new(context: Context, jobs: Jobs, uploads: Uploads) -> Self {
+        Self { context, jobs, uploads, active: Arc::default() }
     }
 
     /// Returns a connection with the rights of a caller who is still connected.
@@ -173,9 +176,9 @@ struct JobExecutor {
 }
 
 impl JobExecutor {
-    fn calls<'a>(&self, run: &'a StepRun) -> StepCalls<'a> {
+    fn calls<'a>(&'a self, run: &'a StepRun) -> StepCalls<'a> {
         let client = self.client.for_job(run.access).with_request_id(&format!("job-{}", run.job.id()));
-        StepCalls { acp: Connection::delegated(client, CALL_LIMIT), run }
+        StepCalls { acp: Connection::delegated(client, CALL_LIMIT), run, uploads: &self.service.uploads }
     }
 }
 
@@ -193,6 +196,11 @@ impl Executor for JobExecutor {
     async fn lost_rights(&self, access: JobAccess) -> Option<Failure> {
         let agent = self.client.own("agent").deadline(DELEGATION_LIMIT);
         agent.call::<CheckDelegation>(access).await.err().filter(|failure| failure.code == Code::PermissionDenied)
+    }
+
+    async fn lacks_quorum(&self) -> bool {
+        let cluster = self.service.context.client.own("cluster").deadline(DELEGATION_LIMIT);
+        cluster.call::<GetStatus>(Empty {}).await.is_ok_and(|status| !status.degraded.is_empty())
     }
 
     async fn release(&self, job: Uid) {

@@ -1,5 +1,8 @@
 //! All steps, as the files of jobs store them.
 
+use crate::{procedures::import::Import, uploads};
+use acp_base::Name;
+use acp_wire_api::orchestrator::import::ImportMachineRequest;
 use std::fmt;
 
 use acp_base::Failure;
@@ -41,6 +44,9 @@ pub(crate) enum Step {
     WaitForGuest(BackupTest),
     DeleteCopy(BackupTest),
     Migrate(Migration),
+    ConvertDisks(Import, ImportMachineRequest),
+    ReceiveDisks(Import),
+    DeleteUpload(Name),
 }
 
 impl fmt::Display for Step {
@@ -60,6 +66,9 @@ impl fmt::Display for Step {
             Self::RestoreCopy(_) => "restore copy",
             Self::WaitForGuest(_) => "wait for guest",
             Self::DeleteCopy(_) => "delete copy",
+            Self::ConvertDisks(..) => "convert disks",
+            Self::ReceiveDisks(_) => "receive disks",
+            Self::DeleteUpload(_) => "delete upload",
             Self::Migrate(migration) => return write!(f, "migrate {} to {}", migration.name, migration.to),
         })
     }
@@ -87,6 +96,9 @@ impl Step {
             Self::WaitForGuest(test) => test.wait_for_guest(calls).await,
             Self::DeleteCopy(test) => test.delete_copy(calls).await,
             Self::Migrate(migration) => migration.run(calls).await,
+            Self::ConvertDisks(import, request) => import.convert(calls, request).await,
+            Self::ReceiveDisks(import) => import.receive(calls).await,
+            Self::DeleteUpload(upload) => uploads::remove(calls.uploads, upload).map(drop),
         }
         .map(|()| Flow::Continue)
     }
@@ -97,6 +109,7 @@ impl Step {
             Self::FetchImage(_) => return Fetch::cancel(calls).await.map(|()| false),
             Self::Migrate(migration) => return migration.cancel(calls).await.map(|()| false),
             Self::CreateSystem(new) if !new.is_kept => return new.delete(calls).await,
+            Self::ConvertDisks(import, _) | Self::ReceiveDisks(import) => return import.undo(calls).await,
             Self::TakeSnapshot(snapshot) => snapshot.delete(calls).await,
             Self::CreateImage(image) => image.delete(calls).await,
             Self::ReplaceDisk(rebuild) => rebuild.undo(calls).await,
@@ -113,6 +126,7 @@ impl Step {
             | Self::FinishUpdate(_)
             | Self::StartStack(_)
             | Self::WaitForGuest(_)
+            | Self::DeleteUpload(_)
             | Self::DeleteCopy(_) => return Ok(false),
         }
         .map(|()| true)

@@ -199,7 +199,13 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<Prepare
     let mut request = call.request;
     let pool = api.fresh_pool(&request.pool).await?;
     request.pool = api.pool_name(&request.pool);
-    if pool.volume(&request.volume).is_none() {
+    let exists = match (pool.volume(&request.volume), request.if_uploaded_for) {
+        (Some(_volume), Some(system)) => {
+            has_owner(&api, &request.pool, &request.volume, VolumeOwner::new(system, None, None)).await?
+        }
+        (volume, _) => volume.is_some(),
+    };
+    if !exists {
         return if request.if_exists {
             Ok(PreparedCall::unchanged(Empty {}))
         } else {
@@ -227,6 +233,20 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<Prepare
         api.changed(&request.pool).await;
         Ok(Empty {})
     }))
+}
+
+/// Returns whether an existing volume was created for this owner.
+pub(crate) async fn has_owner(api: &Api, pool: &Name, volume: &Name, owner: VolumeOwner) -> Result<bool, Failure> {
+    let order = worker_api::OpenRequest {
+        file: volume_file(volume),
+        is_incoming: false,
+        created_for: Some(owner),
+        owner: None,
+    };
+    match api.worker(pool).call_fds::<worker_api::Open>(order, Vec::new()).await {
+        Err(failure) if failure.code == Code::AlreadyExists => Ok(false),
+        opened => opened.map(|_files| true),
+    }
 }
 
 /// Returns a failure if the volume is in the spec of a system.

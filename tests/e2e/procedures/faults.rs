@@ -14,6 +14,7 @@ use crate::{
         failpoints::{Failpoints, Mode},
         world::{LIMIT, World},
     },
+    import::Upload,
 };
 
 cases! {
@@ -22,6 +23,8 @@ cases! {
         a_rollback_survives_faults_at_each_step: rollback;
         copies_and_rebuilds_survive_faults_at_each_step: copies;
         starts_and_backup_tests_survive_faults_at_each_step: starts;
+        an_import_survives_faults_at_each_step: import;
+        an_import_whose_client_is_gone_deletes_only_its_own_volumes: abandoned_import;
     }
 }
 
@@ -31,6 +34,8 @@ const PROGRAM: &str = "sh -c 'echo v$VERSION > /data/version; echo ready; exec h
 /// A procedure with the states that it may leave.
 struct Case<'a> {
     command: &'a str,
+    /// Starts the job and returns its ID, for a procedure that no single command starts.
+    start: Option<&'a dyn Fn() -> Result<String>>,
     /// Creates the state before the command.
     reset: &'a dyn Fn() -> Result<()>,
     /// Checks the state after a success (`true`) or a rollback.
@@ -88,8 +93,8 @@ fn sweep(world: &World, case: &Case<'_>) -> Result<()> {
 fn attempt(world: &World, points: &Failpoints, case: &Case<'_>, faults: &[(&str, Mode, usize)]) -> Result<Value> {
     (case.reset)()?;
     faults.iter().try_for_each(|(point, mode, pass)| points.arm(point, *mode, *pass))?;
-    let id = match case.command.strip_prefix("stack ") {
-        Some(stack) => start_stack(world, stack)?,
+    let id = match case.start {
+        Some(start) => start()?,
         None => world.node.json(&[words(case.command), vec!["--no-wait"]].concat())?["job"]
             .as_str()
             .context("no job")?
@@ -111,13 +116,13 @@ fn attempt(world: &World, points: &Failpoints, case: &Case<'_>, faults: &[(&str,
     Ok(job)
 }
 
-/// Calls the procedure that `acpctl apply` calls for a compose file.
-fn start_stack(world: &World, name: &str) -> Result<String> {
+/// Calls a procedure, and returns its job.
+fn start_job(world: &World, method: &str, request: Value) -> Result<String> {
     let mut conversation = acp_dev_testkit::varlink::Conversation::open(&world.node.socket("agent"))?;
     conversation
         .send(&json!({ "method": "acp.agent.Open", "parameters": { "service": "orchestrator", "needs_handle": true }, "upgrade": true }))?;
     conversation.receive()?;
-    let reply = conversation.call("acp.orchestrator.StartStack", json!({ "name": name }))?;
+    let reply = conversation.call(&format!("acp.orchestrator.{method}"), request)?;
     Ok(reply["parameters"]["job"].as_str().with_context(|| reply.to_string())?.to_owned())
 }
 
@@ -153,7 +158,7 @@ fn update(world: &World) -> Result<()> {
         inside(world, "echo -n rows > /data/rows").map(drop)
     };
     let check = |is_done: bool| check_container(world, if is_done { "v2:rows" } else { "v:rows" });
-    sweep(world, &Case { command: "system update db", reset: &reset, check: &check })?;
+    sweep(world, &Case { command: "system update db", start: None, reset: &reset, check: &check })?;
     // The orchestrator restarts by itself, and continues at once.
     let points = Failpoints::open(world.node.layout())?;
     reset()?;
@@ -195,7 +200,7 @@ fn rollback(world: &World) -> Result<()> {
         inside(world, "echo -n new > /data/rows").map(drop)
     };
     let check = |is_done: bool| check_container(world, if is_done { "v:old" } else { "v2:new" });
-    sweep(world, &Case { command: "system update db --rollback", reset: &reset, check: &check })
+    sweep(world, &Case { command: "system update db --rollback", start: None, reset: &reset, check: &check })
 }
 
 fn copies(world: &World) -> Result<()> {
@@ -206,7 +211,7 @@ fn copies(world: &World) -> Result<()> {
             expect(world, "volume", "twin", if is_done && kind == "system" { &["default/twin-root"] } else { &[] })?;
             expect(world, "snapshot", "web", &[])
         };
-        sweep(world, &Case { command, reset: &|| delete_all(world, kind, "twin"), check: &check })?;
+        sweep(world, &Case { command, start: None, reset: &|| delete_all(world, kind, "twin"), check: &check })?;
         delete_all(world, kind, "twin")?;
     }
     let reset = || {
@@ -219,7 +224,7 @@ fn copies(world: &World) -> Result<()> {
         ensure!(volume == if is_done { "web-root-2" } else { "web-root" }, "the system has {volume}");
         expect(world, "volume", "web", &["default/web-root", "default/web-root-2"][..=usize::from(is_done)])
     };
-    sweep(world, &Case { command: "system rebuild web", reset: &reset, check: &check })?;
+    sweep(world, &Case { command: "system rebuild web", start: None, reset: &reset, check: &check })?;
     world.start_system("web")
 }
 
@@ -234,13 +239,14 @@ fn starts(world: &World) -> Result<()> {
             expect(world, "system", "new", &["new"])
         }
     };
-    sweep(world, &Case { command, reset: &|| delete_all(world, "system", "new"), check: &check })?;
+    sweep(world, &Case { command, start: None, reset: &|| delete_all(world, "system", "new"), check: &check })?;
 
     let reset = || run(world, "system shutdown db").map(drop);
     sweep(
         world,
         &Case {
             command: "stack shop",
+            start: Some(&|| start_job(world, "StartStack", json!({ "name": "shop" }))),
             reset: &reset,
             check: &|_is_done| world.wait_state("db", "running", LIMIT).map(drop),
         },
@@ -250,5 +256,49 @@ fn starts(world: &World) -> Result<()> {
     run(world, "backup create nas/db")?;
     let check =
         |_is_done: bool| expect(world, "system", "test", &[]).and_then(|()| expect(world, "volume", "test", &[]));
-    sweep(world, &Case { command: "backup test nas/db --expect ready", reset: &|| Ok(()), check: &check })
+    sweep(world, &Case { command: "backup test nas/db --expect ready", start: None, reset: &|| Ok(()), check: &check })
+}
+
+fn import(world: &World) -> Result<()> {
+    let file = world.scratch("faults")?.join("box.raw");
+    std::fs::write(&file, vec![0; 2 << 20])?;
+    let upload = Upload::new(world, &file)?;
+    let reset = || {
+        delete_all(world, "system", "boxed")?;
+        upload.discard().and_then(|()| upload.send_all())
+    };
+    let start = || {
+        let started = upload.ask("start?wait=false", &json!({ "as": "boxed", "keep_guest_unchanged": true }), 202)?;
+        Ok(started["job"].as_str().context("no job")?.to_owned())
+    };
+    // A system that has been created stays, also if a later step fails.
+    let check = |is_done: bool| {
+        let exists = names(world, "system")?.contains(&"boxed".to_owned());
+        ensure!(exists || !is_done, "the system is missing");
+        expect(world, "volume", "boxed", if exists { &["default/boxed-root"] } else { &[] })
+    };
+    sweep(world, &Case { command: "import", start: Some(&start), reset: &reset, check: &check })?;
+    delete_all(world, "system", "boxed")?;
+    upload.discard()?;
+    upload.end()
+}
+
+/// The client ends before it has sent its disk. Meanwhile, somebody else creates a volume with that name.
+fn abandoned_import(world: &World) -> Result<()> {
+    let disk = |id: &str| json!({ "id": id, "is_virtio": true, "is_empty": false, "size_bytes": 1 << 20, "files": [] });
+    let uid = "01a00000-0000-7000-8000-000000000076";
+    let survey = json!({
+        "name": "half", "clock": "utc", "disks": [disk("a")], "nics": [], "omitted": [], "is_complete": true,
+        "has_guestfish": false,
+    });
+    let conversion = json!({ "sizes_bytes": {}, "interfaces": {} });
+    let request =
+        json!({ "uid": uid, "file_name": "half.ova", "survey": survey, "options": {}, "conversion": conversion });
+    let id = start_job(world, "ImportConverted", request)?;
+    run(world, "volume create default/half-root --size 1MiB")?;
+    let job = wait_for_job(world, &id, "failed", LIMIT + Duration::from_secs(60))?;
+    ensure!(job.to_string().contains("has not sent volume default/half-root"), "{job}");
+    expect(world, "volume", "half", &["default/half-root"])?;
+    expect(world, "system", "half", &[])?;
+    delete_all(world, "volume", "half")
 }

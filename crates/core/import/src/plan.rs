@@ -1,7 +1,7 @@
 //! The plan of an import, and the spec of the new system.
 
 use acp_base::{ByteSize, Failure, Name, Uid};
-use acp_wire_api::backup::import::{ImportOptions, ImportPlan, ImportedDisk, ImportedNic};
+use acp_wire_api::orchestrator::import::{ImportOptions, ImportPlan, ImportedDisk, ImportedNic};
 use acp_wire_model::{
     mac::Mac,
     resource::BoundedU32,

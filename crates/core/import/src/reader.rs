@@ -1,4 +1,4 @@
-//! Results of reading the files of a machine, and the messages between the backup service and its unit `import@`.
+//! Results of reading the files of a machine, and the messages between the orchestrator and its unit `import@`.
 //!
 //! The unit parses untrusted files, so its results are untrusted too. They only describe a machine: the service builds the spec.
 

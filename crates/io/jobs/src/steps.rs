@@ -47,6 +47,10 @@ pub trait Executor: Send + Sync + 'static {
     /// Returns the reason if the job is known to have lost its rights.
     fn lost_rights(&self, access: JobAccess) -> impl Future<Output = Option<Failure>> + Send;
 
+    /// Returns whether the cluster accepts no changes. That time does not count for the retries of a step; the delegation of
+    /// the job limits it.
+    fn lacks_quorum(&self) -> impl Future<Output = bool> + Send;
+
     /// Releases the rights and the objects of a job before its end is reported.
     fn release(&self, job: Uid) -> impl Future<Output = ()> + Send;
 }
@@ -384,6 +388,9 @@ async fn with_retries<E: Executor>(
             return StepOutcome::Failed(failure);
         }
         run.job.step(&format!("{step}: waiting, because {failure}"), None);
+        if executor.lacks_quorum().await {
+            until = None;
+        }
         let until = *until.get_or_insert_with(|| Instant::now() + RETRY_MAX);
         if run.cancelled.run_until_cancelled(pause.until(until)).await != Some(true) {
             return StepOutcome::Failed(failure);

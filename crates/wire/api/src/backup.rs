@@ -1,6 +1,5 @@
-//! `acp.backup`: repositories, the backups in them, replicas, and imports.
+//! `acp.backup`: repositories, the backups in them, and replicas.
 
-pub mod import;
 pub mod worker;
 
 use acp_base::{ByteSize, Failure, Name, Uid};
@@ -9,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 use crate::jobs::StartedJob;
-use import::{ImportMachineRequest, ImportPartRequest, ImportPlan, UploadRequest};
 
 /// Step of a restore job while its new system already runs.
 pub const STEP_RUNNING: &str = "fetching the disks while the system runs";
@@ -60,13 +58,6 @@ interface! {
     /// Deletes a replica. A schedule that includes the system creates it again.
     Once DeleteReplica(ReplicaRequest) -> crate::Empty, Write, [], replica target system
         => DELETE deleteReplica "/replicas/{target}/{system}" "--yes replica delete";
-    /// Stores a part of a file to import, whose bytes follow. The last message is an `ImportPartEnd` in JSON.
-    Upgrade UploadImportPart(ImportPartRequest) -> crate::Empty, Write, [], node;
-    /// Creates a system from an uploaded virtual machine: an OVA, a backup of Proxmox VE, or a disk file. The upload is deleted
-    /// when the system exists.
-    Once StartImport(ImportMachineRequest) -> StartedJob | ImportPlan, Write, [], node => POST startImport "/imports/{upload}/start";
-    /// Deletes an upload. The node does this by itself a day after the last part.
-    Once DiscardUpload(UploadRequest) -> crate::Empty, Write, [], node => DELETE discardUpload "/imports/{upload}";
 }
 
 /// See [`CreateBackup`].

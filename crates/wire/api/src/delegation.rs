@@ -35,6 +35,7 @@ pub const DELEGABLE_METHODS: &[&str] = &[
     storage::DeleteSnapshot::NAME,
     storage::DeleteVolume::NAME,
     storage::ImportImage::NAME,
+    storage::WriteVolume::NAME,
     vmm::Execute::NAME,
     vmm::ReadConsole::NAME,
     vmm::TakeScreenshot::NAME,

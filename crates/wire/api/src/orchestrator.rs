@@ -1,5 +1,7 @@
 //! `acp.orchestrator`: procedures that consist of several changes.
 
+pub mod import;
+
 use acp_base::Name;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -10,6 +12,8 @@ use crate::{
     cluster::BalancePlan,
     jobs::{JobReply, JobRequest, StartedJob},
 };
+
+use import::{ImportConvertedRequest, ImportMachineRequest, ImportPartRequest, ImportPlan, UploadRequest};
 
 /// Noun of the daemon.
 pub const ORCHESTRATOR: &str = "orchestrator";
@@ -39,6 +43,16 @@ interface! {
         => POST testBackup "/backups/{repository}/{system}/test";
     /// Migrates systems to satisfy placement rules or to relieve busy nodes. After a failure, finished migrations stay.
     Once Balance(BalanceRequest) -> StartedJob | BalancePlan, Write, [], cluster => POST balance "/balance";
+    /// Stores a part of a file to import, whose bytes follow. The last message is an `ImportPartEnd` in JSON.
+    Upgrade UploadImportPart(ImportPartRequest) -> Empty, Write, [], node;
+    /// Creates a system from an uploaded virtual machine: an OVA, a backup of Proxmox VE, or a disk file. The upload is deleted
+    /// when the system exists. After a failure, no volume remains.
+    Once StartImport(ImportMachineRequest) -> StartedJob | ImportPlan, Write, [], node => POST startImport "/imports/{upload}/start";
+    /// Deletes an upload. The node does this by itself a day after the last part.
+    Once DiscardUpload(UploadRequest) -> Empty, Write, [], node => DELETE discardUpload "/imports/{upload}";
+    /// Creates a system from a virtual machine that the caller has converted. When the job has started, the caller writes
+    /// each disk with `WriteVolume`. If it stops for a minute, the job fails and deletes the volumes.
+    Once ImportConverted(ImportConvertedRequest) -> StartedJob | ImportPlan, Write, [], node;
     /// Continues a paused job, with the rights of this caller.
     Once ResumeJob(JobRequest) -> JobReply, Write, [], job id => POST resumeJob "/jobs/{uid}/resume";
     /// Ends a job without undoing its steps. The error of the job lists the steps that remain.

@@ -53,14 +53,14 @@ interface! {
     Once CopyVolume(CopyVolumeRequest) -> StartedJob | Empty, Write, [], volume pool volume => POST copyVolume "/volumes/{pool}/{volume}/copy";
     /// Uploads a new volume in parts without holes, in the format of `acp-io-sparse-transfer`. The last message is a
     /// `WriteVolumeEnd` in JSON.
-    Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["backup", "storage", "node"], volume pool volume;
+    Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["storage", "node"], volume pool volume;
     /// Downloads an unused volume in the same format.
     Upgrade ReadVolume(VolumeRequest) -> ReadReply, Write, [], volume pool volume;
     /// Enlarges a volume.
     Once ExpandVolume(ExpandVolumeRequest) -> VolumeReply, Write, ["hypervisor"], volume pool volume
         => POST expandVolume "/volumes/{pool}/{volume}/expand" "volume expand";
     /// Deletes a volume that no system uses and nothing depends on.
-    Once DeleteVolume(DeleteVolumeRequest) -> Empty | Empty, Write, ["backup", "hypervisor"], volume pool volume
+    Once DeleteVolume(DeleteVolumeRequest) -> Empty | Empty, Write, ["hypervisor"], volume pool volume
         => DELETE deleteVolume "/volumes/{pool}/{volume}" "--yes volume delete";
     /// Deletes the TPM that is stored with a boot disk, so that its system gets a new one. Encrypted disks then need their
     /// recovery key. The system must be off.
@@ -297,6 +297,9 @@ pub struct DeleteVolumeRequest {
     /// Whether to check only if the volume can be deleted.
     #[serde(default)]
     pub only_check: bool,
+    /// The system for which the volume must have been uploaded. Any other volume counts as missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_uploaded_for: Option<Uid>,
 }
 
 /// Format and size of a volume.

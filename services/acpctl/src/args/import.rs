@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use acp_base::{ByteSize, Name};
-use acp_wire_api::backup::import::{ImportOptions, NetworkChoice};
+use acp_wire_api::orchestrator::import::{ImportOptions, NetworkChoice};
 use acp_wire_model::system::{Clock, Firmware};
 use clap::Args;
 use serde::de::DeserializeOwned;

@@ -1,9 +1,9 @@
 //! `acpctl system import`: creates a system from a virtual machine of another platform.
 //!
 //! The files are read and converted here, with the rights of the caller. The node only receives qcow2 files, which it
-//! checks like any upload. For files that are uploaded by REST, the backup service runs the same code in a unit (`unit.rs`).
+//! checks like any upload. For files that are uploaded by REST, the orchestrator runs the same code in a unit (`unit.rs`).
 //!
-//! **Invariant**: nothing in the cluster changes until all disks are verified and converted.
+//! **Invariant**: nothing in the cluster changes until all disks are verified and converted. All changes belong to one job.
 
 mod convert;
 mod files;
@@ -13,21 +13,24 @@ mod source;
 pub(super) mod unit;
 mod vzdump;
 
+use std::fs::File;
+
 use acp_base::{Failure, Uid};
-use acp_client::{
-    home::CLUSTER,
-    import::{ConvertedSystem, check, ensure_possible, reserve_addresses},
-};
+use acp_client::{import::send_disks, until_end};
 use acp_core_import::{
-    plan::{macs_for_guest, plan, remarks, spec},
+    plan::{macs_for_guest, spec},
     reader::{Conversion, GuestOrder},
 };
 use acp_wire_api::{
     Empty,
-    backup::import::{ImportOptions, ImportPlan},
     hypervisor::GetNode,
+    jobs::{Cancel, JobRequest},
+    orchestrator::{
+        ImportConverted, ORCHESTRATOR,
+        import::{ImportConvertedRequest, ImportPlan},
+    },
 };
-use acp_wire_model::{Kind, system::Clock};
+use acp_wire_model::{job::JobState, system::Clock};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -36,64 +39,75 @@ use self::{
     reading::OpenMachine,
     source::Source,
 };
-use super::declare;
+use super::procedure;
 use crate::{args::ImportArgs, output::to_value, progress::Progress, session::Session};
 
 pub(super) async fn run(session: &mut Session, args: ImportArgs) -> Result<u8, Failure> {
-    let context = |failure: Failure| failure.context(format!("cannot import {}", args.file.display()));
-    let (scratch, options) = (Scratch::open(&args.scratch).map_err(context)?, args.options());
-    let (machine, mut plan) = open(session, &args, &options, &scratch).await.map_err(context)?;
+    import(session, &args).await.map_err(|failure| failure.context(format!("cannot import {}", args.file.display())))
+}
+
+async fn import(session: &mut Session, args: &ImportArgs) -> Result<u8, Failure> {
+    let (scratch, acp) = (Scratch::open(&args.scratch)?, session.acp().clone());
+    let source = Source::open(Part::open(&args.file)?, Location::next_to(&args.file), &scratch)?;
+    let machine = OpenMachine::survey(source, &args.disks, &scratch).await?;
+    let mut request = ImportConvertedRequest {
+        uid: Uid::from(uuid::Uuid::now_v7()),
+        file_name: args.file.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+        survey: to_value(&machine.survey)?,
+        options: args.options(),
+        conversion: None,
+    };
+    let planned =
+        session.patiently(&acp).service(ORCHESTRATOR)?.plan_with_obstacles::<ImportConverted>(request.clone()).await?;
+    let mut plan = planned.details::<ImportConverted>()?;
     if args.plan || session.out.is_for_people() {
         let mut fields = to_value(&plan)?;
         fields["spec"] = to_value(&spec(&plan, &Conversion::default()))?;
         session.out.done(&text(&plan), &fields)?;
     }
-    ensure_possible(&plan).map_err(context)?;
+    planned.check(|all| Failure::precondition(all.join("\n  also: ")))?;
     if args.plan {
         return Ok(crate::DONE);
     }
-    let (acp, uid) = (session.acp(), Uid::from(uuid::Uuid::now_v7()));
-    let created = async {
-        let here = acp.on(None).call::<GetNode>("hypervisor", Empty {}).await;
-        let has_kvm = here.is_ok_and(|node| node.status.accelerator == "kvm");
-        let guest = GuestOrder { macs: macs_for_guest(&mut plan, &options, uid), has_kvm };
-        let files = plan.disks.iter().filter(|disk| !disk.is_empty).map(|_disk| scratch.file());
-        let files = files.collect::<Result<Vec<_>, _>>()?;
-        let conversion = machine.convert(&files, &guest, &scratch, |_step| {}).await?;
-        let (mut spec, mut remarks) = (spec(&plan, &conversion), remarks(&plan, &conversion));
-        remarks.extend(reserve_addresses(acp, &mut spec).await?);
-        let (system, progress) = (ConvertedSystem { plan: &plan, uid, spec: to_value(&spec)?, files }, Progress::new());
-        let (cluster, show) =
-            (acp.service(CLUSTER)?.of_controller(), |what: &str, done, all| progress.count(what, done, all));
-        Ok((system.create(acp, &cluster, interruption(), show).await?, remarks))
-    };
-    let (written, remarks) = created.await.map_err(context)?;
-    let name = &plan.name;
-    let settled = declare::settle(session, Kind::System, written.uid, written.index, true).await;
-    settled.map_err(|failure| failure.context(format!("system {name} is imported, but not ready")))?;
-    let mut fields = declare::fields(name, &written);
-    (fields["omitted"], fields["remarks"]) = (json!(plan.omitted), json!(remarks));
+    let here = acp.on(None).call::<GetNode>("hypervisor", Empty {}).await;
+    let has_kvm = here.is_ok_and(|node| node.status.accelerator == "kvm");
+    let guest = GuestOrder { macs: macs_for_guest(&mut plan, &request.options, request.uid), has_kvm };
+    let files =
+        plan.disks.iter().filter(|disk| !disk.is_empty).map(|_disk| scratch.file()).collect::<Result<Vec<_>, _>>()?;
+    request.conversion = Some(to_value(&machine.convert(&files, &guest, &scratch, |_step| {}).await?)?);
+
+    let (name, uid) = (&plan.name, request.uid);
+    let started = session.patiently(&acp).call::<ImportConverted>(ORCHESTRATOR, request).await?;
+    let job = started.job.ok_or_else(|| Failure::internal("the import has started no job"))?;
+    send(session, job, &plan, uid, files).await?;
+    procedure::succeeded(procedure::follow(session, &acp, job).await?)?;
+    let remarks: Vec<&String> = started.notes.iter().skip(plan.omitted.len()).collect();
     let done = format!("system {name} is imported; to start it: acpctl system start {name}");
     let lines: Vec<String> = remarks.iter().map(|remark| format!("  {remark}")).chain([done]).collect();
-    session.out.done(&lines.join("\n"), &fields)?;
-    Ok(crate::DONE)
+    let fields = json!({ "name": name, "uid": uid, "job": job, "omitted": plan.omitted, "remarks": remarks });
+    session.out.done(&lines.join("\n"), &fields).map(|()| crate::DONE)
 }
 
-async fn open(
-    session: &Session,
-    args: &ImportArgs,
-    options: &ImportOptions,
-    scratch: &Scratch,
-) -> Result<(OpenMachine, ImportPlan), Failure> {
-    let source = Source::open(Part::open(&args.file)?, Location::next_to(&args.file), scratch)?;
-    let machine = OpenMachine::survey(source, &args.disks, scratch).await?;
-    let node = match session.acp().node() {
-        Some(node) => node.clone(),
-        None => session.acp().here().await?,
+/// Sends the disks for which the job waits. After a failure, cancels the job instead of leaving that to its time limit.
+async fn send(session: &Session, job: Uid, plan: &ImportPlan, uid: Uid, files: Vec<File>) -> Result<(), Failure> {
+    let (acp, progress) = (session.acp(), Progress::new());
+    let ended = async {
+        let ended = until_end(&acp.service(ORCHESTRATOR)?, job, |_news| {}).await?;
+        procedure::succeeded(ended).map(drop)
     };
-    let mut plan = plan(&machine.survey, options, node)?;
-    check(session.acp(), &mut plan).await?;
-    Ok((machine, plan))
+    let sent = tokio::select! {
+        biased;
+        failure = interruption() => Err(failure),
+        ended = ended => return ended,
+        sent = send_disks(acp, plan, uid, files, |step, done, all| progress.count(step, done, all)) => sent,
+    };
+    drop(progress);
+    let Err(failure) = sent else { return Ok(()) };
+    let is_undone = acp.call::<Cancel>(ORCHESTRATOR, JobRequest { id: job }).await.is_ok()
+        && procedure::follow(session, acp, job).await.is_ok_and(|job| job.state == JobState::Cancelled);
+    let state =
+        if is_undone { "nothing was imported".to_owned() } else { format!("to see the result: acpctl job show {job}") };
+    Err(Failure { message: format!("{}; {state}", failure.message), ..failure })
 }
 
 /// Returns the plan for people.

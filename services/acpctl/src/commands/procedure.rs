@@ -75,7 +75,7 @@ pub(super) async fn until_halted<M: Method<Reply = StartedJob>>(
 }
 
 /// Waits until a job has ended or is paused.
-async fn follow(session: &Session, acp: &Connection, id: Uid) -> Result<Job, Failure> {
+pub(super) async fn follow(session: &Session, acp: &Connection, id: Uid) -> Result<Job, Failure> {
     let (progress, service) = (Progress::new(), acp.service(ORCHESTRATOR)?);
     let ended = until_end(&service, id, |news| match news {
         JobNews::Running(job) => progress.show(job),

@@ -82,7 +82,7 @@ async fn a_second_membership_and_bad_tokens_are_refused() {
     assert!(alone.status().await.cluster.is_none());
     let named = |name: &str| JoinClusterRequest { name: name.parse().ok(), ..alone.joining(&n1, &good) };
     let taken = alone.agent().plan_with_obstacles::<api::JoinCluster>(named("n2")).await.expect("a plan").obstacles;
-    assert_eq!(taken, ["there is a node n2"]);
+    assert_eq!(taken, ["there is a node n2".to_owned().into()]);
     let joined = alone.agent().call::<api::JoinCluster>(named("west")).await.expect("a refusal leaves nothing behind");
     assert_eq!((joined.node.name.as_str(), alone.status().await.name.as_str()), ("west", "west"));
 }

@@ -3,12 +3,12 @@
 use acp_base::{ByteSize, Failure, Name, to_base64};
 use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
-    backup::{
-        UploadImportPart,
-        import::{ImportPartEnd, ImportPartRequest, UploadProgress},
-    },
     cluster::{PACKAGE_PART_BYTES_MAX, PackagePart, UploadPackage, UploadPackageRequest},
     jobs::StartedJob,
+    orchestrator::{
+        ORCHESTRATOR, UploadImportPart,
+        import::{ImportPartEnd, ImportPartRequest, UploadProgress},
+    },
     storage::{UploadPart, UploadPartEnd, UploadPartRequest},
 };
 use serde::de::DeserializeOwned;
@@ -134,7 +134,7 @@ async fn take_import(call: Call) -> Result<OkResponse<UploadProgress>, Failure> 
         part_bytes: ByteSize(call.body.len() as u64),
         file_bytes: file_bytes(&call)?,
     };
-    let (_empty, stream) = call.service("backup").upgrade::<UploadImportPart>(request).await?;
+    let (_empty, stream) = call.service(ORCHESTRATOR).upgrade::<UploadImportPart>(request).await?;
     send::<ImportPartEnd>(&call, stream).await?.map(OkResponse).map_err(|error| error.to_failure())
 }
 

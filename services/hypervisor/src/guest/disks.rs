@@ -254,7 +254,10 @@ pub(crate) async fn delete_one(client: &Client, key: &str, only_check: bool) -> 
         return Ok(false);
     };
     let storage = client.service("storage").deadline(VOLUME_DEADLINE);
-    match storage.call::<DeleteVolume>(DeleteVolumeRequest { pool, volume, if_exists: false, only_check }).await {
+    match storage
+        .call::<DeleteVolume>(DeleteVolumeRequest { pool, volume, if_exists: false, only_check, if_uploaded_for: None })
+        .await
+    {
         Ok(_) => Ok(true),
         // The volume is gone, or its pool was deleted together with its volumes.
         Err(failure) if failure.code == Code::NotFound => Ok(false),

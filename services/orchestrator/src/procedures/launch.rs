@@ -130,7 +130,7 @@ impl Fetch {
     }
 }
 
-/// Creates a system, with the image that an earlier step has fetched.
+/// Creates a system, with the image or the spec from an earlier step.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct NewSystem {
     pub(super) uid: Uid,
@@ -155,6 +155,7 @@ impl NewSystem {
         if let Some(image) = request.spec.pointer_mut(IMAGE).filter(|_| fetched.is_string()) {
             *image = fetched;
         }
+        request.spec = Some(calls.run.output("spec")).filter(Value::is_object).unwrap_or(request.spec);
         let version = match calls.acp.service("cluster")?.of_controller().call::<Create>(request).await {
             Ok(written) => written.index,
             // An earlier attempt may have created it.
@@ -192,6 +193,9 @@ pub(crate) struct FirstStart {
 }
 
 impl FirstStart {
+    pub(super) const fn of(system: Uid) -> Self {
+        Self { system, is_placed: false, timeout_ms: None }
+    }
     pub(crate) async fn run(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         let System { name, spec, status, .. } = calls.system(self.system).await?;
         // An earlier attempt may have run the program of a container to its end.

@@ -172,7 +172,13 @@ impl Rebuild {
         if system.status.as_ref().map(|status| status.since_ms) == self.stopped_ms {
             let [pool, volume] =
                 ["pool", "volume"].map(|field| to_name(self.new_disk()[field].as_str().unwrap_or_default()));
-            let request = DeleteVolumeRequest { pool: pool?, volume: volume?, if_exists: true, only_check: false };
+            let request = DeleteVolumeRequest {
+                pool: pool?,
+                volume: volume?,
+                if_exists: true,
+                only_check: false,
+                if_uploaded_for: None,
+            };
             system.home.call::<DeleteVolume>(STORAGE, request).await?;
         }
         Ok(())

@@ -9,7 +9,7 @@ use acp_io_sparse_transfer::{TransferError, pass};
 use acp_wire_api::{
     jobs::StartedJob,
     storage::{WriteVolumeEnd, WriteVolumeRequest},
-    worker::{ImportRequest, Open, OpenRequest},
+    worker::ImportRequest,
 };
 use acp_wire_model::{Kind, job::JobError, system::VolumeOwner};
 use serde_json::Value;
@@ -86,12 +86,7 @@ async fn is_copied(api: &Api, request: &WriteVolumeRequest) -> Result<bool, Fail
     if api.fresh_pool(&request.pool).await?.volume(&request.volume).is_none() {
         return Ok(false);
     }
-    let file = volume_file(&request.volume);
-    let order = OpenRequest { file, is_incoming: false, created_for: Some(copied_by(job)), owner: None };
-    match api.worker(&request.pool).call_fds::<Open>(order, Vec::new()).await {
-        Err(failure) if failure.code == Code::AlreadyExists => Ok(false),
-        opened => opened.map(|_files| true),
-    }
+    crate::volumes::has_owner(api, &request.pool, &request.volume, copied_by(job)).await
 }
 
 async fn take(api: &Api, request: &WriteVolumeRequest, stream: &mut UpgradedStream) -> Result<(), Failure> {

@@ -98,8 +98,13 @@ impl Node {
     }
 
     pub(crate) async fn delete_volume(&self, volume: &str, if_exists: bool) -> Result<(), Failure> {
-        let request =
-            api::DeleteVolumeRequest { pool: name("default"), volume: name(volume), if_exists, only_check: false };
+        let request = api::DeleteVolumeRequest {
+            pool: name("default"),
+            volume: name(volume),
+            if_exists,
+            only_check: false,
+            if_uploaded_for: None,
+        };
         self.client().call::<api::DeleteVolume>(request).await.map(drop)
     }
 

@@ -19,6 +19,7 @@ struct Recorder {
     /// Call that only ends if the job is cancelled.
     blocks: Mutex<&'static str>,
     has_lost_rights: Mutex<bool>,
+    lacks_quorum: Mutex<bool>,
 }
 
 impl Recorder {
@@ -51,6 +52,10 @@ impl Executor for Recorder {
 
     fn lost_rights(&self, _access: JobAccess) -> impl Future<Output = Option<Failure>> + Send {
         std::future::ready(self.has_lost_rights.lock().then(|| Failure::new(Code::PermissionDenied, "revoked")))
+    }
+
+    fn lacks_quorum(&self) -> impl Future<Output = bool> + Send {
+        std::future::ready(*self.lacks_quorum.lock())
     }
 
     fn release(&self, _job: Uid) -> impl Future<Output = ()> + Send {
@@ -108,6 +113,19 @@ async fn a_temporary_error_repeats_the_step_and_another_one_undoes_all() {
     assert_eq!(recorder.calls(), "+a +a +b -b -a release");
     let states: Vec<_> = job.steps.iter().map(|step| step.state).collect();
     assert_eq!((job.state, states), (JobState::Failed, vec![StepState::Undone, StepState::Failed, StepState::Pending]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_waits_longer_than_its_retries_only_without_a_quorum() {
+    for (lacks_quorum, end) in [(true, JobState::Succeeded), (false, JobState::Failed)] {
+        let (directory, recorder) = setup(&[("+a", Code::Unavailable); 700], "");
+        *recorder.lacks_quorum.lock() = lacks_quorum;
+        let daemon = Daemon::start(directory.path(), &recorder);
+        let mut changes = daemon.jobs.watch(ID).expect("the job exists");
+        let ended =
+            tokio::time::timeout(Duration::from_secs(7_200), changes.wait_for(|job| job.state.is_final())).await;
+        assert_eq!(ended.expect("it ends in time").expect("the job exists").state, end);
+    }
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The program of the unit `import@`, which reads an uploaded file for the backup service.
+//! The program of the unit `import@`, which reads an uploaded file for the orchestrator.
 //!
 //! The unit has a user of its own, and no access to the cluster. It reads a [`ReaderOrder`] from standard input, and writes
 //! [`ReaderMessage`]s to standard output.

@@ -1,11 +1,13 @@
 //! Import of virtual machines from other platforms.
 
+use acp_base::Uid;
 use acp_base::{ByteSize, Name};
 use acp_wire_model::{
     job::JobError,
     system::{Clock, Firmware},
 };
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use zlink::introspect::Type;
 
 /// See [`UploadImportPart`](super::UploadImportPart).
@@ -59,6 +61,23 @@ pub struct ImportMachineRequest {
     /// Whether to start the system after the import.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub start: bool,
+}
+
+/// See [`ImportConverted`](super::ImportConverted).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ImportConvertedRequest {
+    /// ID of the new system, which the caller chooses.
+    pub uid: Uid,
+    /// Name of the imported file, like `box.ova`.
+    pub file_name: String,
+    /// The description of the machine, as `acp_core_import::reader::Survey`.
+    pub survey: Value,
+    /// Differences from the description.
+    pub options: ImportOptions,
+    /// The result of the conversion, as `acp_core_import::reader::Conversion`. A plan does not need it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversion: Option<Value>,
 }
 
 /// Differences between a new system and the description of the imported machine.

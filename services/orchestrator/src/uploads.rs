@@ -3,6 +3,8 @@
 //! **Invariants**: a part is on disk when it is confirmed, and never changes afterwards. An upload leaves [`RESERVE`] free, because
 //! the cluster log is usually on the same file system.
 
+use acp_io_daemon::Context;
+use std::sync::Arc;
 use std::{
     fs::{self, File, Permissions},
     io::{self, Read as _},
@@ -17,7 +19,7 @@ use acp_io_daemon::Pace;
 use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Empty,
-    backup::import::{ImportMachineRequest, ImportPartEnd, ImportPartRequest, UploadProgress},
+    orchestrator::import::{ImportMachineRequest, ImportPartEnd, ImportPartRequest, UploadProgress},
 };
 use rustix::fs::{Mode, OFlags};
 use tokio::{
@@ -25,10 +27,8 @@ use tokio::{
     time::timeout,
 };
 
-use crate::api::Api;
-
 /// Directory of the uploads, in the state directory.
-pub(crate) const DIRECTORY: &str = "uploads";
+const DIRECTORY: &str = "uploads";
 
 /// Maximum size of a part, and the length of the beginning from which the description is read.
 const PART_BYTES_MAX: u64 = 1 << 20;
@@ -49,8 +49,33 @@ const PERIOD: Duration = Duration::from_secs(3600);
 /// Space that uploads and conversions leave free.
 const RESERVE: ByteSize = ByteSize::mib(1024);
 
-fn directory(api: &Api) -> PathBuf {
-    api.context.paths.state.join(DIRECTORY)
+/// The uploads of this node, and the units that read them.
+#[derive(Clone, Debug)]
+pub(crate) struct Uploads {
+    pub(crate) context: Context,
+    /// Held while the unit `import@plan` reads a description.
+    pub(crate) surveying: Arc<tokio::sync::Mutex<()>>,
+    /// Held while the unit `import@convert` converts disks.
+    pub(crate) converting: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a part is compared and stored.
+    storing: Arc<acp_base::Mutex<()>>,
+}
+
+impl Uploads {
+    /// Creates the directory if it is missing.
+    pub(crate) fn open(context: &Context) -> Result<Self, Failure> {
+        let uploads = Self {
+            context: context.clone(),
+            surveying: Arc::default(),
+            converting: Arc::default(),
+            storing: Arc::default(),
+        };
+        fs::create_dir_all(directory(&uploads)).map(|()| uploads).map_err(failed)
+    }
+}
+
+fn directory(uploads: &Uploads) -> PathBuf {
+    uploads.context.paths.state.join(DIRECTORY)
 }
 
 fn failed(error: impl Into<io::Error>) -> Failure {
@@ -58,7 +83,7 @@ fn failed(error: impl Into<io::Error>) -> Failure {
 }
 
 /// Fails unless this many bytes can be written to a directory.
-pub(super) fn ensure_room(directory: &Path, bytes: u64) -> Result<(), Failure> {
+pub(crate) fn ensure_room(directory: &Path, bytes: u64) -> Result<(), Failure> {
     let found = rustix::fs::statvfs(directory).map_err(failed)?;
     let (free, needed) = (found.f_bavail.saturating_mul(found.f_frsize), bytes.saturating_add(RESERVE.0));
     if free >= needed {
@@ -79,7 +104,7 @@ type Exchange = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Receives a part, and sends the result.
 pub(crate) fn receive(
-    api: Api,
+    uploads: Uploads,
     request: ImportPartRequest,
 ) -> Result<(Empty, impl FnOnce(UpgradedStream) -> Exchange + Send + use<>), Failure> {
     let (length, end) = (request.part_bytes.0, request.offset.saturating_add(request.part_bytes.0));
@@ -91,7 +116,7 @@ pub(crate) fn receive(
         if (&mut stream).take(length).read_to_end(&mut part).await? as u64 != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let stored = tokio::task::spawn_blocking(move || store(&api, &request, &part)).await?;
+        let stored = tokio::task::spawn_blocking(move || store(&uploads, &request, &part)).await?;
         let end: ImportPartEnd = stored.map_err(|failure| (&failure).into());
         stream.write_all(&serde_json::to_vec(&end)?).await?;
         stream.flush().await
@@ -106,9 +131,9 @@ pub(crate) fn receive(
     Ok((Empty {}, rest))
 }
 
-fn store(api: &Api, request: &ImportPartRequest, part: &[u8]) -> Result<UploadProgress, Failure> {
-    let _turn = api.shared.storing_parts.lock();
-    let (directory, ImportPartRequest { upload, offset, .. }) = (directory(api), request);
+fn store(uploads: &Uploads, request: &ImportPartRequest, part: &[u8]) -> Result<UploadProgress, Failure> {
+    let _turn = uploads.storing.lock();
+    let (directory, ImportPartRequest { upload, offset, .. }) = (directory(uploads), request);
     let path = directory.join(upload.as_str());
     let received = path.metadata().map_or(0, |found| found.len());
     let conflict = |reason: String| Failure::new(Code::Conflict, format!("upload {upload}: {reason}"));
@@ -138,16 +163,16 @@ fn store(api: &Api, request: &ImportPartRequest, part: &[u8]) -> Result<UploadPr
 }
 
 /// Deletes an upload, if it exists. A job that has opened it continues.
-pub(crate) fn remove(api: &Api, upload: &Name) -> Result<Empty, Failure> {
-    acp_io_state_file::remove(&directory(api).join(upload.as_str())).map(|_removed| Empty {}).map_err(failed)
+pub(crate) fn remove(uploads: &Uploads, upload: &Name) -> Result<Empty, Failure> {
+    acp_io_state_file::remove(&directory(uploads).join(upload.as_str())).map(|_removed| Empty {}).map_err(failed)
 }
 
 /// Deletes idle uploads, until the daemon shuts down.
-pub(crate) async fn expire(api: Api) {
-    let mut rounds = api.context.reconciler("idle uploads", Pace::every(PERIOD).retry(PERIOD, PERIOD));
+pub(crate) async fn expire(uploads: Uploads) {
+    let mut rounds = uploads.context.reconciler("idle uploads", Pace::every(PERIOD).retry(PERIOD, PERIOD));
     while rounds.due().await {
         let sweep = || {
-            for entry in fs::read_dir(directory(&api))? {
+            for entry in fs::read_dir(directory(&uploads))? {
                 let entry = entry?;
                 if entry.metadata()?.modified()?.elapsed().is_ok_and(|idle| idle > IDLE_MAX) {
                     acp_io_state_file::remove(&entry.path())?;
@@ -161,16 +186,16 @@ pub(crate) async fn expire(api: Api) {
 
 /// An upload that is open for reading.
 #[derive(Debug)]
-pub(super) struct Upload {
+pub(crate) struct Upload {
     file: File,
     received_bytes: u64,
     file_bytes: u64,
-    pub(super) directory: PathBuf,
+    pub(crate) directory: PathBuf,
 }
 
 impl Upload {
-    pub(super) fn open(api: &Api, request: &ImportMachineRequest) -> Result<Self, Failure> {
-        let (ImportMachineRequest { upload, file_name, .. }, directory) = (request, directory(api));
+    pub(crate) fn open(uploads: &Uploads, request: &ImportMachineRequest) -> Result<Self, Failure> {
+        let (ImportMachineRequest { upload, file_name, .. }, directory) = (request, directory(uploads));
         if !(1..=NAME_BYTES_MAX).contains(&file_name.len()) || file_name.contains(char::is_control) {
             return Err(Failure::invalid("file_name: give the name of the file, like box.ova"));
         }
@@ -186,18 +211,18 @@ impl Upload {
         Ok(Self { file, received_bytes, file_bytes, directory })
     }
 
-    pub(super) const fn is_complete(&self) -> bool {
+    pub(crate) const fn is_complete(&self) -> bool {
         self.received_bytes == self.file_bytes
     }
 
-    pub(super) fn ensure_complete(&self) -> Result<(), Failure> {
+    pub(crate) fn ensure_complete(&self) -> Result<(), Failure> {
         let (received, all) = (self.received_bytes, self.file_bytes);
         let text = format!("only {received} of {all} bytes have arrived; send the other parts first");
         if self.is_complete() { Ok(()) } else { Err(Failure::precondition(text)) }
     }
 
     /// Returns the file. If it is not complete, returns a copy of its beginning that has the full length.
-    pub(super) fn for_reader(&self) -> Result<File, Failure> {
+    pub(crate) fn for_reader(&self) -> Result<File, Failure> {
         if self.is_complete() {
             return self.file.try_clone().map_err(failed);
         }
@@ -207,7 +232,7 @@ impl Upload {
     }
 
     /// Creates a file without a name, which the reader can open again.
-    pub(super) fn new_file(&self) -> Result<File, Failure> {
+    pub(crate) fn new_file(&self) -> Result<File, Failure> {
         let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
         let file = File::from(rustix::fs::open(&self.directory, flags, Mode::empty()).map_err(failed)?);
         file.set_permissions(Permissions::from_mode(0o666)).map(|()| file).map_err(failed)

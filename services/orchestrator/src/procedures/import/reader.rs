@@ -7,15 +7,14 @@ use acp_core_import::reader::{Conversion, GuestOrder, ReaderMessage, ReaderOrder
 use acp_io_daemon::Context;
 use acp_io_jobs::JobHandle;
 use acp_io_rpc::{Unit, socket_pair};
-use acp_wire_api::{backup::import::ImportMachineRequest, framework::SpawnUnitRequest};
+use acp_wire_api::{framework::SpawnUnitRequest, orchestrator::import::ImportMachineRequest};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     sync::{Mutex, OwnedMutexGuard},
     time::{interval, timeout},
 };
 
-use super::uploads::{Upload, ensure_room};
-use crate::api::Api;
+use crate::uploads::{Upload, Uploads, ensure_room};
 
 /// Instances of the unit. A plan does not wait for a conversion.
 const PLAN: &str = "plan";
@@ -32,9 +31,13 @@ const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 const ROOM_PERIOD: Duration = Duration::from_millis(250);
 
 /// Reads the description, and the headers of the disks if the upload is complete.
-pub(super) async fn survey(api: &Api, request: &ImportMachineRequest, upload: &Upload) -> Result<Survey, Failure> {
+pub(super) async fn survey(
+    uploads: &Uploads,
+    request: &ImportMachineRequest,
+    upload: &Upload,
+) -> Result<Survey, Failure> {
     let surveyed = async {
-        let reader = Reader::take(api, PLAN, &api.shared.surveying).await;
+        let reader = Reader::take(uploads, PLAN, &uploads.surveying).await;
         reader.run(&order(request, upload, None), upload, &[], |_step| {}).await
     };
     match timeout(SURVEY_LIMIT, surveyed).await {
@@ -45,7 +48,7 @@ pub(super) async fn survey(api: &Api, request: &ImportMachineRequest, upload: &U
 
 /// Converts `count` disks. Returns their qcow2 files.
 pub(super) async fn convert(
-    api: &Api,
+    uploads: &Uploads,
     job: &JobHandle,
     request: &ImportMachineRequest,
     upload: &Upload,
@@ -55,7 +58,7 @@ pub(super) async fn convert(
     let files = (0..count).map(|_index| upload.new_file()).collect::<Result<Vec<_>, _>>()?;
     let converted = async {
         job.step("waiting for another import", None);
-        let reader = Reader::take(api, CONVERT, &api.shared.converting).await;
+        let reader = Reader::take(uploads, CONVERT, &uploads.converting).await;
         reader.run(&order(request, upload, Some(guest)), upload, &files, |step| job.step(step, None)).await
     };
     match timeout(CONVERT_LIMIT, converted).await {
@@ -65,8 +68,8 @@ pub(super) async fn convert(
 }
 
 /// Stops a conversion that an earlier process of this service has started. Nobody checks the free space for it any more.
-pub(super) async fn stop_conversion(api: &Api) {
-    drop(Reader::take(api, CONVERT, &api.shared.converting).await);
+pub(crate) async fn stop_conversion(uploads: Uploads) {
+    drop(Reader::take(&uploads, CONVERT, &uploads.converting).await);
 }
 
 fn order(request: &ImportMachineRequest, upload: &Upload, convert: Option<GuestOrder>) -> ReaderOrder {
@@ -94,8 +97,8 @@ struct Reader {
 }
 
 impl Reader {
-    async fn take(api: &Api, instance: &'static str, turns: &Arc<Mutex<()>>) -> Self {
-        Self { context: api.context.clone(), instance, turn: Some(Arc::clone(turns).lock_owned().await) }
+    async fn take(uploads: &Uploads, instance: &'static str, turns: &Arc<Mutex<()>>) -> Self {
+        Self { context: uploads.context.clone(), instance, turn: Some(Arc::clone(turns).lock_owned().await) }
     }
 
     fn unit(&self) -> Unit {
