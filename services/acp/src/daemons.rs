@@ -20,6 +20,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-framework", acp_framework::main),
     ("acp-hub", acp_hub::main),
     ("acp-hypervisor", acp_hypervisor::main),
+    ("acp-import", acp_io_import::main),
     ("acp-ingress", acp_ingress::main),
     ("acp-monitor", acp_monitor::main),
     ("acp-network", acp_network::main),

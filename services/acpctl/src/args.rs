@@ -277,14 +277,6 @@ pub enum Command {
     /// Commands that are declared with the methods that they call.
     #[command(skip)]
     Method(MethodCalls),
-    /// Read an uploaded virtual machine for the backup service
-    #[command(hide = true)]
-    ReadUpload {
-        /// The uploaded file
-        file: PathBuf,
-        /// One file for each converted disk
-        disks: Vec<PathBuf>,
-    },
     /// Write a manual page for each command to a directory
     #[command(hide = true)]
     Manual {

@@ -106,7 +106,6 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Why(systems) => in_turn(session, Kind::System, &systems.names, why::run).await,
         Command::WhatIf { change } => why::what_if(session, change.join(" ")).await,
         Command::Completion { shell } => complete(session, shell),
-        Command::ReadUpload { file, disks } => import::unit::run(&file, &disks).await,
         Command::Manual { directory } => manual(&directory),
     }
 }

@@ -1,17 +1,9 @@
 //! `acpctl system import`: creates a system from a virtual machine of another platform.
 //!
 //! The files are read and converted here, with the rights of the caller. The node only receives qcow2 files, which it
-//! checks like any upload. For files that are uploaded by REST, the orchestrator runs the same code in a unit (`unit.rs`).
+//! checks like any upload. For files that are uploaded by REST, the orchestrator runs the same code in a unit.
 //!
 //! **Invariant**: nothing in the cluster changes until all disks are verified and converted. All changes belong to one job.
-
-mod convert;
-mod files;
-mod guest;
-mod reading;
-mod source;
-pub(super) mod unit;
-mod vzdump;
 
 use std::fs::File;
 
@@ -34,22 +26,18 @@ use acp_wire_model::{job::JobState, system::Clock};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::{
-    files::{Location, Part, Scratch},
-    reading::OpenMachine,
-    source::Source,
-};
 use super::procedure;
 use crate::{args::ImportArgs, output::to_value, progress::Progress, session::Session};
+use acp_io_import::{OpenMachine, Scratch};
 
 pub(super) async fn run(session: &mut Session, args: ImportArgs) -> Result<u8, Failure> {
     import(session, &args).await.map_err(|failure| failure.context(format!("cannot import {}", args.file.display())))
 }
 
 async fn import(session: &mut Session, args: &ImportArgs) -> Result<u8, Failure> {
-    let (scratch, acp) = (Scratch::open(&args.scratch)?, session.acp().clone());
-    let source = Source::open(Part::open(&args.file)?, Location::next_to(&args.file), &scratch)?;
-    let machine = OpenMachine::survey(source, &args.disks, &scratch).await?;
+    // Each one clears its line of progress when it is dropped.
+    let (scratch, acp) = (|| Scratch::open(&args.scratch, Box::new(Progress::new())), session.acp().clone());
+    let machine = OpenMachine::open(&args.file, &args.disks, &scratch()?).await?;
     let mut request = ImportConvertedRequest {
         uid: Uid::from(uuid::Uuid::now_v7()),
         file_name: args.file.file_name().unwrap_or_default().to_string_lossy().into_owned(),
@@ -72,9 +60,12 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<u8, Failure>
     let here = acp.on(None).call::<GetNode>("hypervisor", Empty {}).await;
     let has_kvm = here.is_ok_and(|node| node.status.accelerator == "kvm");
     let guest = GuestOrder { macs: macs_for_guest(&mut plan, &request.options, request.uid), has_kvm };
+    let scratch = scratch()?;
     let files =
         plan.disks.iter().filter(|disk| !disk.is_empty).map(|_disk| scratch.file()).collect::<Result<Vec<_>, _>>()?;
     request.conversion = Some(to_value(&machine.convert(&files, &guest, &scratch, |_step| {}).await?)?);
+
+    drop(scratch);
 
     let (name, uid) = (&plan.name, request.uid);
     let started = session.patiently(&acp).call::<ImportConverted>(ORCHESTRATOR, request).await?;
@@ -144,5 +135,15 @@ async fn interruption() -> Failure {
             Failure::unavailable("the command was interrupted")
         }
         _ => Failure::internal("cannot install the signal handlers"),
+    }
+}
+
+impl acp_io_import::Progress for Progress {
+    fn say(&self, text: &str) {
+        Self::say(self, text);
+    }
+
+    fn count(&self, step: &str, done: u64, total: u64) {
+        Self::count(self, step, done, total);
     }
 }

@@ -11,8 +11,7 @@ use acp_io_command::{Command, ProcessError};
 use acp_wire_model::system::Firmware;
 use serde_json::{Value, json};
 
-use super::files::{Location, Part, Scratch, invalid, unreadable};
-use crate::progress::Progress;
+use crate::files::{Location, Part, Scratch, invalid, unreadable};
 
 /// Time limit for `qemu-img`. It is generous because the user can interrupt it.
 const TIME_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -22,22 +21,22 @@ const LEAKS: i32 = 3;
 
 /// A disk file whose header has been checked.
 #[derive(Debug)]
-pub(super) struct Image {
+pub(crate) struct Image {
     /// QEMU's driver for the format.
     driver: &'static str,
     /// The file. For a disk with extents, a descriptor is written instead.
     part: Part,
     extents: Vec<(VmdkExtent, Part)>,
-    pub(super) size_bytes: u64,
+    pub(crate) size_bytes: u64,
 }
 
 impl Image {
-    pub(super) fn raw(part: Part) -> Self {
+    pub(crate) fn raw(part: Part) -> Self {
         Self { driver: "raw", size_bytes: part.length, part, extents: Vec::new() }
     }
 
     /// Recognises and checks a disk file. `location` has the files of its extents.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         part: Part,
         is_raw: bool,
         location: &Location,
@@ -74,7 +73,7 @@ impl Image {
     }
 
     /// Lists the names of its files.
-    pub(super) fn files(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.part.name.as_str()).chain(self.extents.iter().map(|(_extent, part)| part.name.as_str()))
     }
 
@@ -113,7 +112,7 @@ impl Image {
     }
 
     /// Detects the firmware that the disk needs.
-    pub(super) async fn firmware(&self, scratch: &Scratch) -> Result<Firmware, Failure> {
+    pub(crate) async fn firmware(&self, scratch: &Scratch) -> Result<Firmware, Failure> {
         let (mut command, node) = self.command(scratch)?;
         let (file, size) = (scratch.file()?, self.size_bytes.min(TABLE_BYTES as u64));
         let target = inherit(&mut command, &file)?;
@@ -163,8 +162,8 @@ impl Image {
     }
 
     /// Checks the structure of the disk file, and converts it into `file`.
-    pub(super) async fn convert(&self, id: &str, file: &File, scratch: &Scratch) -> Result<(), Failure> {
-        let progress = Progress::new();
+    pub(crate) async fn convert(&self, id: &str, file: &File, scratch: &Scratch) -> Result<(), Failure> {
+        let progress = &scratch.progress;
         // `convert` reads zeros where a truncated file of these formats ends.
         if matches!(self.driver, "qcow2" | "vmdk") {
             progress.say(&format!("checking disk {id}"));

@@ -17,8 +17,6 @@ use acp_core_import::{DESCRIPTION_BYTES_MAX, ImportError, base_name, has_extensi
 use acp_core_storage::{HEAD_BYTES, unpacker};
 use rustix::fs::{Mode, OFlags, SeekFrom as Position};
 
-use crate::progress::Progress;
-
 /// Amount of data that is read at once.
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -28,34 +26,41 @@ const ENTRIES_MAX: usize = 16_384;
 /// Extensions of compressed files.
 const COMPRESSED: [&str; 5] = ["gz", "zst", "xz", "bz2", "lzo"];
 
-pub(super) fn invalid(error: ImportError) -> Failure {
+pub(crate) fn invalid(error: ImportError) -> Failure {
     Failure::invalid(error.to_string())
 }
 
-/// Directory for temporary files.
+/// The directory for temporary files, and the display of the work on them.
 #[derive(Debug)]
-pub(super) struct Scratch(PathBuf);
+pub struct Scratch {
+    directory: PathBuf,
+    pub(crate) progress: Box<dyn crate::Progress>,
+}
 
 impl Scratch {
-    pub(super) fn open(directory: &Path) -> Result<Self, Failure> {
-        let scratch = Self(directory.to_owned());
+    /// Checks that files can be created in the directory.
+    pub fn open(directory: &Path, progress: Box<dyn crate::Progress>) -> Result<Self, Failure> {
+        let scratch = Self { directory: directory.to_owned(), progress };
         scratch.file().map(|_file| scratch)
     }
 
-    pub(super) fn file(&self) -> Result<File, Failure> {
-        tempfile::tempfile_in(&self.0).map_err(|error| self.failure(&error))
+    /// Creates a file without a name.
+    pub fn file(&self) -> Result<File, Failure> {
+        tempfile::tempfile_in(&self.directory).map_err(|error| self.failure(&error))
     }
 
     /// Creates a private directory with an absolute path, for sockets.
-    pub(super) fn directory(&self) -> Result<tempfile::TempDir, Failure> {
+    pub(crate) fn directory(&self) -> Result<tempfile::TempDir, Failure> {
         let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-        let made =
-            self.0.canonicalize().and_then(|path| tempfile::Builder::new().permissions(private).tempdir_in(path));
+        let made = self
+            .directory
+            .canonicalize()
+            .and_then(|path| tempfile::Builder::new().permissions(private).tempdir_in(path));
         made.map_err(|error| self.failure(&error))
     }
 
-    pub(super) fn failure(&self, error: &dyn std::fmt::Display) -> Failure {
-        let directory = self.0.display();
+    pub(crate) fn failure(&self, error: &dyn std::fmt::Display) -> Failure {
+        let directory = self.directory.display();
         Failure::precondition(format!(
             "cannot write a temporary file in {directory}: {error}; choose another directory with --scratch"
         ))
@@ -63,7 +68,7 @@ impl Scratch {
 
     /// Copies a stream to a temporary file, with holes for zeros.
     fn store(&self, name: &str, mut from: impl Read) -> Result<Part, Failure> {
-        let (file, progress) = (self.file()?, Progress::new());
+        let (file, progress) = (self.file()?, &self.progress);
         let (mut buffer, zeros, mut length) = (vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES], 0);
         loop {
             let count = from.read(&mut buffer).map_err(|error| unreadable(name, &error))?;
@@ -80,7 +85,7 @@ impl Scratch {
     }
 
     /// Returns these parts as one file of its own. They are only copied if necessary.
-    pub(super) fn join(&self, name: &str, parts: &[Part]) -> Result<Part, Failure> {
+    pub(crate) fn join(&self, name: &str, parts: &[Part]) -> Result<Part, Failure> {
         match parts {
             [part] if !part.is_in_archive => Ok(part.clone()),
             _ => self.store(name, Concatenation(parts.iter().rev().cloned().collect())),
@@ -88,34 +93,34 @@ impl Scratch {
     }
 
     /// Decompresses a file. The result has its name without the extension for the compression.
-    pub(super) fn decompress(&self, program: &'static str, part: &Part) -> Result<Part, Failure> {
+    pub(crate) fn decompress(&self, program: &'static str, part: &Part) -> Result<Part, Failure> {
         let mut stream = Decompressor::start(program, &self.join(&part.name, std::slice::from_ref(part))?)?;
         let stem = part.name.rsplit_once('.').filter(|_| has_extension(&part.name, &COMPRESSED));
         self.store(stem.map_or(&part.name, |(stem, _extension)| stem), &mut stream)
     }
 }
 
-pub(super) fn unreadable(name: &str, error: &io::Error) -> Failure {
+pub(crate) fn unreadable(name: &str, error: &io::Error) -> Failure {
     Failure::invalid(format!("cannot read {name}: {error}"))
 }
 
 /// A file, or an entry of an archive. Reading it as a stream consumes it from the front.
 #[derive(Clone, Debug)]
-pub(super) struct Part {
-    pub(super) name: String,
-    pub(super) file: Arc<File>,
-    pub(super) offset: u64,
-    pub(super) length: u64,
-    pub(super) is_in_archive: bool,
+pub(crate) struct Part {
+    pub(crate) name: String,
+    pub(crate) file: Arc<File>,
+    pub(crate) offset: u64,
+    pub(crate) length: u64,
+    pub(crate) is_in_archive: bool,
 }
 
 impl Part {
-    pub(super) fn whole(name: &str, file: File, length: u64) -> Self {
+    pub(crate) fn whole(name: &str, file: File, length: u64) -> Self {
         Self { name: name.to_owned(), file: Arc::new(file), offset: 0, length, is_in_archive: false }
     }
 
     /// Opens a file or a block device that the user has named.
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
         Self::open_with(path, OFlags::empty())
     }
 
@@ -139,17 +144,17 @@ impl Part {
         Ok(bytes)
     }
 
-    pub(super) fn head(&self) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn head(&self) -> Result<Vec<u8>, Failure> {
         self.bytes(0, HEAD_BYTES as u64)
     }
 
     /// Returns the last sector.
-    pub(super) fn tail(&self) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn tail(&self) -> Result<Vec<u8>, Failure> {
         self.bytes(self.length.saturating_sub(512), 512)
     }
 
     /// Returns the content of a description or a manifest.
-    pub(super) fn text(&self) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn text(&self) -> Result<Vec<u8>, Failure> {
         if self.length > DESCRIPTION_BYTES_MAX {
             return Err(invalid(ImportError::UnknownDescription));
         }
@@ -158,7 +163,7 @@ impl Part {
 
     /// Returns the program that decompresses it, if it is compressed. A raw disk may begin with any bytes, so for such a
     /// file only the name counts.
-    pub(super) fn compression(&self, is_raw: bool) -> Result<Option<&'static str>, Failure> {
+    pub(crate) fn compression(&self, is_raw: bool) -> Result<Option<&'static str>, Failure> {
         if has_extension(&self.name, &["raw"]) || (is_raw && !has_extension(&self.name, &COMPRESSED)) {
             return Ok(None);
         }
@@ -189,13 +194,13 @@ impl Read for Concatenation {
 
 /// Output of a program that decompresses a file. The stream only ends without an error if the program has succeeded.
 #[derive(Debug)]
-pub(super) struct Decompressor {
+pub(crate) struct Decompressor {
     program: &'static str,
     child: Child,
 }
 
 impl Decompressor {
-    pub(super) fn start(program: &'static str, whole: &Part) -> Result<Self, Failure> {
+    pub(crate) fn start(program: &'static str, whole: &Part) -> Result<Self, Failure> {
         let input = whole.file.try_clone().map_err(|error| unreadable(&whole.name, &error))?;
         rustix::fs::seek(&input, Position::Start(0)).map_err(|error| unreadable(&whole.name, &error.into()))?;
         let child = Command::new(program).arg("-dc").stdin(input).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
@@ -229,18 +234,18 @@ impl Drop for Decompressor {
 
 /// Place in which the files that a description refers to are looked up.
 #[derive(Clone, Debug)]
-pub(super) enum Location {
+pub(crate) enum Location {
     Directory(PathBuf),
     Archive(Vec<Part>),
 }
 
 impl Location {
-    pub(super) fn next_to(path: &Path) -> Self {
+    pub(crate) fn next_to(path: &Path) -> Self {
         Self::Directory(path.parent().unwrap_or(path).to_owned())
     }
 
     /// Lists the regular files of a tar archive without unpacking them.
-    pub(super) fn list_archive(whole: &Part) -> Result<Vec<Part>, Failure> {
+    pub(crate) fn list_archive(whole: &Part) -> Result<Vec<Part>, Failure> {
         let damaged =
             |error: io::Error| invalid(ImportError::Damaged(format!("its tar archive is not valid ({error})")));
         let mut file = &*whole.file;
@@ -273,7 +278,7 @@ impl Location {
 
     /// Opens the file that an untrusted path refers to. Only its last component is used in a directory, and links and
     /// devices are not accepted there.
-    pub(super) fn find(&self, path: &str) -> Result<Option<Part>, Failure> {
+    pub(crate) fn find(&self, path: &str) -> Result<Option<Part>, Failure> {
         let name = base_name(path);
         match self {
             Self::Directory(directory) => {

@@ -21,11 +21,10 @@ use acp_core_import::{
 use acp_io_rpc::until;
 use tokio::time::Instant;
 
-use super::files::Scratch;
-use crate::progress::Progress;
+use crate::files::Scratch;
 
 /// Name of this step for users.
-pub(super) const STEP: &str = "reading the network configuration of the guest";
+pub(crate) const STEP: &str = "reading the network configuration of the guest";
 
 /// Time limit for `guestfish`, in seconds. The first start builds the appliance of libguestfs.
 const LIMIT_S: &str = "900";
@@ -41,13 +40,13 @@ const FILES_MAX: usize = 64;
 /// Interfaces that keep their names, or the reason why none does.
 type Outcome = Result<BTreeMap<usize, GuestInterface>, String>;
 
-pub(super) fn has_guestfish() -> bool {
+pub(crate) fn has_guestfish() -> bool {
     std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join("guestfish").is_file()))
 }
 
 /// Writes the udev rule to the guest on these qcow2 files.
-pub(super) async fn keep_names(files: &[File], order: &GuestOrder, scratch: &Scratch) -> Result<Outcome, Failure> {
-    let (progress, directory, mut messages) = (Progress::new(), scratch.directory()?, scratch.file()?);
+pub(crate) async fn keep_names(files: &[File], order: &GuestOrder, scratch: &Scratch) -> Result<Outcome, Failure> {
+    let (progress, directory, mut messages) = (&scratch.progress, scratch.directory()?, scratch.file()?);
     progress.say(STEP);
     let work = async {
         let (mut servers, mut commands) = (Vec::new(), "set-backend direct\n".to_owned());

@@ -12,22 +12,21 @@ use acp_core_import::{
     vma::{self, Archive},
 };
 
-use super::{
+use crate::{
     convert::Image,
     files::{Part, Scratch, invalid, unreadable},
 };
-use crate::progress::Progress;
 
 const NAME: &str = "the backup";
 
 /// A backup whose header has been read.
-pub(super) struct Backup {
-    pub(super) archive: Archive,
+pub(crate) struct Backup {
+    pub(crate) archive: Archive,
     stream: BufReader<Box<dyn Read>>,
 }
 
 impl Backup {
-    pub(super) fn open(stream: Box<dyn Read>) -> Result<Self, Failure> {
+    pub(crate) fn open(stream: Box<dyn Read>) -> Result<Self, Failure> {
         let mut stream = BufReader::with_capacity(1 << 20, stream);
         let mut header = vec![0; vma::FIXED_BYTES];
         fill(&mut stream, &mut header)?;
@@ -37,20 +36,20 @@ impl Backup {
     }
 
     /// Returns the number and the size of the device with a disk, like `scsi0`.
-    pub(super) fn device(&self, disk: &str) -> Option<(u8, u64)> {
+    pub(crate) fn device(&self, disk: &str) -> Option<(u8, u64)> {
         let found =
             self.archive.devices.iter().find(|(_number, device)| device.name.strip_prefix("drive-") == Some(disk));
         found.map(|(number, device)| (*number, device.size_bytes))
     }
 
     /// Reads the backup to its end, and writes the devices with these numbers to temporary files.
-    pub(super) fn extract(mut self, wanted: &BTreeSet<u8>, scratch: &Scratch) -> Result<BTreeMap<u8, Image>, Failure> {
+    pub(crate) fn extract(mut self, wanted: &BTreeSet<u8>, scratch: &Scratch) -> Result<BTreeMap<u8, Image>, Failure> {
         let mut disks = BTreeMap::new();
         for (number, device) in self.archive.devices.iter().filter(|(number, _device)| wanted.contains(number)) {
             disks.insert(*number, Part::whole(&device.name, scratch.file()?, device.size_bytes));
         }
         let (mut header, mut data) = ([0; vma::EXTENT_BYTES], [0; vma::BLOCK_BYTES]);
-        let (progress, mut bytes) = (Progress::new(), 0);
+        let (progress, mut bytes) = (&scratch.progress, 0);
         while !self.stream.fill_buf().map_err(|error| unreadable(NAME, &error))?.is_empty() {
             fill(&mut self.stream, &mut header)?;
             for block in self.archive.extent(&header).map_err(invalid)? {

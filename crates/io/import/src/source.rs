@@ -13,19 +13,18 @@ use acp_core_import::{
 };
 use sha2::Digest;
 
-use super::{
+use crate::{
     convert::Image,
     files::{Decompressor, Location, Part, Scratch, invalid, unreadable},
     vzdump::Backup,
 };
-use crate::progress::Progress;
 
 /// Identifier of a disk file that is imported without a description.
 const BARE_DISK: &str = "root";
 
 /// Content of a disk.
 #[derive(Debug)]
-pub(super) enum Content {
+pub(crate) enum Content {
     /// No content; contains the size.
     Empty(u64),
     Image(Image),
@@ -39,14 +38,14 @@ pub(super) enum Content {
 
 /// A disk file that is compressed or split into chunks. It is only checked when it is unpacked.
 #[derive(Debug)]
-pub(super) struct PackedImage {
+pub(crate) struct PackedImage {
     name: String,
     parts: Vec<Part>,
     is_raw: bool,
 }
 
 impl PackedImage {
-    pub(super) async fn unpack(self, scratch: &Scratch) -> Result<Image, Failure> {
+    pub(crate) async fn unpack(self, scratch: &Scratch) -> Result<Image, Failure> {
         let mut part = scratch.join(&self.name, &self.parts)?;
         if let Some(program) = part.compression(self.is_raw)? {
             part = scratch.decompress(program, &part)?;
@@ -56,7 +55,7 @@ impl PackedImage {
 }
 
 impl Content {
-    pub(super) const fn size_bytes(&self) -> Option<u64> {
+    pub(crate) const fn size_bytes(&self) -> Option<u64> {
         match self {
             Self::Empty(size_bytes) | Self::Device { size_bytes, .. } | Self::Image(Image { size_bytes, .. }) => {
                 Some(*size_bytes)
@@ -66,7 +65,7 @@ impl Content {
     }
 
     /// Lists the names of its files.
-    pub(super) fn files(&self) -> Vec<&str> {
+    pub(crate) fn files(&self) -> Vec<&str> {
         match self {
             Self::Empty(_) | Self::Device { .. } => Vec::new(),
             Self::Image(image) => image.files().collect(),
@@ -75,7 +74,7 @@ impl Content {
     }
 
     /// Opens a file that the user has named. Its extension takes precedence over the format in the description.
-    pub(super) async fn of_file(path: &Path, is_raw: bool, scratch: &Scratch) -> Result<Self, Failure> {
+    pub(crate) async fn of_file(path: &Path, is_raw: bool, scratch: &Scratch) -> Result<Self, Failure> {
         let part = Part::open(path)?;
         let has_format = |name: &str| has_extension(name, &["qcow2", "vmdk", "vhd", "vhdx", "vdi"]);
         let is_raw =
@@ -92,11 +91,11 @@ impl Content {
 }
 
 /// An open file that is imported.
-pub(super) struct Source {
-    pub(super) machine: Machine,
+pub(crate) struct Source {
+    pub(crate) machine: Machine,
     location: Location,
     /// The file itself, if it is a disk without a description.
-    pub(super) bare_disk: Option<Part>,
+    pub(crate) bare_disk: Option<Part>,
     backup: Option<Backup>,
     manifest: Vec<ManifestEntry>,
     /// Files that were looked up for disks, by their names, with the disks.
@@ -105,17 +104,17 @@ pub(super) struct Source {
 
 impl Source {
     /// Reads the description of a file, whose type is detected from its content. `location` has the files next to it.
-    pub(super) fn open(part: Part, location: Location, scratch: &Scratch) -> Result<Self, Failure> {
+    pub(crate) fn open(part: Part, location: Location, scratch: &Scratch) -> Result<Self, Failure> {
         let stem = part.name.rsplit_once('.').map_or(part.name.as_str(), |(stem, _extension)| stem).to_owned();
         let mut source = match part.compression(false)? {
-            None => Self::open_plain(part, location)?,
+            None => Self::open_plain(part, location, scratch)?,
             Some(program) => match unpacked_head(program, &part)? {
                 (head, stream) if head.starts_with(vma::MAGIC) => {
                     Self::of_backup(Backup::open(Box::new(std::io::Cursor::new(head).chain(stream)))?)?
                 }
                 (head, stream) if is_tar(&head) => {
                     drop(stream);
-                    Self::open_plain(scratch.decompress(program, &part)?, location)?
+                    Self::open_plain(scratch.decompress(program, &part)?, location, scratch)?
                 }
                 _ => Self::of_disk(part, location),
             },
@@ -127,7 +126,7 @@ impl Source {
     }
 
     /// Does the same for an uploaded file, which has no files next to it. If it is not complete, only its first MiB has data.
-    pub(super) fn open_upload(part: Part, is_complete: bool, scratch: &Scratch) -> Result<Self, Failure> {
+    pub(crate) fn open_upload(part: Part, is_complete: bool, scratch: &Scratch) -> Result<Self, Failure> {
         let refuse = |reason: &str| {
             Err(Failure::invalid(format!("{reason}, or copy it to a node and use `acpctl system import FILE`")))
         };
@@ -155,7 +154,7 @@ impl Source {
         Ok(source)
     }
 
-    fn open_plain(part: Part, location: Location) -> Result<Self, Failure> {
+    fn open_plain(part: Part, location: Location, scratch: &Scratch) -> Result<Self, Failure> {
         let head = if has_extension(&part.name, &["raw"]) { Vec::new() } else { part.head()? };
         if head.starts_with(vma::MAGIC) {
             Self::of_backup(Backup::open(Box::new(part))?)
@@ -163,11 +162,11 @@ impl Source {
             let parts = Location::list_archive(&part)?;
             let missing = "the archive contains no .ovf or .vmx file; unpack it, and import its disk file";
             let description = find_description(&parts).ok_or_else(|| Failure::invalid(missing))?;
-            Self::of_description(&description, find(&parts, "mf"), Location::Archive(parts))
+            Self::of_description(&description, find(&parts, "mf"), Location::Archive(parts), scratch)
         } else if is_description(&head) {
             let stem = part.name.rsplit_once('.').filter(|_| has_extension(&part.name, &["ovf"]));
             let manifest = stem.map(|(stem, _extension)| location.find(&format!("{stem}.mf"))).transpose()?;
-            Self::of_description(&part, manifest.flatten(), location)
+            Self::of_description(&part, manifest.flatten(), location, scratch)
         } else {
             Ok(Self::of_disk(part, location))
         }
@@ -190,15 +189,20 @@ impl Source {
         Ok(Self { backup: Some(backup), ..Self::new(machine, Location::Archive(Vec::new())) })
     }
 
-    fn of_description(description: &Part, manifest: Option<Part>, location: Location) -> Result<Self, Failure> {
+    fn of_description(
+        description: &Part,
+        manifest: Option<Part>,
+        location: Location,
+        scratch: &Scratch,
+    ) -> Result<Self, Failure> {
         let manifest = manifest.map_or_else(|| Ok(Vec::new()), |part| read_manifest(&part.text()?).map_err(invalid))?;
         let source = Self { manifest, ..Self::new(read_description(&description.text()?).map_err(invalid)?, location) };
-        source.verify(&description.name, std::slice::from_ref(description))?;
+        source.verify(&description.name, std::slice::from_ref(description), scratch)?;
         Ok(source)
     }
 
     /// Returns the size of a disk if it is known without its file.
-    pub(super) fn described_size(&self, disk: &Disk) -> Option<u64> {
+    pub(crate) fn described_size(&self, disk: &Disk) -> Option<u64> {
         match (&disk.source, &self.backup) {
             (DiskSource::Empty(size_bytes), _) => Some(*size_bytes),
             (DiskSource::File(_), backup) => backup.as_ref()?.device(&disk.id).map(|(_number, size_bytes)| size_bytes),
@@ -206,7 +210,7 @@ impl Source {
     }
 
     /// Finds and checks the content of a disk.
-    pub(super) async fn content(&mut self, disk: &Disk, scratch: &Scratch) -> Result<Content, Failure> {
+    pub(crate) async fn content(&mut self, disk: &Disk, scratch: &Scratch) -> Result<Content, Failure> {
         let (id, reference) = match &disk.source {
             DiskSource::Empty(size_bytes) => return Ok(Content::Empty(*size_bytes)),
             DiskSource::File(reference) => (&disk.id, reference),
@@ -260,17 +264,17 @@ impl Source {
     }
 
     /// Verifies the checksums of the files of these disks, and extracts those that are in a backup.
-    pub(super) fn read_all(self, disks: &[&Content], scratch: &Scratch) -> Result<BTreeMap<u8, Image>, Failure> {
+    pub(crate) fn read_all(self, disks: &[&Content], scratch: &Scratch) -> Result<BTreeMap<u8, Image>, Failure> {
         // A file from `--disk` may have the name of the one that it replaces.
         let is_described = |disk: &&&Content| disk.files().first().is_some_and(|first| self.used.contains_key(*first));
         for disk in disks.iter().filter(is_described) {
             let parts = disk.files().into_iter().filter_map(|name| self.location.find(name).transpose());
             let parts: Vec<Part> = parts.collect::<Result<_, _>>()?;
-            parts.iter().try_for_each(|part| self.verify(&part.name, std::slice::from_ref(part)))?;
+            parts.iter().try_for_each(|part| self.verify(&part.name, std::slice::from_ref(part), scratch))?;
             if let Content::Packed(PackedImage { name, .. }) = disk
                 && parts.iter().all(|part| self.checksums(&part.name).next().is_none())
             {
-                self.verify(name, &parts)?;
+                self.verify(name, &parts, scratch)?;
             }
         }
         let number = |disk: &&Content| if let Content::Device { number, .. } = disk { Some(*number) } else { None };
@@ -283,12 +287,12 @@ impl Source {
     }
 
     /// Compares a file, which may consist of several parts, with the manifest.
-    fn verify(&self, name: &str, parts: &[Part]) -> Result<(), Failure> {
+    fn verify(&self, name: &str, parts: &[Part], scratch: &Scratch) -> Result<(), Failure> {
         for entry in self.checksums(name) {
             let found = match entry.algorithm {
-                Algorithm::Sha1 => checksum::<sha1::Sha1>(parts),
-                Algorithm::Sha256 => checksum::<sha2::Sha256>(parts),
-                Algorithm::Sha512 => checksum::<sha2::Sha512>(parts),
+                Algorithm::Sha1 => checksum::<sha1::Sha1>(parts, scratch),
+                Algorithm::Sha256 => checksum::<sha2::Sha256>(parts, scratch),
+                Algorithm::Sha512 => checksum::<sha2::Sha512>(parts, scratch),
             };
             if found.map_err(|error| unreadable(name, &error))? != entry.digits {
                 return Err(Failure::invalid(format!(
@@ -320,8 +324,8 @@ fn is_tar(head: &[u8]) -> bool {
     head.get(257..).is_some_and(|rest| rest.starts_with(b"ustar"))
 }
 
-fn checksum<D: Digest>(parts: &[Part]) -> std::io::Result<String> {
-    let (mut digest, mut buffer, progress) = (D::new(), vec![0; 1 << 20], Progress::new());
+fn checksum<D: Digest>(parts: &[Part], scratch: &Scratch) -> std::io::Result<String> {
+    let (mut digest, mut buffer, progress) = (D::new(), vec![0; 1 << 20], &scratch.progress);
     for part in parts {
         let (mut rest, what) = (part.clone(), format!("verify {}", part.name));
         while rest.length > 0 {

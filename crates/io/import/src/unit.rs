@@ -3,6 +3,7 @@
 //! The unit has a user of its own, and no access to the cluster. It reads a [`ReaderOrder`] from standard input, and writes
 //! [`ReaderMessage`]s to standard output.
 
+use std::process::ExitCode;
 use std::{
     fs::File,
     io::{self, Write as _},
@@ -15,16 +16,38 @@ use acp_core_import::{
     reader::{ReaderMessage, ReaderOrder},
 };
 
-use super::{
+use crate::{
     files::{Part, Scratch, unreadable},
     reading::{OpenMachine, describe},
     source::Source,
 };
 
-/// Reads `file`, and converts its disks into `disks`.
-pub(in crate::commands) async fn run(file: &Path, disks: &[PathBuf]) -> Result<u8, Failure> {
-    let last = work(file, disks).await.unwrap_or_else(|failure| ReaderMessage::Failed((&failure).into()));
-    say(&last).map(|()| crate::DONE).map_err(|error| Failure::unavailable(format!("cannot send the result: {error}")))
+/// Entry point of `acp-import FILE [DISK]...`, which reads a file and converts its disks into the others.
+pub fn main() -> ExitCode {
+    let paths: Vec<PathBuf> = std::env::args_os().skip(1).map(PathBuf::from).collect();
+    let written = match paths.split_first() {
+        Some((first, [])) if first.as_os_str() == "--version" => {
+            writeln!(io::stdout(), "acp-import {}", env!("CARGO_PKG_VERSION"))
+        }
+        Some((file, disks)) => tokio::runtime::Builder::new_current_thread().enable_all().build().and_then(|runtime| {
+            say(&runtime.block_on(work(file, disks)).unwrap_or_else(|failure| ReaderMessage::Failed((&failure).into())))
+        }),
+        None => Err(io::Error::other("usage: acp-import FILE [DISK]...")),
+    };
+    // Nothing can be done about an output that is closed.
+    written
+        .inspect_err(|error| drop(writeln!(io::stderr(), "{error}")))
+        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+/// The output of the unit is limited, so it only names its steps.
+#[derive(Debug)]
+struct NoProgress;
+
+impl crate::Progress for NoProgress {
+    fn say(&self, _text: &str) {}
+
+    fn count(&self, _step: &str, _done: u64, _total: u64) {}
 }
 
 fn say(message: &ReaderMessage) -> io::Result<()> {
@@ -36,7 +59,7 @@ async fn work(file: &Path, disks: &[PathBuf]) -> Result<ReaderMessage, Failure> 
     let order: ReaderOrder =
         serde_json::from_str(&order).map_err(|error| Failure::internal(format!("the order: {error}")))?;
     let part = Part { name: base_name(&order.file_name).to_owned(), ..Part::open(file)? };
-    let scratch = Scratch::open(&std::env::temp_dir())?;
+    let scratch = Scratch::open(&std::env::temp_dir(), Box::new(NoProgress))?;
     let source = Source::open_upload(part, order.is_complete, &scratch)?;
     if !order.is_complete {
         return Ok(ReaderMessage::Surveyed(describe(&source)));

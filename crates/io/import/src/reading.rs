@@ -8,22 +8,23 @@ use acp_core_import::{
     reader::{Conversion, GuestOrder, Survey, SurveyedDisk, SurveyedNic},
 };
 
-use super::{
-    files::Scratch,
+use crate::{
+    files::{Location, Part, Scratch},
     guest,
     source::{Content, Source},
 };
 
 /// A machine whose files are open.
-pub(super) struct OpenMachine {
-    pub(super) survey: Survey,
+pub struct OpenMachine {
+    /// Its description.
+    pub survey: Survey,
     source: Source,
     /// Disks that can be imported, with their identifiers.
     contents: Vec<(String, Content)>,
 }
 
 /// Returns what the description alone says.
-pub(super) fn describe(source: &Source) -> Survey {
+pub(crate) fn describe(source: &Source) -> Survey {
     let machine = &source.machine;
     let disk = |disk: &Disk| {
         let (size_bytes, is_empty) = (source.described_size(disk), matches!(disk.source, DiskSource::Empty(_)));
@@ -48,9 +49,24 @@ pub(super) fn describe(source: &Source) -> Survey {
     }
 }
 
+impl std::fmt::Debug for OpenMachine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.survey.fmt(f)
+    }
+}
+
 impl OpenMachine {
+    /// Opens a description, an archive or a disk file, with the files next to it. `given` has other files for disks, or none for
+    /// those that are left out.
+    pub async fn open(
+        path: &std::path::Path,
+        given: &[(String, Option<PathBuf>)],
+        scratch: &Scratch,
+    ) -> Result<Self, Failure> {
+        Self::survey(Source::open(Part::open(path)?, Location::next_to(path), scratch)?, given, scratch).await
+    }
     /// Opens and checks the disks. `given` has other files for disks, or none for those that are left out.
-    pub(super) async fn survey(
+    pub(crate) async fn survey(
         mut source: Source,
         given: &[(String, Option<PathBuf>)],
         scratch: &Scratch,
@@ -92,7 +108,7 @@ impl OpenMachine {
     }
 
     /// Verifies the disks that are not empty, and converts each of them into one of `files`.
-    pub(super) async fn convert(
+    pub async fn convert(
         mut self,
         files: &[File],
         order: &GuestOrder,
