@@ -144,27 +144,6 @@ fn every_public_change_has_a_plan_or_a_reason() {
     assert!(found == listed, "these differ: {:?}", found.symmetric_difference(&listed));
 }
 
-/// The pages contain their own copy, so only the verbs that they use are written: others need no new pages.
-#[test]
-fn the_verbs_of_the_web_interface_are_up_to_date() {
-    let actions = include_str!("../../services/webapi/ui/src/api/actions.ts");
-    let methods = acp_wire_api::all().into_iter().flat_map(|interface| interface.methods);
-    let lines = methods.filter_map(|method| {
-        let verb = method.verb.filter(|verb| actions.contains(&format!("\"{}\"", verb.id)))?;
-        let fields = method.path_fields().into_iter();
-        let path = fields.fold(verb.path.to_owned(), |path, (name, field)| {
-            path.replace(&format!("{{{name}}}"), &format!("{{{field}}}"))
-        });
-        Some(format!(
-            "  \"{}\": {{ \"method\": \"{}\", \"path\": \"/v1{path}\", \"scope\": \"{}\", \"command\": \"{}\", \"words\": {:?}, \"isJob\": {} }}",
-            verb.id, verb.http, scope(method.access.scope), verb.command, method.words(), method.starts_job(),
-        ))
-    });
-    let head = "//! The verbs that `actions.ts` names. `cargo xtask fix` writes this file from `crates/wire/api`.";
-    let text = format!("{head}\n\nexport const VERBS = {{\n{}\n}} as const;\n", lines.collect::<Vec<_>>().join(",\n"));
-    compare("services/webapi/ui/src/api/verbs.ts", &text);
-}
-
 /// Names that fields, values, types and methods had before they got the usual terms.
 const FORMER_NAMES: &str = "why trouble troubles clashes about what here blame of only begun_ms is_cut goes stays stops loses \
     back untouched does with when told told_end gone_ms largest judged standing heard_ms hub_heard_ms unheard behind \

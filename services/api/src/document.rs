@@ -1,13 +1,24 @@
 //! OpenAPI 3.1 document, generated from the list of operations.
 
+mod fields;
+mod kinds;
+mod operations;
+
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::LazyLock,
 };
 
-use acp_wire_model::notes::{NOTES, Notes};
+use acp_wire_model::{
+    node::NodeSpec,
+    notes::{NOTES, Notes},
+    pipeline::SourceStatus,
+    replica::{ReplicaStats, ReplicaStatus},
+    repository::BackupStatus,
+};
 use axum::body::Bytes;
+use serde_json::{Value, json};
 use utoipa::{
     PartialSchema, ToSchema,
     openapi::{
@@ -36,8 +47,35 @@ pub(crate) const DOCUMENT_PATH: &str = "/v1/openapi.json";
 const SECURITY: &str = "key";
 
 /// The document as JSON. It is generated for the first request, because most nodes never get one.
-pub(crate) static DOCUMENT: LazyLock<Bytes> =
-    LazyLock::new(|| serde_json::to_vec(&of(&crate::resources::all())).expect("its keys are texts").into());
+pub(crate) static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| {
+    let all = crate::resources::all();
+    let mut document = serde_json::to_value(of(&all)).expect("its keys are texts");
+    kinds::annotate(&mut document["components"]["schemas"]);
+    operations::annotate(&mut document, &all);
+    share_repeated_parts(&mut document);
+    document.to_string().into()
+});
+
+/// Moves the error response and the parameters to the components, which halves the document. A parameter that differs
+/// from the first one of its name stays where it is.
+fn share_repeated_parts(document: &mut Value) {
+    let mut shared = json!({});
+    let mut share = |part: &mut Value, section: &str, name: &str| {
+        let known = &mut shared[section][name];
+        if known.is_null() || known == part {
+            *known = std::mem::replace(part, json!({ "$ref": format!("#/components/{section}/{name}") }));
+        }
+    };
+    let paths = document["paths"].as_object_mut().into_iter().flat_map(|paths| paths.values_mut());
+    for operation in paths.filter_map(Value::as_object_mut).flat_map(|methods| methods.values_mut()) {
+        share(&mut operation["responses"]["default"], "responses", "Failure");
+        for parameter in operation.get_mut("parameters").and_then(Value::as_array_mut).into_iter().flatten() {
+            let name = ["in", "name"].map(|key| parameter[key].as_str().unwrap_or_default()).join("-");
+            share(parameter, "parameters", &name);
+        }
+    }
+    acp_wire_model::merge(&mut document["components"], &shared);
+}
 
 /// Generates the document of these operations. It also describes its own path.
 fn of(operations: &[Operation]) -> OpenApi {
@@ -51,6 +89,12 @@ fn of(operations: &[Operation]) -> OpenApi {
     };
     add(&collect::<ErrorBody>);
     add(&collect::<Notes>);
+    // Only `/v1/objects` and `/v1/watch` carry these, and they have no types for the data of a kind.
+    add(&collect::<NodeSpec>);
+    add(&collect::<BackupStatus>);
+    add(&collect::<ReplicaStatus>);
+    add(&collect::<ReplicaStats>);
+    add(&collect::<SourceStatus>);
     for operation in operations {
         add(&operation.response_schemas);
         add(&operation.body_schemas);

@@ -121,6 +121,21 @@ impl Resource for AlarmSpec {
     const OWNER: &'static str = "monitor";
     type Status = AlarmStatus;
     type Stats = NoStats;
+    const READ_ONLY: &'static [&'static str] = &[
+        "by",
+        "rule",
+        "object_kind",
+        "object",
+        "at",
+        "severity",
+        "text",
+        "remedy",
+        "since_ms",
+        "ended_ms",
+        "count",
+        "notified",
+        "notified_resolved",
+    ];
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("SEVERITY", "/spec/severity"),
         ("KIND", "/spec/object_kind"),

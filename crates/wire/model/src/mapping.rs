@@ -63,6 +63,7 @@ impl Resource for MappingSpec {
     const OWNER: &'static str = "hypervisor";
     type Status = MappingStatus;
     type Stats = NoStats;
+    const READ_ONLY: &'static [&'static str] = &["nodes"];
     const COLUMNS: &'static [(&'static str, &'static str)] = &[("NODES", "/spec/nodes"), ("REASON", "/status/reason")];
     const LEAVES: &'static str = "its devices return to their hosts";
     const SERVER_SET: &'static [&'static str] = &["nodes"];

@@ -208,6 +208,7 @@ impl Resource for PipelineSpec {
     const OWNER: &'static str = "telemetry";
     type Status = PipelineStatus;
     type Stats = PipelineStats;
+    const READ_ONLY: &'static [&'static str] = &["started_ms"];
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("STATE", "/status/state"),
         ("INPUTS", "/spec/inputs"),

@@ -50,6 +50,7 @@ impl Resource for RepositorySpec {
     const OWNER: &'static str = "backup";
     type Status = RepositoryStatus;
     type Stats = RepositoryStats;
+    const IMMUTABLE: &'static [&'static str] = &["location", "key"];
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("STATE", "/status/state"),
         ("LOCATION", "/spec/location"),

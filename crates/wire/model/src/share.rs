@@ -50,6 +50,7 @@ impl Resource for ShareSpec {
     const IS_ADMINS: bool = false;
     type Status = ShareStatus;
     type Stats = NoStats;
+    const IMMUTABLE: &'static [&'static str] = &["pool"];
     const COLUMNS: &'static [(&'static str, &'static str)] =
         &[("POOL", "/spec/pool"), ("SIZE", "/spec/size_bytes"), ("NODES", "/spec/nodes"), ("REASON", "/status/reason")];
     const LEAVES: &'static str = "its files stay in the pool, below `shares`";

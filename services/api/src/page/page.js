@@ -88,7 +88,8 @@ async function show(response, output) {
 }
 
 function form(spec, path, verb, operation) {
-  const fields = (operation.parameters || []).map(field);
+  const fields = (operation.parameters || [])
+    .map((one) => field(one.$ref ? spec.components.parameters[one.$ref.split("/").pop()] : one));
   const rows = fields.flatMap(({ parameter, input }) => [
     make("label", { textContent: `${parameter.name} (${parameter.in})${parameter.required ? " *" : ""}` }),
     input,

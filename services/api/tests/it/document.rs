@@ -12,9 +12,21 @@ fn operations(document: &Value) -> Vec<(String, String, String, Value)> {
     let paths = document["paths"].as_object().expect("paths");
     let each = paths.iter().flat_map(|(path, item)| {
         let methods = item.as_object().expect("operations").iter();
-        methods.map(move |(method, operation)| (method.to_uppercase(), filled(path), path.clone(), operation.clone()))
+        methods.map(move |(method, operation)| {
+            (method.to_uppercase(), filled(path), path.clone(), with_parameters(document, operation.clone()))
+        })
     });
     each.collect()
+}
+
+/// Replaces the references to shared parameters.
+fn with_parameters(document: &Value, mut operation: Value) -> Value {
+    for parameter in operation.get_mut("parameters").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(shared) = parameter["$ref"].as_str().and_then(|path| document.pointer(&path[1..])) {
+            *parameter = shared.clone();
+        }
+    }
+    operation
 }
 
 fn filled(path: &str) -> String {
@@ -169,8 +181,7 @@ async fn openapi_document_has_no_dangling_references() {
     let text = document.to_string();
     let schemas = document["components"]["schemas"].as_object().expect("schemas");
     for named in text.split("\"$ref\":\"").skip(1).map(|rest| rest.split('"').next().unwrap_or_default()) {
-        let name = named.strip_prefix("#/components/schemas/").expect("a schema");
-        assert!(schemas.contains_key(name), "{name}");
+        assert!(named.starts_with("#/components/") && document.pointer(&named[1..]).is_some(), "{named}");
     }
     let mut ids = BTreeSet::new();
     for (method, _, path, operation) in operations(&document) {
@@ -188,6 +199,34 @@ async fn openapi_document_has_no_dangling_references() {
     }
     assert_eq!(schemas["SystemSpec"]["additionalProperties"], false);
     assert_eq!(schemas["SystemSpec"]["properties"]["notes"]["$ref"], "#/components/schemas/Notes");
+}
+
+#[tokio::test]
+async fn the_document_has_the_hints_for_forms() {
+    let document = document(&World::start().await).await;
+    let expected = [
+        ("IngressSpec/x-page", json!("network")),
+        ("IngressSpec/x-columns/0", json!({ "title": "Host", "pointer": "/spec/host" })),
+        ("IngressSpec/properties/port/default", json!(80)),
+        ("IngressSpec/properties/systems/x-ref", json!("system")),
+        ("IngressSpec/properties/nodes/x-ref", json!("node")),
+        ("IngressSpec/properties/tls/title", json!("TLS")),
+        ("NetworkSpec/properties/dhcp/default", json!(true)),
+        ("PoolSpec/properties/driver/x-immutable", json!(true)),
+        ("PoolSpec/properties/reserve_bytes/x-format", json!("size")),
+        ("SystemSpec/properties/shares/x-key-ref", json!("share")),
+        ("Named_DiskSpec/additionalProperties/properties/image/x-ref", json!("image")),
+        ("Named_DiskSpec/additionalProperties/properties/moving_to/readOnly", json!(true)),
+        ("ContainerSpec/properties/env/x-secret", json!(true)),
+        ("MoveSystemRequest/properties/to/x-ref", json!("node")),
+    ];
+    for (path, value) in expected {
+        assert_eq!(document["components"]["schemas"].pointer(&format!("/{path}")), Some(&value), "{path}");
+    }
+    let start = &document["paths"]["/v1/systems/{name}/start"]["post"];
+    assert_eq!([&start["x-scope"], &start["x-command"], &start["x-kind"]], ["operate", "system start", "system"]);
+    assert_eq!(start["x-needs-quorum"], false);
+    assert_eq!(document["paths"]["/v1/systems/{name}/move"]["post"]["x-needs-quorum"], true);
 }
 
 #[tokio::test]
