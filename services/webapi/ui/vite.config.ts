@@ -1,5 +1,9 @@
 import react from "@vitejs/plugin-react";
-import { defineConfig } from "vite";
+import { playwright } from "@vitest/browser-playwright";
+import { defineConfig } from "vitest/config";
+
+/** Debian's: Playwright's own is not installed. Root has no sandbox. */
+const launchOptions = { executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium", args: ["--no-sandbox"] };
 
 export default defineConfig({
   plugins: [react()],
@@ -9,5 +13,31 @@ export default defineConfig({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     reportCompressedSize: false,
+  },
+  test: {
+    projects: [
+      { extends: true, test: { name: "logic", include: ["src/**/*.test.ts"] } },
+      {
+        extends: true,
+        // A package that is found later would reload the page in the middle of a test.
+        optimizeDeps: { entries: ["src/**/*.tsx"], include: ["react/jsx-dev-runtime"] },
+        test: {
+          name: "components",
+          include: ["src/**/*.test.tsx"],
+          // These limits only end a test that has failed. Tests also run beside builds.
+          testTimeout: 120_000,
+          expect: { poll: { timeout: 15_000 } },
+          fileParallelism: false,
+          browser: {
+            enabled: true,
+            headless: true,
+            screenshotFailures: false,
+            viewport: { width: 1280, height: 900 },
+            provider: playwright({ launchOptions, contextOptions: { reducedMotion: "reduce" }, actionTimeout: 15_000 }),
+            instances: [{ browser: "chromium" }],
+          },
+        },
+      },
+    ],
   },
 });

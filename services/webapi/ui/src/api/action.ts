@@ -1,9 +1,9 @@
 //! An action: label, request, equivalent `acpctl` command, and consequence.
 
+import { PATHS_WITHOUT_QUORUM, VERBS } from "../../typegen/dist/verbs";
 import { type JsonObject, switchesOf, word } from "../lib/spec";
 import type { ApiRequest, BodyOf, Exact, QueryOf } from "./request";
 import type { operations, Scope, UserScope } from "./schema";
-import { VERBS } from "./verbs";
 
 export interface Action extends ApiRequest {
   label: string;
@@ -14,6 +14,8 @@ export interface Action extends ApiRequest {
   scope: Scope;
   /** It starts a job, whose progress is shown. */
   isJob?: boolean;
+  /** Its body contains a secret, which `command` does not show. */
+  hasSecret?: boolean;
   /** The request that follows as soon as this one is done. */
   next?: Action;
   /** It waits until this node, or without one the node of this system, has created its disks. */
@@ -30,6 +32,16 @@ export interface Consequence {
 export const SCOPES: UserScope[] = ["read", "operate", "write", "admin"];
 export const rankOf = (scope: Scope | null | undefined): number => SCOPES.indexOf(scope as UserScope);
 export const may = (scope: Scope | null | undefined, needed: Scope): boolean => rankOf(scope) >= rankOf(needed);
+
+/** Each also matches the path that names a node. */
+const LOCAL = PATHS_WITHOUT_QUORUM.map(
+  (path) => new RegExp(`^/v1(?:/nodes/[^/]+)?${path.replace("/v1", "").replaceAll("*", "[^/]+")}(?:\\?|$)`),
+);
+export const needsQuorum = ({ path, next }: Pick<Action, "path" | "next">): boolean =>
+  !LOCAL.some((one) => one.test(path)) || (!!next && needsQuorum(next));
+
+/** Why such an action is disabled. */
+export const NO_QUORUM = "No quorum: the configuration cannot be changed until a majority of the voters is back.";
 
 const at = encodeURIComponent;
 
@@ -50,38 +62,40 @@ export function act<V extends Verb, Fields extends VerbRequest<V>>(
   fields: Exact<Fields, VerbRequest<V>>,
   on?: string,
 ): Action {
-  const { method, path, scope, command, words, isJob } = VERBS[id];
+  const { method, path, scope, isJob } = VERBS[id];
   const request: JsonObject = fields;
-  const isGiven = (taken: string[]) =>
-    Object.fromEntries(
-      Object.entries(request).filter(([field, value]) => value !== undefined && !taken.includes(field)),
-    );
   const filled = path.replace(/\{(\w+)\}/g, (_, field: string) => at(String(request[field])));
-  const body = isGiven([...path.matchAll(/\{(\w+)\}/g)].map((match) => match[1]!));
-  const named = words.map((word) =>
-    word
-      .split("/")
-      .map((field) => request[field])
-      .join("/"),
-  );
+  const inPath = [...path.matchAll(/\{(\w+)\}/g)].map((match) => match[1]!);
   return {
     label,
     method,
     path: on ? filled.replace("/v1", `/v1/nodes/${at(on)}`) : filled,
-    body: method === "POST" ? body : undefined,
+    body: method === "POST" ? without(request, inPath) : undefined,
     scope,
     isJob,
-    command: [
-      on ? `acpctl --node ${word(on)}` : "acpctl",
-      command,
-      ...named.map(word),
-      ...switchesOf(isGiven(words.flatMap((word) => word.split("/")))),
-    ].join(" "),
+    command: commandOf(VERBS[id], request, on),
   };
 }
 
+const without = (request: JsonObject, fields: string[]): JsonObject =>
+  Object.fromEntries(
+    Object.entries(request).filter(([field, value]) => value !== undefined && !fields.includes(field)),
+  );
+
+/** The command of a verb. `words`: its arguments, each with its fields; all other fields are options. */
+export function commandOf(
+  { command, words }: { command: string; words: readonly string[] },
+  request: JsonObject,
+  on?: string,
+): string {
+  const parts = words.map((word) => word.split("/"));
+  const given = parts.map((fields) => fields.map((field) => request[field] ?? field.toUpperCase()).join("/"));
+  const options = switchesOf(without(request, parts.flat()));
+  return [on ? `acpctl --node ${word(on)}` : "acpctl", command, ...given.map(word), ...options].join(" ");
+}
+
 /** The same requests for `curl`, with the key in a file. */
-export function asCurl({ method, path, body, next }: Action): string {
+export function asCurl({ method, path, body, next }: ApiRequest & Pick<Action, "next">): string {
   const data = body === undefined ? "" : ` --json ${word(JSON.stringify(body))}`;
   return `curl -H @key -X ${method} http://127.0.0.1:9933${word(path)}${data}${next ? `\n${asCurl(next)}` : ""}`;
 }

@@ -18,3 +18,7 @@ export function inWords(error: unknown): string {
 export function statusOf(error: unknown): number {
   return error instanceof ApiError ? error.problem.status : 0;
 }
+
+/** Whether a change was saved, although some nodes could not apply it. */
+export const isSavedAnyway = (error: unknown): boolean =>
+  error instanceof ApiError && error.problem.changed === "partial" && error.problem.code === "FailedPrecondition";

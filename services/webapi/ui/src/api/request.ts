@@ -61,6 +61,8 @@ const SERIALIZERS = { baseUrl: "", querySerializer: createQuerySerializer(), pat
 export const fill = (path: string, params: unknown): string =>
   createFinalURL(path, { ...SERIALIZERS, params: splitParams(path, params) });
 
+export const withQuery = (path: string, query: string): string => `${path}${path.includes("?") ? "&" : "?"}${query}`;
+
 export const url = <P extends PathWith<"get">>(path: P, params: Params<P, "get">): string => fill(path, params);
 
 export const post = <P extends PathWith<"post">, Body extends BodyOf<paths[P]["post"]>>(

@@ -22,47 +22,16 @@ interface CompleteSpecs {
   window: WithDefaults<Api.WindowSpec, "for_s">;
 }
 
-// Kinds without a schema: `crates/wire/model`, and `services/backup/src/monitor.rs` for `days`.
+// Kinds without a path of their own. `days` comes from `services/backup/src/monitor.rs`.
 
-export interface Maintenance {
-  by: string;
-  action: "drain" | "reboot" | "shutdown" | "upgrade";
-  step: "install" | "migrate" | "stop" | "down" | "check" | "restore";
-}
-export interface NodeSpec {
-  maintenance?: Maintenance;
-}
-interface BackupStatus {
-  repository: string;
-  system: string;
-  from?: string;
-  former_name?: string;
-  sequence: number;
-  backups: number;
-  taken_ms?: number;
-  stored_bytes: number;
-  reason: string;
-}
-interface ReplicaStatus {
-  system_uid: string;
-  restore_point?: string;
-  taken_ms?: number;
-  allocated_bytes: number;
-  reason: string;
-}
-interface SourceStatus {
-  type: string;
-  pipeline: string;
-  reason: string;
-}
 interface IrregularObjects {
-  node: { spec: NodeSpec; status: Api.NodeStatus; stats: Api.NodeStats };
+  node: { spec: Api.NodeSpec; status: Api.NodeStatus; stats: Api.NodeStats };
   job: Api.ReportedJob;
   service: Api.Unit & { spec: object };
-  backup: { spec: object; status: BackupStatus; stats: { days: string } };
-  replica: { spec: object; status: ReplicaStatus; stats: { error: string } };
+  backup: { spec: object; status: Api.BackupStatus; stats: { days: string } };
+  replica: { spec: object; status: Api.ReplicaStatus; stats: Api.ReplicaStats };
   /** Its measurements are the body of its latest message. */
-  source: { spec: object; status: SourceStatus; stats: { [field: string]: unknown } };
+  source: { spec: object; status: Api.SourceStatus; stats: { [field: string]: unknown } };
 }
 type Objects = IrregularObjects & {
   [K in Exclude<Api.Kind, keyof IrregularObjects>]: Api.components["schemas"][Capitalize<K>];

@@ -3,9 +3,8 @@
 import { IconHistory, IconPlus, IconSearch, IconX } from "@tabler/icons-react";
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect } from "react";
-import { may } from "../api/action";
+import { may, NO_QUORUM } from "../api/action";
 import { useConnection, useHeard, useLog, useQuorum, useSilence } from "../api/live";
-import { NO_QUORUM } from "../api/quorum";
 import { Age, Time } from "../components/basics";
 import { ErrorBoundary } from "../components/ErrorBoundary";
 import { Ring } from "../components/Glyph";

@@ -21,11 +21,13 @@ import * as actions from "../api/actions";
 import { useConnection, useMembers } from "../api/live";
 import { nodeOf } from "../api/resource";
 import { useResource, useResources } from "../api/resources";
+import type { Kind } from "../api/schema";
 import { ActionButton, useObstacle, useRun } from "../components/ActionButton";
 import { Marked } from "../components/basics";
 import { Cmd } from "../components/Cmd";
 import { Glyph } from "../components/Glyph";
 import { TagList } from "../components/Tags";
+import { useObjectTargets } from "../features/objects";
 import { MoveEffect } from "../features/systems";
 import { size, some, upper } from "../lib/format";
 import { addressOf } from "../lib/rows";
@@ -58,6 +60,7 @@ const PAGES: [string, string, string][] = [
   ["Sources", "/sources", ""],
   ["Alarms", "/alarms", "g a"],
   ["Access", "/access", "g k"],
+  ["All objects", "/objects", ""],
   ["Your account", "/account", ""],
   ["New system", "/systems/new", "n"],
 ];
@@ -70,6 +73,7 @@ export function Palette() {
     <Modal
       opened
       onClose={closePalette}
+      closeOnClickOutside
       withCloseButton={false}
       size={820}
       padding={0}
@@ -82,11 +86,12 @@ export function Palette() {
   );
 }
 
+/** Kinds whose objects `useTargets` finds, and alarms, whose names say nothing. */
+const WITH_OWN_PAGES: Kind[] = ["system", "node", "network", "pool", "alarm"];
+
 function useTargets(): Target[] {
   const networks = useResources("network").resources;
-  const firewalls = useResources("firewall").resources;
   const pools = useResources("pool").resources;
-  const images = useResources("image").resources;
   const allSystems = useResources("system").resources;
   const members = useMembers();
   const { identity } = useConnection();
@@ -111,6 +116,7 @@ function useTargets(): Target[] {
         { words: "snapshots revert", label: `Snapshots of ${name}`, to: `/systems/${name}/snapshots` },
         { words: "backups restore", label: `Backups of ${name}`, to: `/protection?show=${name}` },
       );
+      also.push({ words: "settings edit", label: `Settings of ${name}`, to: `/objects/system?show=${name}` });
       if (members.length > 1)
         also.push({
           words: "why placement",
@@ -149,12 +155,12 @@ function useTargets(): Target[] {
         also,
       };
     });
-    const rest = [...networks, ...firewalls, ...pools, ...images].map(
+    const rest = [...networks, ...pools].map(
       ({ kind, name }): Target => ({
         name,
         beside: kind,
         glyph: "runs",
-        to: { network: `/network/${name}`, firewall: "/network", pool: `/storage/${name}`, image: "/storage" }[kind],
+        to: `/${kind === "pool" ? "storage" : kind}/${name}`,
         actions: [],
         also: [],
       }),
@@ -163,7 +169,7 @@ function useTargets(): Target[] {
       ([name, to, keys]): Target => ({ name, beside: keys, to, actions: [], also: [], isPage: true }),
     );
     return [...pages, ...nodes, ...systems, ...rest];
-  }, [allSystems, networks, firewalls, pools, images, members, identity]);
+  }, [allSystems, networks, pools, members, identity]);
 }
 
 function useMoves(text: string): Found[] {
@@ -238,7 +244,7 @@ function Body({ close }: { close: () => void }) {
   const [at, setAt] = useState(0);
   const navigate = useNavigate();
   const router = useRouter();
-  const [moves, targets] = [useMoves(text), useTargets()];
+  const [moves, targets] = [useMoves(text), [...useTargets(), ...useObjectTargets(WITH_OWN_PAGES)]];
   const others = find(text, targets);
   const found = [...moves, ...(moves[0] && !others.length ? findRelated(moves[0], targets) : others)];
   const words = text.split(/\s+/);

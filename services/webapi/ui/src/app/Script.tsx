@@ -3,7 +3,8 @@
 import { SegmentedControl } from "@mantine/core";
 import { useEffect, useState, useSyncExternalStore } from "react";
 import { Checkbox, Time } from "../components/basics";
-import { type Form, forgetSteps, linesOf, type Step, scriptOf, stepsNow, subscribeSteps, titleOf } from "../lib/script";
+import { forgetSteps, type Step, stepsNow, subscribeSteps, titleOf } from "../lib/script";
+import { type Form, linesOf, scriptOf } from "../lib/scriptText";
 
 /** A line of the script: comments are dimmed, commands bold, and variables coloured. */
 function Line({ text }: { text: string }) {

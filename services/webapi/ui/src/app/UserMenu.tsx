@@ -59,6 +59,7 @@ export function UserMenu({ short }: { short?: boolean }) {
           </Menu.Item>
         ))}
         <Menu.Divider />
+        <Menu.Item onClick={() => void navigate({ to: "/objects" })}>All objects and actions</Menu.Item>
         {short && may(identity?.scope, "operate") && (
           <Menu.Item onClick={() => void navigate({ to: "/changes" })}>Your changes as a script</Menu.Item>
         )}

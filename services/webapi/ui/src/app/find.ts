@@ -86,7 +86,7 @@ export function find(text: string, targets: Target[]): Found[] {
     ...best(pages, words.length ? 4 : PAGES_MAX),
   ];
 }
-const PAGES_MAX = 12;
+const PAGES_MAX = 13;
 const QUESTIONS_MAX = 3;
 
 /** Pages and questions about the system and the node of a migration. */

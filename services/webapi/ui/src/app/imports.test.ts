@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-const SOURCES = import.meta.glob<string>(["/src/**/*.{ts,tsx}", "!**/*.test.ts"], {
+const SOURCES = import.meta.glob<string>(["/src/**/*.{ts,tsx}", "!**/*.test.{ts,tsx}"], {
   query: "?raw",
   import: "default",
   eager: true,

@@ -41,6 +41,8 @@ export interface Search {
   import?: string;
   /** Whether the placement of a system is explained. */
   why?: string;
+  /** The dialog that is open: `new`, or the ID of an operation. */
+  open?: string;
   /** For a monitor on a wall: no buttons, and twice as large. */
   wall?: string;
 }
@@ -66,6 +68,7 @@ function read(search: Record<string, unknown>): Search {
     lose: text(search.lose),
     import: text(search.import),
     why: text(search.why),
+    open: text(search.open),
     console: search.console === "screen" || search.console === "program" ? search.console : undefined,
     wall: search.wall === undefined ? undefined : "yes",
   };
@@ -119,6 +122,12 @@ const ProtectionPage = later("Protection", () =>
 const SnapshotsPage = later("Snapshots", () =>
   import("../features/protection/SnapshotsPage").then((pages) => pages.SnapshotsPage),
 );
+const ObjectsPage = later("All objects", () =>
+  import("../features/objects/ObjectsPage").then((pages) => pages.ObjectsPage),
+);
+const ResourcePage = later("Objects", () =>
+  import("../features/objects/ResourcePage").then((pages) => pages.ResourcePage),
+);
 
 const routes = root.addChildren([
   page("/", OverviewPage),
@@ -138,6 +147,8 @@ const routes = root.addChildren([
   page("/storage/$name", StoragePage),
   page("/network", NetworkPage),
   page("/network/$name", NetworkPage),
+  page("/objects", ObjectsPage),
+  page("/objects/$kind", ResourcePage),
   page("/events", EventsPage),
   page("/jobs", JobsPage),
   page("/sources", SourcesPage),

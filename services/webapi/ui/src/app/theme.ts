@@ -27,7 +27,8 @@ export const theme = createTheme({
   respectReducedMotion: true,
   components: {
     // For screen readers: the button has a name, the heading of a dialog is not that of the page, and menus have nothing but their items.
-    Modal: { defaultProps: { closeButtonProps: { "aria-label": "Close" } } },
+    // A click beside a dialog would discard its input.
+    Modal: { defaultProps: { closeButtonProps: { "aria-label": "Close" }, closeOnClickOutside: false } },
     ModalHeader: { defaultProps: { role: "presentation" } },
     Menu: { defaultProps: { withInitialFocusPlaceholder: false } },
   },

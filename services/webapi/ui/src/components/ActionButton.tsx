@@ -3,13 +3,12 @@
 import { Modal } from "@mantine/core";
 import type { IconPower } from "@tabler/icons-react";
 import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from "react";
-import { type Action, asCurl, type Consequence, may } from "../api/action";
+import { type Action, asCurl, type Consequence, may, NO_QUORUM, needsQuorum } from "../api/action";
 import { get, refresh } from "../api/client";
 import { type ApiResponse, connection } from "../api/connection";
 import { useConnection, useNoQuorum } from "../api/live";
-import { inWords } from "../api/problem";
-import { NO_QUORUM, needsQuorum } from "../api/quorum";
-import { hasField } from "../api/request";
+import { inWords, isSavedAnyway } from "../api/problem";
+import { hasField, withQuery } from "../api/request";
 import { placeOn, toResource } from "../api/resource";
 import type { Accepted, Job, JobEvent, Scope } from "../api/schema";
 import { useAt } from "../lib/at";
@@ -132,8 +131,15 @@ export async function perform(
   isNoted = true,
 ): Promise<ApiResponse> {
   if (action.after) await settled(action.after);
-  const path = action.isJob ? `${action.path}${action.path.includes("?") ? "&" : "?"}wait=false` : action.path;
-  const answer = await connection.act(action.method, path, action.body).finally(refresh);
+  const path = action.isJob ? withQuery(action.path, "wait=false") : action.path;
+  const answer = await connection
+    .act(action.method, path, action.body)
+    .catch((error) => {
+      // Later steps of the script can need the object.
+      if (isNoted && !action.isJob && isSavedAnyway(error)) noteAction(action);
+      throw error;
+    })
+    .finally(refresh);
   if (hasField<Accepted>(answer.body, "job") && answer.body.job) await followed(answer.body, tell).finally(refresh);
   // Its command does what follows as well.
   if (isNoted) noteAction(action);
@@ -167,13 +173,15 @@ export function useRun(done?: (answer: ApiResponse) => void): Run {
       setBusy(false);
     }
   }, []);
-  const step = `${job?.step || "Working"}${job?.percent ? ` ${job.percent}%` : ""}`;
-  return { busy, step, refused, run };
+  return { busy, step: stepOf(job), refused, run };
 }
 
+export const stepOf = (job?: Job): string => `${job?.step || "Working"}${job?.percent ? ` ${job.percent}%` : ""}`;
+
+export const IN_THE_PAST = "This is the past. Press Esc to return to the present.";
 export const lacking = (scope: Scope): string => `This needs the scope ${scope}.`;
 /** Why the user cannot run an action now: a missing permission, or a lost quorum. */
-export function useObstacle(): (action: Action) => string | undefined {
+export function useObstacle(): (action: Pick<Action, "scope" | "path" | "next">) => string | undefined {
   const { identity } = useConnection();
   const isLost = useNoQuorum();
   return (action) =>
@@ -216,7 +224,7 @@ export function ActionButton({
   const [isAsked, setAsked] = useState(false);
   const obstacle = useObstacle()(action);
   const at = useAt();
-  const why = at !== undefined && !inPast ? "This is the past. Press Esc to return to the present." : (obstacle ?? not);
+  const why = at !== undefined && !inPast ? IN_THE_PAST : (obstacle ?? not);
   const icon = typeof label === "object" ? action.label : undefined;
   const hide = () => echo(undefined);
   useEffect(() => () => echo(undefined), []);

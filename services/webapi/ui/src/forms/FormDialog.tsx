@@ -3,10 +3,9 @@
 import { Input as Base, Menu, Modal, NativeSelect, TextInput } from "@mantine/core";
 import { IconDots } from "@tabler/icons-react";
 import { useId, useRef, useState } from "react";
-import { type Action, may } from "../api/action";
+import { type Action, may, NO_QUORUM } from "../api/action";
 import type { ApiResponse } from "../api/connection";
 import { useConnection, useNoQuorum } from "../api/live";
-import { NO_QUORUM } from "../api/quorum";
 import { ActionButton, lacking, useObstacle, useRun } from "../components/ActionButton";
 import { Checkbox } from "../components/basics";
 import { Cmd } from "../components/Cmd";
@@ -45,6 +44,14 @@ export interface Download {
   title: string;
   href: string;
   command: string;
+}
+/** An item of a menu that opens a dialog of its own. */
+export interface Opener {
+  title: string;
+  danger?: boolean;
+  /** Why it is not possible now. */
+  not?: string;
+  dialog: (close: () => void) => React.ReactNode;
 }
 /** Checks the names of a question's fields where it is written. */
 export const ask = <Name extends string>(question: Question<Name>): Question => question as Question;
@@ -265,7 +272,7 @@ export function More({
   opensUp,
   done,
 }: {
-  questions: (Question | Download | false | undefined)[];
+  questions: (Question | Opener | Download | false | undefined)[];
   look?: string;
   opensUp?: boolean;
   done?: (answer: ApiResponse) => void;
@@ -273,8 +280,10 @@ export function More({
   const [title, setTitle] = useState<string>();
   const isReader = useIsReader();
   const all = questions.filter((one) => !!one).filter((one) => !isReader || "href" in one);
-  const hindrance = useHindrance();
-  const chosen = all.find((one) => one.title === title && "make" in one) as Question | undefined;
+  const hindranceOf = useHindrance();
+  const hindrance = (one: Question | Opener) => ("dialog" in one ? one.not : hindranceOf(one));
+  const chosen = all.find((one) => one.title === title);
+  const close = () => setTitle(undefined);
   if (!all.length) return null;
   return (
     <>
@@ -305,7 +314,8 @@ export function More({
           )}
         </Menu.Dropdown>
       </Menu>
-      {chosen && <FormDialog question={chosen} close={() => setTitle(undefined)} done={done} />}
+      {chosen && "make" in chosen && <FormDialog question={chosen} close={close} done={done} />}
+      {chosen && "dialog" in chosen && chosen.dialog(close)}
     </>
   );
 }

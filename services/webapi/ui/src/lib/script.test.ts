@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
 import { change, create, start } from "../api/actions";
 import { sampleResource } from "../api/samples";
-import { declarationOf, hasSecret, linesOf, type Step, scriptOf, titleOf, withStep } from "./script";
+import { declarationOf, hasSecret, type Step, titleOf, withStep } from "./script";
+import { linesOf, scriptOf } from "./scriptText";
 
 const step = (command: string): Step => ({ ms: 0, label: "", command, curl: `curl ${command}` });
 const steps = (...commands: string[]) => commands.map(step).reduce(withStep, [] as Step[]);
@@ -69,7 +70,7 @@ spec:
     root:
       image: debian-13
   container:
-    command: "sleep 5"
+    command: sleep 5
 ---
 # Changed fields of an existing object
 kind: pool

@@ -3,10 +3,7 @@
 import { type Action, asCurl } from "../api/action";
 import { hasField } from "../api/request";
 import type { NewSystem, SystemSpec } from "../api/schema";
-import { merged } from "./events";
 import { upper } from "./format";
-import { isParts } from "./spec";
-import { yaml } from "./yaml";
 
 export interface Step {
   ms: number;
@@ -59,7 +56,7 @@ export function hasSecret({ body }: Action): boolean {
 /** Notes an action that was successful. */
 export function noteAction(action: Action, now = Date.now()): void {
   // Secrets are never kept.
-  if (hasSecret(action)) return;
+  if (action.hasSecret || hasSecret(action)) return;
   keep(
     withStep(stepsNow(), {
       ms: now,
@@ -71,17 +68,15 @@ export function noteAction(action: Action, now = Date.now()): void {
   );
 }
 
-export function declarationOf({ method, path, body, command }: Action): Step["declared"] {
+export function declarationOf({ method, body, command }: Action): Step["declared"] {
   const [, kind = ""] = command.split(" ");
   if (method === "POST" && hasField<NewSystem>(body, "spec"))
     return { kind, name: body.name, isNew: true, spec: body.spec };
   const name = subjectOf(command, "set")?.split(" ")[1];
-  return method === "PATCH" && path.startsWith("/v1/objects/") && name
-    ? { kind, name, isNew: false, spec: body }
-    : undefined;
+  return method === "PATCH" && name ? { kind, name, isNew: false, spec: body } : undefined;
 }
 
-const subjectOf = (command: string, verb: string): string | undefined =>
+export const subjectOf = (command: string, verb: string): string | undefined =>
   new RegExp(`^acpctl (?:--yes )?(\\S+) ${verb} (?:--force )?(\\S+)`).exec(command)?.slice(1).join(" ");
 
 /** What was created and deleted again is left out, and so is what only makes sense in this cluster. */
@@ -110,95 +105,4 @@ export function titleOf({ command, label }: Step): string {
   );
   if (verb === "set") return `Change ${kind} ${name}${fields.size ? `: ${[...fields].join(", ")}` : ""}`;
   return VERBS.test(verb) ? `${upper(verb)} ${kind} ${name}` : label;
-}
-
-export type Form = "shell" | "curl" | "yaml";
-
-/** Names of created objects that several commands mention become variables. */
-function variables(commands: string[]): [variable: string, name: string][] {
-  const found: [string, string][] = [];
-  for (const command of commands) {
-    const [kind, name] = subjectOf(command, "create")?.split(" ") ?? [];
-    if (!kind || !name || !/^[a-z][\w-]*$/.test(name) || found.some((one) => one[1] === name)) continue;
-    if (commands.filter((one) => mentions(name).test(one)).length < 2) continue;
-    const alike = found.filter(([variable]) => variable.replace(/_\d+$/, "") === kind).length;
-    found.push([alike ? `${kind}_${alike + 1}` : kind, name]);
-  }
-  return found;
-}
-/** After the verb, as a word of its own. */
-const mentions = (name: string): RegExp =>
-  new RegExp(`(?<=^acpctl (?:--\\S+ )*\\S+ \\S+ (?:.*[\\s,=/@])?)${name}(?![\\w.-])`, "g");
-
-/** One merge patch for two: what they take away stays `null`. */
-const combined = (first: unknown, second: unknown): unknown =>
-  isParts(first) && isParts(second)
-    ? {
-        ...first,
-        ...Object.fromEntries(Object.entries(second).map(([field, value]) => [field, combined(first[field], value)])),
-      }
-    : second;
-
-/** The objects that the steps declare, in the format of `acpctl -o yaml`. Commands that declare nothing are comments. */
-function objectsOf(steps: Step[]): string {
-  const objects = new Map<string, NonNullable<Step["declared"]>>();
-  const others: string[] = [];
-  for (const { declared, command } of steps) {
-    if (!declared) others.push(command);
-    else {
-      const key = `${declared.kind} ${declared.name}`;
-      const known = objects.get(key);
-      objects.set(
-        key,
-        known
-          ? { ...known, spec: known.isNew ? merged(known.spec, declared.spec) : combined(known.spec, declared.spec) }
-          : declared,
-      );
-    }
-  }
-  const written = [...objects.values()].map(
-    ({ kind, name, isNew, spec }) =>
-      `${isNew ? "" : "# Changed fields of an existing object\n"}${yaml({ kind, name, spec }).trimStart()}`,
-  );
-  const comments = others.length
-    ? [
-        ["# Not part of the configuration:", ...others.map((command) => `# ${command.replaceAll("\n", "\n# ")}`)].join(
-          "\n",
-        ),
-      ]
-    : [];
-  return [...written, ...comments].join("\n---\n");
-}
-
-/** `marked`: the step whose lines are looked for in the script. */
-export function linesOf(marked: Step | undefined, script: string, form: Form): Set<string> {
-  if (!marked || form === "yaml") return new Set();
-  const written = new Set(script.split("\n"));
-  const values = [...written].flatMap((line) => /^(\w+)=(\S+)$/.exec(line)?.slice(1) ?? []);
-  let command = marked.command;
-  for (let at = 0; at < values.length; at += 2) command = command.replace(mentions(values[at + 1]!), `$${values[at]}`);
-  return new Set((form === "curl" ? marked.curl : written.has(command) ? command : marked.command).split("\n"));
-}
-
-export function scriptOf(steps: Step[], form: Form): string {
-  if (form === "yaml") return objectsOf(steps);
-  const head = ["#!/bin/sh", "set -eu"];
-  if (form === "curl")
-    return [
-      ...head,
-      "# The file `key` contains: Authorization: Bearer acpk...",
-      "",
-      ...steps.map((step) => step.curl),
-    ].join("\n");
-  // The command that creates a system also starts it; the request does not.
-  const isStarted = (name: string | undefined) =>
-    !!name && steps.some(({ command }) => subjectOf(command, "create") === name && command.endsWith(" --start"));
-  const commands = steps.map((step) => step.command).filter((command) => !isStarted(subjectOf(command, "start")));
-  const names = variables(commands);
-  const written = commands.map((command) =>
-    command.includes("'")
-      ? command
-      : names.reduce((line, [variable, name]) => line.replace(mentions(name), `$${variable}`), command),
-  );
-  return [...head, ...names.map(([variable, name]) => `${variable}=${name}`), "", ...written].join("\n");
 }

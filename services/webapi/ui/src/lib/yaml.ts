@@ -1,25 +1,7 @@
-//! Writes values as YAML.
+//! Writes values as YAML. The library is large: import this only from modules that are loaded on demand.
 
-import { isParts } from "./spec";
+import { stringify } from "yaml";
 
-/** Words that YAML reads as something else than a text. */
-const RESERVED = /^(?:true|false|yes|no|on|off|y|n|null)$/i;
-/** A text in double quotes is the same in JSON and in YAML. */
-const text = (value: string): string =>
-  /^[A-Za-z/][\w./-]*$/.test(value) && !RESERVED.test(value) ? value : JSON.stringify(value);
-
-/** `indent`: the spaces before each line. */
-export function yaml(value: unknown, indent = ""): string {
-  if (typeof value === "string") return text(value);
-  if (Array.isArray(value))
-    return value.length ? value.map((one) => `\n${indent}- ${yaml(one, `${indent}  `).trimStart()}`).join("") : "[]";
-  if (!isParts(value)) return JSON.stringify(value ?? null);
-  const fields = Object.entries(value).filter(([, one]) => one !== undefined);
-  if (!fields.length) return "{}";
-  return fields
-    .map(([key, one]) => {
-      const is = yaml(one, `${indent}  `);
-      return `\n${indent}${text(key)}:${is.startsWith("\n") ? is : ` ${is}`}`;
-    })
-    .join("");
-}
+/** Texts like `no` and `02:30` get quotes, because readers of YAML 1.1 would take them for something else. */
+export const toYaml = (value: unknown): string =>
+  stringify(value, { compat: "yaml-1.1", lineWidth: 0, aliasDuplicateObjects: false });

@@ -15,6 +15,7 @@ import { Head, Time } from "../../components/basics";
 import { ErrorBoundary } from "../../components/ErrorBoundary";
 import { ask, type Field, FormButton, listOf, type Question } from "../../forms/FormDialog";
 import { browserSince, some, span } from "../../lib/format";
+import { ResourceSections } from "../objects";
 import { Grants, Providers } from "./Grants";
 import { Joining } from "./Joining";
 import { Keys } from "./Keys";
@@ -44,6 +45,7 @@ export function AccessPage() {
             <Sessions />
             <Grants />
             <Providers />
+            <ResourceSections page="access" except={["user", "grant", "provider"]} />
           </ErrorBoundary>
           <Keys />
           <Roles roles={roles?.items ?? []} />

@@ -87,7 +87,7 @@ function Account({ identity }: { identity: Principal }) {
       <Sessions owner={{ name, uid }} />
       <Keys owner={uid} />
       {change && (
-        <Modal opened onClose={close} closeOnClickOutside={false} title={<b>{TITLES[change]}</b>} size={440} centered>
+        <Modal opened onClose={close} title={<b>{TITLES[change]}</b>} size={440} centered>
           <PasswordForm
             label={change === "password" ? TITLES.password : "Continue"}
             user={name}

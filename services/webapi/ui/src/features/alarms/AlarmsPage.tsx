@@ -3,21 +3,20 @@
 import { IconCheck, IconPlayerPause } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
 import type { Action } from "../../api/action";
-import { change, create, declare, remove } from "../../api/actions";
+import { change, create, remove } from "../../api/actions";
 import { useApi } from "../../api/client";
 import type { Resource } from "../../api/resource";
 import { useResources } from "../../api/resources";
-import type { Kind } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Head, Said, Time, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
-import { oneOf } from "../../forms/choices";
-import { ask, type Field, FormButton, More, type Question } from "../../forms/FormDialog";
-import { flagTime, listed, some, span, upper } from "../../lib/format";
+import { ask, FormButton, type Question } from "../../forms/FormDialog";
+import { listed, some, span, upper } from "../../lib/format";
 import { active, isActive, remedyOf } from "../../lib/problems";
 import { word } from "../../lib/spec";
 import { Joining } from "../access";
+import { LaterSections } from "../objects";
 import { Remedy, useScore } from "./HealthReport";
 
 const HOUR_MS = 3_600_000;
@@ -71,116 +70,6 @@ const silencing = (name = "maintenance", filter?: string): Question =>
       return create("mute", name, { filter: filter || undefined, until_ms: until, note: note || undefined });
     },
   });
-
-/** The kinds that a rule can look at, each with a condition that fits. */
-const LOOKED_AT = {
-  system: "cpu>=90",
-  node: "cpu>=95",
-  pool: "volumes>=500",
-  network: "nat=no",
-  image: "size>=50GiB",
-  volume: "size>=1TiB",
-  service: "restarts>=3",
-  pipeline: "waiting>=1000",
-  job: "state=failed",
-} satisfies Partial<Record<Kind, string>>;
-const RULE_KINDS = Object.keys(LOOKED_AT) as (keyof typeof LOOKED_AT)[];
-const SEVERITIES = { warning: "warning", error: "error" } as const;
-
-/** Of a new rule, or of one that is there. */
-const ruleQuestion = (rule?: Resource<"rule">): Question =>
-  ask({
-    title: rule ? "Edit" : "Add rule",
-    about: "Raises an alarm for each object that meets the condition, and lowers the health score.",
-    fields: {
-      ...(rule ? {} : { name: { label: "Name", hint: "busy" } }),
-      objects: { label: "Objects", value: rule?.spec.object_kind ?? "system", choices: RULE_KINDS },
-      condition: { label: "Condition", hint: "cpu>=90 node!=n2", value: rule?.spec.condition },
-      minutes: { label: "For, in minutes", value: String((rule?.spec.for_s ?? 60) / 60) },
-      severity: {
-        label: "Severity",
-        value: rule?.spec.severity ?? "warning",
-        choices: Object.values(SEVERITIES),
-      },
-      text: { label: "Text of the alarm", hint: "needs more CPUs", value: rule?.spec.text },
-      remedy: { label: "Command that fixes it", hint: "acpctl system restart web", value: rule?.spec.remedy },
-    } as Record<"name" | "objects" | "condition" | "minutes" | "severity" | "text" | "remedy", Field>,
-    make: ({ name, objects, condition, minutes, severity, text, remedy }) => {
-      const kind = oneOf(RULE_KINDS, objects);
-      if (!condition) return `Enter a condition, like ${LOOKED_AT[kind ?? "system"]}.`;
-      if (!(Number(minutes) >= 0)) return "Enter a number of minutes, like 5.";
-      const error = severity === SEVERITIES.error ? "error" : rule ? "warning" : undefined;
-      const said = (text: string) => text || (rule ? "" : undefined);
-      return declare(
-        "rule",
-        name,
-        {
-          object_kind: kind ?? rule?.spec.object_kind,
-          condition,
-          for_s: Math.round(Number(minutes) * 60),
-          severity: error,
-          text: said(text),
-          remedy: said(remedy),
-        },
-        rule,
-      );
-    },
-  });
-
-function Rules() {
-  const { resources: rules, ready } = useResources("rule");
-  if (!ready) return null;
-  return (
-    <section className="sec">
-      <Head
-        title="Rules"
-        beside="conditions that raise an alarm"
-        more={<FormButton question={ruleQuestion()} look="s" />}
-      />
-      <ul className="lines">
-        {rules.map((rule) => (
-          <li key={rule.uid} className="row" style={{ minHeight: 40 }}>
-            <Glyph
-              shape={rule.reason ? "unknown" : rule.spec.severity === "error" ? "down" : "warn"}
-              title={rule.spec.severity}
-            />
-            <b>{rule.name}</b>
-            <span className="ell grow">
-              {rule.reason ? (
-                <span className="warn">{rule.reason}</span>
-              ) : (
-                <>
-                  <span className="s2">{rule.spec.object_kind}:</span>{" "}
-                  <code className="mono">{rule.spec.condition}</code>{" "}
-                  <span className="s2">for {flagTime(rule.spec.for_s)}</span>
-                </>
-              )}
-            </span>
-            <More
-              look="quiet s"
-              questions={[
-                ruleQuestion(rule),
-                silencing(rule.name, `rule=${rule.name}`),
-                {
-                  title: "Delete",
-                  about: "Its alarms are resolved.",
-                  make: () => remove("rule", rule.name),
-                  danger: true,
-                },
-              ]}
-            />
-          </li>
-        ))}
-      </ul>
-      {!rules.length && (
-        <p className="s2">
-          Nodes that are offline, full pools and failed services raise alarms without a rule. Add rules for your own
-          conditions.
-        </p>
-      )}
-    </section>
-  );
-}
 
 export function AlarmsPage() {
   const { data } = useApi("/v1/requests", {});
@@ -259,7 +148,7 @@ function Alarms() {
           ))}
         </ul>
       </section>
-      <Rules />
+      <LaterSections page="alarms" except={["alarm", "mute"]} />
       {resolved.length > 0 && (
         <section className="sec">
           <Head title="Resolved" />

@@ -1,25 +1,23 @@
 //! Networks and their nodes, connectivity between the nodes, firewalls, DNS zones and ingresses.
 
-import { IconPlus, IconShield } from "@tabler/icons-react";
+import { IconShield } from "@tabler/icons-react";
 import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback } from "react";
 import { useMembers } from "../../api/live";
-import { hasField } from "../../api/request";
 import { placeOn, type Resource } from "../../api/resource";
 import { useResourcesAt } from "../../api/resources";
-import type { Firewall, Network, Node } from "../../api/schema";
+import type { Node } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Head, Waiting } from "../../components/basics";
-import { FormButton } from "../../forms/FormDialog";
 import { Some, some } from "../../lib/format";
 import { useNamed } from "../../lib/hooks";
 import { memberStyle } from "../../lib/states";
+import { NewButton, ResourceSections } from "../objects";
 import { ConnectivityMatrix } from "./Connectivity";
-import { FirewallPanel, newFirewall } from "./FirewallPanel";
+import { FirewallPanel } from "./FirewallPanel";
 import { summary } from "./firewall";
-import { Ingresses, Zones } from "./Names";
-import { guests, NetworkPanel, type Sort, sortOf, useNetworkQuestion } from "./NetworkPanel";
+import { freeAddress, guests, NetworkPanel, type Sort, sortOf, useFreeLinks } from "./NetworkPanel";
 
 const isOn = ({ spec }: Resource<"network">, node: string): boolean => spec.nodes?.includes(node) ?? true;
 
@@ -31,7 +29,7 @@ export function NetworkPage() {
   const members = useMembers();
   const navigate = useNavigate();
   const close = useCallback(() => void navigate({ to: "/network" }), [navigate]);
-  const question = useNetworkQuestion();
+  const freeLinks = useFreeLinks();
   const troubled = networks.filter((one) => one.reason).length;
   const chosen = useNamed(
     networks,
@@ -73,19 +71,22 @@ export function NetworkPage() {
             number of systems.
           </p>
           <Topology networks={networks} members={members} />
-          <FormButton
-            question={question}
-            done={({ body }) =>
-              hasField<Network>(body, "name") && void navigate({ to: "/network/$name", params: { name: body.name } })
-            }
-          >
-            <IconPlus size={15} stroke={1.75} /> New network
-          </FormButton>
+          <NewButton
+            kind="network"
+            look=""
+            initial={{ spec: { address: freeAddress(networks) } }}
+            featured={{ "/spec/uplink": freeLinks, "/spec/trunk": [] }}
+            done={(name) => void navigate({ to: "/network/$name", params: { name } })}
+          />
         </div>
         {members.length > 1 && <ConnectivityMatrix members={members} />}
       </div>
       <section className="sec">
-        <Head title="Firewalls" beside="allowed connections of guests" />
+        <Head
+          title="Firewalls"
+          beside="allowed connections of guests"
+          more={<NewButton kind="firewall" done={(show) => void navigate({ to: "/network", search: { show } })} />}
+        />
         <ul className="lines">
           {firewalls.map((one) => (
             <li key={one.uid} className="row" style={{ minHeight: 40 }}>
@@ -98,19 +99,8 @@ export function NetworkPage() {
             </li>
           ))}
         </ul>
-        <div style={{ marginTop: 8 }}>
-          <FormButton
-            question={newFirewall}
-            done={({ body }) =>
-              hasField<Firewall>(body, "name") && void navigate({ to: "/network", search: { show: body.name } })
-            }
-          >
-            <IconPlus size={15} stroke={1.75} /> New firewall
-          </FormButton>
-        </div>
       </section>
-      <Zones />
-      <Ingresses />
+      <ResourceSections page="network" except={["network", "firewall"]} />
     </Page>
   );
 }

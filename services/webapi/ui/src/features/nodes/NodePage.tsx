@@ -15,6 +15,7 @@ import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Head, Meter, SystemLink, Waiting } from "../../components/basics";
 import { Chart, useSeries, valuesOf } from "../../components/Chart";
+import { onDemand } from "../../components/ErrorBoundary";
 import { Glyph } from "../../components/Glyph";
 import { Tags } from "../../components/Tags";
 import { ask, More, type Question } from "../../forms/FormDialog";
@@ -25,9 +26,10 @@ import { memberStyle, partGlyph, silentNodes } from "../../lib/states";
 import { isOfNode, Notes, useMemberStyle } from "../alarms";
 import { SystemMap } from "../overview";
 import { Drained, Park } from "./Park";
-import { Passthrough } from "./Passthrough";
 import { askToGoDown, MaintenanceFailure, maintenanceWord, Progress } from "./Reboot";
 import { Log, Units } from "./Services";
+
+const NodeDevices = onDemand(() => import("./NodeDevices"));
 
 export function NodePage() {
   const { name = "", unit } = useParams({ strict: false });
@@ -226,7 +228,7 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
           <Systems systems={systems} members={members} />
         </div>
       </div>
-      <Passthrough node={member.name} systems={systems} />
+      <NodeDevices node={member.name} />
     </>
   );
 }

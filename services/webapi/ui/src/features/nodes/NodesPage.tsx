@@ -12,11 +12,10 @@ import { listed, size, some, span } from "../../lib/format";
 import { hostMemory } from "../../lib/memory";
 import { memberStyle } from "../../lib/states";
 import { useMemberStyle } from "../alarms";
+import { LaterSections } from "../objects";
 import { WhatIf } from "../systems";
 import { Balance } from "./Balance";
-import { Elements } from "./Elements";
 import { FailoverPart } from "./Failover";
-import { Windows } from "./MaintenanceWindows";
 import { maintenanceWord } from "./Reboot";
 import { Upgrades } from "./Upgrades";
 
@@ -126,8 +125,7 @@ export function NodesPage() {
       )}
       {members.length > 1 && <Balance />}
       <Upgrades />
-      <Windows />
-      <Elements />
+      <LaterSections page="nodes" except={["node", "pipeline", "primary", "upgrade"]} />
     </Page>
   );
 }

@@ -28,6 +28,8 @@ export function Park({ member: { name, uid }, close }: { member: Node; close: ()
   );
   const votes = useQuorum()?.voters.some((one) => one.name === name);
   const [migrations, unmovable] = [data?.migrations ?? [], data?.unmovable ?? []];
+  // Until the plan is there, it is unknown which button comes first.
+  const isWaiting = here.length > 0 && !data && !error;
   const isAtWork = isDrained && migrations.length > 0;
   return (
     <Panel title={`Drain ${name}`} close={close} plan>
@@ -36,7 +38,7 @@ export function Park({ member: { name, uid }, close }: { member: Node; close: ()
           ? "The systems are being moved. This continues if you close the page."
           : "Draining moves the systems to other nodes. Parking then marks the node as switched off on purpose, so that no alarms are raised. This is the plan; nothing has happened yet."}
       </p>
-      {here.length > 0 && !data && !error && <Waiting rows={4} />}
+      {isWaiting && <Waiting rows={4} />}
       <ul className="lines">
         {migrations.length > 0 && (
           <Line
@@ -74,25 +76,27 @@ export function Park({ member: { name, uid }, close }: { member: Node; close: ()
         {votes && <Line number={1} what="voter" why="another node takes its place, if there is one" />}
       </ul>
       {!!error && <p className="warn">The plan is not available: {upper(String((error as Error).message))}</p>}
-      <div className="panel-foot stack">
-        <Cmd text={(migrations.length && !isDrained ? drain(name) : park(name)).command} />
-        <div className="row wrap">
-          {migrations.length > 0 && !isDrained && (
+      {!isWaiting && (
+        <div className="panel-foot stack">
+          <Cmd text={(migrations.length && !isDrained ? drain(name) : park(name)).command} />
+          <div className="row wrap">
+            {migrations.length > 0 && !isDrained && (
+              <ActionButton
+                action={drain(name)}
+                look="pri"
+                label={`Drain node: move ${some(migrations.length, "system")}`}
+              />
+            )}
             <ActionButton
-              action={drain(name)}
-              look="pri"
-              label={`Drain node: move ${some(migrations.length, "system")}`}
+              action={park(name)}
+              look={migrations.length ? "" : "pri"}
+              label={`Park ${name}`}
+              not={isAtWork ? "Systems are still being moved." : undefined}
+              done={close}
             />
-          )}
-          <ActionButton
-            action={park(name)}
-            look={migrations.length ? "" : "pri"}
-            label={`Park ${name}`}
-            not={isAtWork ? "Systems are still being moved." : undefined}
-            done={close}
-          />
+          </div>
         </div>
-      </div>
+      )}
     </Panel>
   );
 }

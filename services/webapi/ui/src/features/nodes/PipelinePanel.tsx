@@ -1,9 +1,7 @@
 //! The panel of a pipeline: its queue, its latest runs, its log, and its actions.
 
-import { declare, remove, replay, turnPipeline } from "../../api/actions";
+import { replay, turnPipeline } from "../../api/actions";
 import { useApi } from "../../api/client";
-import { useMembers } from "../../api/live";
-import type { Resource } from "../../api/resource";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Age, Head, Said } from "../../components/basics";
@@ -12,8 +10,9 @@ import { Cmd } from "../../components/Cmd";
 import { Glyph } from "../../components/Glyph";
 import { LogLines } from "../../components/LogLines";
 import { Tags } from "../../components/Tags";
-import { ask, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
+import { ask, FormButton } from "../../forms/FormDialog";
 import { count, some, span, upper, when } from "../../lib/format";
+import { ObjectActions } from "../objects";
 import { about, isBehind, isReceiver, keyOf, type NodePipeline, rateNow, shapeOf, waitingOf } from "./pipelineState";
 import { backlog, delayOf, samplesOf } from "./throughput";
 
@@ -21,26 +20,6 @@ const LINES = 100;
 
 /** Samples of a chart: fewer are no curve. */
 const CHARTED_MIN = 3;
-
-/** Selects the nodes that run a pipeline. */
-const placing = (pipeline: Resource<"pipeline">, nodes: string[]): Question =>
-  ask({
-    title: "Select nodes",
-    about: "On several nodes, each one processes the messages that it receives.",
-    fields: {
-      on: {
-        label: "Nodes",
-        hint: "None selected: all nodes, including future ones.",
-        choices: nodes,
-        many: true,
-        value: (pipeline.spec.nodes ?? []).join(","),
-      },
-    },
-    make: ({ on }) => {
-      const made = declare("pipeline", undefined, { nodes: on ? listOf(on) : undefined }, pipeline);
-      return typeof made === "string" ? made : { ...made, scope: "admin" };
-    },
-  });
 
 /** The state of a pipeline, and the consequence if it is behind. */
 function explanation(here: NodePipeline): string {
@@ -93,7 +72,6 @@ export function PipelinePanel({ pipeline, place, close }: NodePipeline & { close
   const { name, spec } = pipeline;
   const { node } = place;
   const here = { pipeline, place };
-  const nodes = useMembers().map((one) => one.name);
   const samples = samplesOf(keyOf(here));
   const series = backlog(samples);
   const isOn = place.state !== "off";
@@ -160,18 +138,7 @@ export function PipelinePanel({ pipeline, place, close }: NodePipeline & { close
         <div className="row top-aligned wrap">
           <ActionButton action={turnPipeline(name, !isOn)} look={isOn ? "" : "pri"} />
           {!!spec.inputs?.length && <FormButton question={again} />}
-          {nodes.length > 1 && <FormButton question={placing(pipeline, nodes)} />}
-          <More
-            questions={[
-              {
-                title: "Delete",
-                about: "Waiting messages are discarded.",
-                make: () => remove("pipeline", name),
-                danger: true,
-              },
-            ]}
-            done={close}
-          />
+          <ObjectActions resource={pipeline} look="" />
         </div>
       </div>
     </Panel>

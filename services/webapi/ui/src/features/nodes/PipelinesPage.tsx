@@ -2,7 +2,6 @@
 
 import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useRef } from "react";
-import { create } from "../../api/actions";
 import { type NodeStatus, placeOn, type Resource } from "../../api/resource";
 import { useResources } from "../../api/resources";
 import { Page } from "../../app/Page";
@@ -10,8 +9,8 @@ import type { Search } from "../../app/router";
 import { Age, Failed, Head, Said, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { Spark } from "../../components/Spark";
-import { ask, FormButton, listOf, type Question } from "../../forms/FormDialog";
 import { count, some, span } from "../../lib/format";
+import { NewButton } from "../objects";
 import { PipelinePanel } from "./PipelinePanel";
 import { about, isBehind, isReceiver, keyOf, type NodePipeline, rateNow, shapeOf, waitingOf } from "./pipelineState";
 import { delayOf, inWords, noteSample } from "./throughput";
@@ -44,32 +43,8 @@ function useSamples(here: NodePipeline[], readAt: number): void {
   }, [readAt]);
 }
 
-const newPipeline = (node: string): Question =>
-  ask({
-    title: "New pipeline",
-    about: "Runs a program that sends or receives messages, or forwards them to a URL.",
-    fields: {
-      name: { label: "Name" },
-      inputs: { label: "Message types to receive", hint: "alarm" },
-      run: { label: "Program", hint: "/opt/eth/collect --all" },
-      every: { label: "Interval in seconds", hint: "empty: runs all the time" },
-      outputType: { label: "Type of the messages that the program prints" },
-      to: { label: "Forward to", hint: "https://, smtp:// or dashboard" },
-    },
-    make: ({ name, inputs, run, every, outputType, to }) => {
-      if (!name) return "Enter a name.";
-      if (!run && !to) return "Enter a program or a receiver.";
-      if (every && !/^[1-9]\d*$/.test(every)) return "Enter a number of seconds, like 30.";
-      return create("pipeline", name, {
-        nodes: [node],
-        inputs: inputs ? listOf(inputs) : undefined,
-        run: run || undefined,
-        every_s: every ? Number(every) : undefined,
-        output_type: outputType || undefined,
-        to: to || undefined,
-      });
-    },
-  });
+/** The fields that say what a pipeline does. */
+const FEATURED = { "/spec/run": [], "/spec/every_s": [] };
 
 export function PipelinesPage() {
   const { name: node = "" } = useParams({ strict: false });
@@ -97,7 +72,7 @@ export function PipelinesPage() {
     >
       <div className="row top-aligned">
         <h1 className="say grow">{ready ? sentence(here) : "Pipelines"}</h1>
-        <FormButton question={newPipeline(node)} look="s" />
+        <NewButton kind="pipeline" initial={{ spec: { nodes: [node] } }} featured={FEATURED} />
       </div>
       {here.some(isReceiver) && (
         <p className="s2">{losses(here)} Each pipeline has its own position in the queue, so none waits for another.</p>

@@ -2,7 +2,7 @@
 
 import type { Spec, Weekday } from "../../api/schema";
 
-export const WEEKDAYS: Weekday[] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+const WEEKDAYS: Weekday[] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 
 const DAY_MS = 86_400_000;
 

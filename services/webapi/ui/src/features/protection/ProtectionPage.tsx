@@ -9,12 +9,12 @@ import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Marked, Time, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
-import { FormButton } from "../../forms/FormDialog";
 import { matches, parse } from "../../lib/filter";
 import { count, size, some, when } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
 import { fieldsOf } from "../../lib/systemFields";
 import { HealthLines, useScore } from "../alarms";
+import { NewButton, ResourceSection, ResourceSections } from "../objects";
 import {
   causesOf,
   DAYS,
@@ -28,12 +28,13 @@ import {
 } from "./backups";
 import { CauseHead } from "./CauseHead";
 import { ReplicaAge, Replicas, useReplicas } from "./ReplicaList";
-import { newRepository, Repositories } from "./Repositories";
 import { RestorePanel } from "./RestorePanel";
 import { replicasOf } from "./replicas";
-import { Schedules } from "./Schedules";
+import { showKey } from "./repositoryKey";
 import { BackUpNow, Days, useCopies } from "./SystemBackups";
 import { backupSchedules, nextRun } from "./schedule";
+
+const NEW_REPOSITORY = { name: "nas" };
 
 /** Systems that are listed; the filter finds the others. */
 const LISTED = 200;
@@ -192,7 +193,7 @@ export function ProtectionPage() {
       {!repositories.length ? (
         <div className="nothing">
           <p>Backups are stored in a repository: a directory outside of the pools, for example on a mounted share.</p>
-          <FormButton question={newRepository} look="pri" />
+          <NewButton kind="repository" initial={NEW_REPOSITORY} look="pri" />
         </div>
       ) : (
         <>
@@ -286,14 +287,12 @@ export function ProtectionPage() {
         </>
       )}
       <Replicas replicas={replicas} systems={systems} />
-      <div className="columns even">
-        <div>
-          <Schedules repositories={repositories} />
-        </div>
-        <div>
-          <Repositories repositories={repositories} />
-        </div>
-      </div>
+      <ResourceSection
+        kind="schedule"
+        initial={{ name: "nightly", spec: { systems: "*", backup: repositories[0]?.name, at: "02:30" } }}
+      />
+      <ResourceSection kind="repository" initial={NEW_REPOSITORY} more={(one) => [showKey(one)]} />
+      <ResourceSections page="protection" except={["schedule", "repository"]} />
     </Page>
   );
 }

@@ -44,6 +44,7 @@ export function RestorePanel({ row, repository, id, choose, repositories, close 
   const { name, system, copies } = row;
   const stored = copies.filter((one) => one.count);
   const from = stored.find((one) => one.repository === repository) ?? newest(stored);
+  const [restored, setRestored] = useState<Restored>();
   const title = system ? (
     <Link to="/systems/$name" params={{ name }}>
       {name}
@@ -61,7 +62,9 @@ export function RestorePanel({ row, repository, id, choose, repositories, close 
       close={close}
       plan
     >
-      {from ? (
+      {restored?.of === name ? (
+        <Result {...restored} again={() => setRestored(undefined)} />
+      ) : from ? (
         <>
           <p className="s2">This is the plan; nothing has changed yet.</p>
           {stored.length > 1 && (
@@ -78,6 +81,7 @@ export function RestorePanel({ row, repository, id, choose, repositories, close 
             from={from}
             id={id}
             setId={(id) => choose(from.repository, id)}
+            done={(as, taken) => setRestored({ of: name, as: as || name, taken })}
           />
         </>
       ) : (
@@ -94,6 +98,34 @@ export function RestorePanel({ row, repository, id, choose, repositories, close 
   );
 }
 
+/** A restore that has ended. `as`: the system that has the data now. */
+interface Restored {
+  of: string;
+  as: string;
+  taken: number;
+}
+
+function Result({ as, taken, again }: Restored & { again: () => void }) {
+  return (
+    <>
+      <p role="status">
+        <SystemLink name={as} /> was restored from the backup of {moment(taken)}.
+      </p>
+      <div>
+        <button type="button" className="btn" onClick={again}>
+          Show backups
+        </button>
+      </div>
+    </>
+  );
+}
+
+interface PlanProps {
+  backup: Backup;
+  /** Gets the name of the copy, if one was made. */
+  done: (as: string | undefined) => void;
+}
+
 const DAY_MS = 86_400_000;
 
 function Choice({
@@ -101,11 +133,13 @@ function Choice({
   from,
   id,
   setId,
+  done,
 }: {
   system?: Resource<"system">;
   from: Copies;
   id?: string;
   setId: (id?: string) => void;
+  done: (as: string | undefined, taken: number) => void;
 }) {
   const { system: name, repository, days } = from;
   const { all, isPending, error, retry } = useBackups([from]);
@@ -173,9 +207,9 @@ function Choice({
         </div>
       )}
       {system && !silent.has(nodeOf(system)) ? (
-        <Plan system={system} repository={repository} backup={backup} />
+        <Plan system={system} repository={repository} backup={backup} done={(as) => done(as, taken)} />
       ) : (
-        <OnNode system={system} copies={from} backup={backup} />
+        <OnNode system={system} copies={from} backup={backup} done={(as) => done(as, taken)} />
       )}
     </>
   );
@@ -190,7 +224,7 @@ function Omissions({ system }: { system?: Resource<"system"> }) {
 }
 
 /** Restores on a node that the user chooses. `system`: its node has failed; absent: it was deleted, or belongs to another cluster. */
-function OnNode({ system, copies, backup }: { system?: Resource<"system">; copies: Copies; backup: Backup }) {
+function OnNode({ system, copies, backup, done }: PlanProps & { system?: Resource<"system">; copies: Copies }) {
   const { system: name, repository, from, formerName } = copies;
   const members = useMembers();
   const targets = restoreTargets(
@@ -265,7 +299,7 @@ function OnNode({ system, copies, backup }: { system?: Resource<"system">; copie
       <div className="panel-foot stack">
         <Cmd text={action.command} />
         <div className="row top-aligned wrap">
-          <ActionButton action={action} look="pri" not={not} />
+          <ActionButton action={action} look="pri" not={not} done={() => done(as)} />
           <span className="grow" />
           <Deletion name={name} backup={backup} from={from} />
         </div>
@@ -274,7 +308,7 @@ function OnNode({ system, copies, backup }: { system?: Resource<"system">; copie
   );
 }
 
-function Plan({ system, repository, backup }: { system: Resource<"system">; repository: string; backup: Backup }) {
+function Plan({ system, repository, backup, done }: PlanProps & { system: Resource<"system">; repository: string }) {
   const { name } = system;
   const [only, setDisk] = useState("");
   const [target, setTarget] = useState("itself");
@@ -368,6 +402,7 @@ function Plan({ system, repository, backup }: { system: Resource<"system">; repo
             action={action}
             look="pri"
             not={isNew && (!copy || isCreated) ? "Enter another name." : undefined}
+            done={() => done(isNew ? copy : undefined)}
           />
           <span className="grow" />
           <Deletion name={name} backup={backup} />

@@ -64,7 +64,8 @@ export function copiesOf(backup: Resource<"backup">, now = Date.now()): Copies {
     reason = "",
   } = place?.status ?? {};
   const { days = "" } = place?.stats ?? {};
-  return { repository, system, from, formerName, count, taken, days: daysUntil(days, taken ?? 0, now), stored, reason };
+  const optional = { from: from ?? undefined, formerName: formerName ?? undefined, taken: taken ?? undefined };
+  return { repository, system, ...optional, count, days: daysUntil(days, taken ?? 0, now), stored, reason };
 }
 
 /** `days` ends with the day of the newest backup: moves it to today. */

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { sampleResource } from "../../api/samples";
-import { backupSchedules, nextRun, often, purpose, retention, selectionChange } from "./schedule";
+import { backupSchedules, nextRun, often, retention, selectionChange } from "./schedule";
 import { axisOf } from "./timeAxis";
 
 const at = (time: string) => Date.parse(`2026-12-${time}:00Z`);
@@ -46,12 +46,4 @@ test("a new filter names the systems that it adds and removes", () => {
   ];
   expect(selectionChange(systems, "tag=prod", "lab")).toEqual({ added: ["lab"], removed: ["shop"] });
   expect(selectionChange(systems, "tag=prod", "*")).toEqual({ added: ["lab"], removed: [] });
-});
-
-test("a schedule for replicas is not described as one for snapshots", () => {
-  expect([{ replicate: ["n2", "n3"] }, { backup: "nas" }, {}].map(purpose)).toEqual([
-    "replicas on n2 and n3",
-    "backups in nas",
-    "snapshots",
-  ]);
 });

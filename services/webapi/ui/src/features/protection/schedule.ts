@@ -1,13 +1,12 @@
 //! Schedules: the systems that they select, and the time of their next run.
 
 import type { Resource } from "../../api/resource";
-import type { ScheduleSpec, Spec } from "../../api/schema";
+import type { Spec } from "../../api/schema";
 import { matches, parse } from "../../lib/filter";
-import { listed } from "../../lib/format";
 import { fieldsOf } from "../../lib/systemFields";
 
 const DAY_S = 86_400;
-export const EVERY: Record<string, number> = {
+const EVERY: Record<string, number> = {
   "every minute": 60,
   "every 5 min": 300,
   "every 15 min": 900,
@@ -30,10 +29,6 @@ export function often(seconds: number): string {
 /** For a schedule that runs once a day or less often, people look for the time of the day. */
 export const rhythm = ({ every_s: every, at }: Spec<"schedule">): string =>
   every % DAY_S === 0 && at ? `${often(every)} at ${at} UTC` : often(every);
-
-/** Where a schedule stores its copies, in words that follow its systems. */
-export const purpose = ({ backup, replicate }: Pick<ScheduleSpec, "backup" | "replicate">): string =>
-  backup ? `backups in ${backup}` : replicate ? `replicas on ${listed(replicate)}` : "snapshots";
 
 /** `daily=7,weekly=4` in words. */
 export const retention = (keep: string): string =>

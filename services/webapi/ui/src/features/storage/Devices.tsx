@@ -9,25 +9,14 @@ import { size, some } from "../../lib/format";
 export const isDisk = (device: Resource<"device">): boolean =>
   ["disk", "lun"].includes(device.places[0]?.status.class ?? "disk");
 
-/** A device on which a pool can be created. */
-export interface EmptyDevice {
-  value: string;
-  label: string;
-  source: string;
-  isLun: boolean;
-  nodes: string[];
-}
-
-/** Lists the empty disks, and once each LUN that all its nodes have found empty. */
-export function emptyDevices(devices: Resource<"device">[]): EmptyDevice[] {
-  return devices.flatMap((device) => {
-    const { class: kind, path = "", size_bytes: bytes } = statusOf(device);
-    const isLun = kind === "lun";
-    const views = isLun ? devices.filter((other) => other.name === device.name) : [device];
-    if (views[0] !== device || !views.every((view) => statusOf(view).is_empty)) return [];
-    const [source, nodes] = [isLun ? device.name : path, views.map((view) => view.node).sort()];
-    return [{ value: device.uid, label: `${size(bytes)} on ${nodes.join(", ")}: ${source}`, source, isLun, nodes }];
+/** The locations for a new pool: empty disks, and each LUN that all its nodes have found empty. */
+export function emptyDevices(devices: Resource<"device">[]): string[] {
+  const sources = devices.flatMap((device) => {
+    const { class: kind, path = "" } = statusOf(device);
+    const views = kind === "lun" ? devices.filter((other) => other.name === device.name) : [device];
+    return views.every((view) => statusOf(view).is_empty) ? [kind === "lun" ? device.name : path] : [];
   });
+  return [...new Set(sources)];
 }
 
 export function Devices() {

@@ -2,11 +2,10 @@
 
 import { NativeSelect, TextInput } from "@mantine/core";
 import { useEffect, useState } from "react";
-import { type Action, may } from "../../api/action";
+import { type Action, may, NO_QUORUM } from "../../api/action";
 import { useApi } from "../../api/client";
 import { useConnection, useMembers, useNoQuorum } from "../../api/live";
 import { inWords } from "../../api/problem";
-import { NO_QUORUM } from "../../api/quorum";
 import { post } from "../../api/request";
 import { useResources } from "../../api/resources";
 import { type Progress, sendImage } from "../../api/upload";

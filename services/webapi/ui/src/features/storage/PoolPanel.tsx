@@ -3,155 +3,25 @@
 import { Modal, TextInput } from "@mantine/core";
 import { useState } from "react";
 import { may } from "../../api/action";
-import { copyVolume, createVolume, declare, deleteVolume, expandVolume, remove, resetTpm } from "../../api/actions";
+import { copyVolume, createVolume, deleteVolume, expandVolume, resetTpm } from "../../api/actions";
 import { refresh, useApi } from "../../api/client";
 import { useConnection, useMembers, useVolumes } from "../../api/live";
 import { withPage } from "../../api/pageSecret";
 import { type NodeStatus, named, nodeOf, type Resource, splitVolume } from "../../api/resource";
 import { useResourcesAt } from "../../api/resources";
-import type { PoolDriver } from "../../api/schema";
 import { sendVolume, volumeFile } from "../../api/upload";
 import { Panel } from "../../app/Page";
 import { followed } from "../../components/ActionButton";
 import { Said, SystemLink } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { Tags } from "../../components/Tags";
-import { ask, type Field, FormButton, listOf, More, type Question, YES_NO } from "../../forms/FormDialog";
+import { ask, type Field, FormButton, More, type Question, YES_NO } from "../../forms/FormDialog";
 import { readSize, size, sizeOf, some, upper } from "../../lib/format";
 import { counted, isFull, isShared, PARTS, type Part, usageOf } from "../../lib/poolUsage";
 import { word } from "../../lib/spec";
 import { isOff } from "../../lib/states";
-import type { EmptyDevice } from "./Devices";
+import { ObjectActions } from "../objects";
 import { Upload, type Uploaded } from "./ImportImage";
-
-const DRIVERS = {
-  directory: "directory",
-  btrfs: "device (btrfs)",
-  lvm_thin: "LVM thin pool",
-  zfs: "ZFS dataset",
-  nfs: "NFS server",
-  lvm: "SAN (shared LVM)",
-  rbd: "Ceph RBD",
-  cephfs: "Ceph file system",
-} as const satisfies Record<PoolDriver, string>;
-type Driver = keyof typeof DRIVERS;
-const driverOf = (words: string): Driver =>
-  (Object.keys(DRIVERS) as Driver[]).find((one) => DRIVERS[one] === words) ?? "directory";
-
-/** The mistake in the location of a new pool. */
-function fault(driver: Driver, source: string, isShared: boolean, on: string): string | undefined {
-  if (driver === "nfs")
-    return /^[^/]+:\/./.test(source) ? undefined : "Enter a server and its directory, like 10.0.0.5:/vms.";
-  if (driver === "zfs")
-    return /^[a-z][^/]*\/./i.test(source) ? undefined : "Enter a dataset in an existing zpool, like tank/acp.";
-  if (driver === "cephfs")
-    return /^[a-z]/i.test(source)
-      ? undefined
-      : "Enter a file system, like cephfs, or a directory in it, like cephfs/vms.";
-  if (driver === "rbd")
-    return /^[a-z][^/]*(\/[^/]+)?$/i.test(source)
-      ? undefined
-      : "Enter a pool of Ceph, like vms, or a namespace in it, like vms/acp.";
-  if (driver === "lvm" && !/^(wwn-|\/dev\/(mapper|disk\/by-id)\/)./.test(source))
-    return "Enter the name of the LUN in /dev/disk/by-id, like wwn-0x6001405a.";
-  if (driver === "lvm") return on ? undefined : "Select the nodes that see this LUN.";
-  if (driver === "lvm_thin" && !source.startsWith("/dev/"))
-    return /^[^/]+\/[^/]+$/.test(source)
-      ? undefined
-      : "Enter a thin pool, like pve/data, or an empty device, like /dev/sdb.";
-  if (driver === "btrfs" && !/^(\/dev\/.|UUID=)/.test(source)) return "Enter a device, like /dev/sdb or UUID=...";
-  if (driver !== "directory" && !on) return "Select the nodes that have this device.";
-  if (isShared && !source) return "Enter a directory that all nodes share, like /srv/cluster.";
-  return source && !/^(\/.|UUID=)/.test(source) ? "Enter an absolute path, like /srv/fast." : undefined;
-}
-
-/** The form of a new or an existing pool. */
-export function poolQuestion(nodes: string[], pool?: Resource<"pool">, empty: EmptyDevice[] = []): Question {
-  const fieldOf = ({ driver }: Record<string, string>) =>
-    driver === DRIVERS.lvm ? "lun" : driver === DRIVERS.btrfs || driver === DRIVERS.lvm_thin ? "disk" : "";
-  const picked = (values: Record<string, string>) => empty.find((one) => one.value === values[fieldOf(values)]);
-  const isTyped = (values: Record<string, string>) => !picked(values);
-  const offer = (field: string, label: string): Field => {
-    const choices = empty
-      .filter((one) => one.isLun === (field === "lun"))
-      .map((one) => ({ value: one.value, label: one.label }));
-    return {
-      label,
-      choices: [{ value: "", label: "Enter a location" }, ...choices],
-      only: (values) => fieldOf(values) === field && choices.length > 0,
-    };
-  };
-  const where = {
-    name: { label: "Name", hint: "fast" },
-    driver: { label: "Storage", choices: Object.values(DRIVERS), value: DRIVERS.directory },
-    disk: offer("disk", "Empty device"),
-    lun: offer("lun", "Empty LUN"),
-    source: { label: "Location", hint: "empty, /srv/fast, /dev/sdb, tank/acp, nas:/vms", only: isTyped },
-    shared: {
-      label: "Shared: all nodes see the same files, as on a cluster file system",
-      choices: YES_NO,
-      only: ({ driver }: Record<string, string>) => driver === DRIVERS.directory,
-    },
-  };
-  const fields = {
-    ...(pool ? {} : where),
-    reserve: { label: "Reserved free space", value: size(pool?.spec.reserve_bytes ?? 256 * 1024 ** 2) },
-    limit: {
-      label: "Provisioning limit in %",
-      hint: "no limit",
-      value: String(pool?.spec.provision_max_percent ?? ""),
-    },
-    ...(nodes.length > 1 || pool?.spec.nodes
-      ? {
-          on: {
-            label: "Nodes",
-            hint: "None selected: all nodes, including future ones.",
-            choices: nodes,
-            many: true,
-            only: isTyped,
-            value: (pool?.spec.nodes ?? []).join(","),
-          },
-        }
-      : {}),
-  };
-  return ask({
-    title: pool ? "Edit" : "New pool",
-    about: pool
-      ? "Existing files are kept. Nodes whose systems use the pool keep it."
-      : "Stores disks and images. Existing files in a directory are kept; a device has to be empty.",
-    fields: fields as Record<"name" | "driver" | "source" | "shared" | "reserve" | "limit" | "on", Field>,
-    make: (values) => {
-      const { name, driver: words, shared, reserve, limit } = values;
-      const [source, chosen] = [picked(values)?.source ?? values.source, picked(values)?.nodes.join(",") ?? values.on];
-      // A pool on a device must name its nodes, and a single node has no field for that.
-      const on = chosen || (nodes.length === 1 && /^(\/dev\/|UUID=|wwn-)/.test(source ?? "") ? nodes[0] : undefined);
-      const bytes = readSize(reserve);
-      if (bytes === undefined) return "Enter a size, like 256 MiB.";
-      if (limit && !/^[1-9]\d* ?%?$/.test(limit)) return "Enter the limit in percent of the capacity, like 200.";
-      const percent = limit ? parseInt(limit, 10) : undefined;
-      const members = on ? listOf(on) : undefined;
-      if (pool)
-        return declare(
-          "pool",
-          undefined,
-          { reserve_bytes: bytes, provision_max_percent: percent, nodes: members },
-          pool,
-        );
-      const driver = driverOf(words ?? "");
-      // A device belongs to one node, and a server is shared in any case.
-      const isShared = driver === "directory" && shared === "yes";
-      const spec = {
-        driver: driver === "directory" ? undefined : driver,
-        source: source || undefined,
-        shared: isShared || undefined,
-        reserve_bytes: bytes === 256 * 1024 ** 2 ? undefined : bytes,
-        provision_max_percent: percent,
-        nodes: members,
-      };
-      return (name ? fault(driver, source ?? "", isShared, on ?? "") : undefined) ?? declare("pool", name, spec);
-    },
-  });
-}
 
 const newVolume = (pool: string, node: string): Question =>
   ask({
@@ -229,24 +99,16 @@ function UploadVolume({ pool, node }: { pool: string; node: string }) {
 export function PoolPanel({
   pool,
   node,
-  nodes,
   close,
 }: {
   pool: Resource<"pool">;
   node: string | undefined;
-  nodes: string[];
   close: () => void;
 }) {
   const mayWrite = may(useConnection().identity?.scope, "write");
   const place =
     pool.places.find((one) => one.node === node) ??
     [...counted(pool)].sort((a, b) => usageOf(b).used - usageOf(a).used)[0];
-  const deletion = {
-    title: "Delete",
-    about: "Possible only if no system uses the pool. Its files are kept.",
-    make: () => remove("pool", pool.name),
-    danger: true,
-  };
   return (
     <Panel title={place && pool.places.length > 1 ? `${pool.name} on ${place.node}` : pool.name} close={close}>
       <Tags resource={pool} />
@@ -254,8 +116,7 @@ export function PoolPanel({
       <div className="row wrap">
         {place?.state === "ready" && <FormButton question={newVolume(pool.name, place.node)} look="s" />}
         {mayWrite && place?.state === "ready" && <UploadVolume pool={pool.name} node={place.node} />}
-        <FormButton question={poolQuestion(nodes, pool)} look="s" />
-        <More questions={[deletion]} look="s" done={close} />
+        <ObjectActions resource={pool} />
       </div>
       {place && <Volumes pool={pool} node={place.node} />}
     </Panel>

@@ -20,10 +20,10 @@ import { listed, Some, size, sizeOf, some } from "../../lib/format";
 import { counted, isFull, isShared, PARTS, type Part, usageOf } from "../../lib/poolUsage";
 import { partGlyph, silentNodes } from "../../lib/states";
 import { HealthLines, useScore } from "../alarms";
+import { NewButton, ResourceSections } from "../objects";
 import { Devices, emptyDevices } from "./Devices";
 import { ImportImage } from "./ImportImage";
-import { PoolPanel, poolQuestion } from "./PoolPanel";
-import { Shares } from "./Shares";
+import { PoolPanel } from "./PoolPanel";
 
 function sentence(pools: Resource<"pool">[]): string {
   const failed = pools.filter((pool) => pool.places.some((place) => place.state === "failed")).length;
@@ -54,13 +54,10 @@ export function StoragePage() {
       </Page>
     );
   return (
-    <Page
-      title="Storage"
-      panel={chosen && <PoolPanel pool={chosen} node={show} nodes={nodes} close={close} key={chosen.uid} />}
-    >
+    <Page title="Storage" panel={chosen && <PoolPanel pool={chosen} node={show} close={close} key={chosen.uid} />}>
       <div className="row">
         <h1 className="say grow">{sentence(pools)}</h1>
-        <FormButton question={poolQuestion(nodes, undefined, emptyDevices(devices))} look="s" />
+        <NewButton kind="pool" featured={{ "/spec/source": emptyDevices(devices) }} />
       </div>
       <div className="row wrap">
         <p className="s2 small">
@@ -98,7 +95,7 @@ export function StoragePage() {
         </table>
       </div>
       <Images members={members} />
-      <Shares />
+      <ResourceSections page="storage" except={["pool", "image"]} />
       <Devices />
     </Page>
   );

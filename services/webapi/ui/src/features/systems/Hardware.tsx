@@ -23,10 +23,10 @@ import { named, nodeOf, type Resource, statusOf } from "../../api/resource";
 import { ActionButton, isTyping } from "../../components/ActionButton";
 import { Bar } from "../../components/basics";
 import { size, some } from "../../lib/format";
-import { variableLines } from "../../lib/spec";
 import { isOff } from "../../lib/states";
 import { Device, Disc, Disk, DiskChange, type FormProps, Nic, NicChange, Share } from "./DeviceForms";
 import { Firmware, Size } from "./MachineForms";
+import { Variables } from "./Variables";
 
 interface PartsProps {
   system: Resource<"system">;
@@ -254,7 +254,7 @@ export function Parts({ system, open, edit }: PartsProps) {
           "variables",
           IconVariable,
           some(Object.keys(container.env).length, "variable"),
-          variableLines(container.env).replaceAll("\n", ", "),
+          <Variables key={system.uid} variables={container.env} />,
           later("env"),
         )}
       {leaving.map((field) => (

@@ -3,7 +3,7 @@
 import { SegmentedControl } from "@mantine/core";
 import { IconExternalLink, IconX } from "@tabler/icons-react";
 import { Fragment } from "react";
-import { change, declare } from "../../api/actions";
+import { change } from "../../api/actions";
 import { useMembers } from "../../api/live";
 import { named, nodeOf, type Resource, statusOf } from "../../api/resource";
 import { useResources } from "../../api/resources";
@@ -13,54 +13,13 @@ import { Head } from "../../components/basics";
 import { chosenIn } from "../../forms/choices";
 import { ask, FormButton, type Question } from "../../forms/FormDialog";
 import { some } from "../../lib/format";
-import { readVariables, variableLines } from "../../lib/spec";
+import { LaterEditButton } from "../objects";
 
 const RESTARTS: { value: Restart; label: string }[] = [
   { value: "failure", label: "After a failure" },
   { value: "always", label: "Always" },
   { value: "never", label: "Never" },
 ];
-
-/** Returns the variables with one line, or with several. The form can only show the former. */
-const variablesOf = (system: Resource<"system">, hasLines: boolean): Record<string, string> =>
-  Object.fromEntries(
-    Object.entries(system.spec.container?.env ?? {}).filter(([, value]) => value.includes("\n") === hasLines),
-  );
-
-const editing = (system: Resource<"system">): Question =>
-  ask({
-    title: "Edit program",
-    about:
-      "Changes apply with the next restart of the container. Everybody who can change systems can read the variables.",
-    fields: {
-      command: { label: "Command", hint: "empty: as the image defines", value: system.spec.container?.command },
-      args: { label: "Arguments", hint: "empty: as the image defines", value: system.spec.container?.arguments },
-      check: {
-        label: "Health check",
-        hint: "http:8080/health, tcp:5432, or a command",
-        value: system.spec.container?.health_check?.probe,
-      },
-      variables: {
-        label: "Environment variables",
-        hint: "NAME=VALUE",
-        value: variableLines(variablesOf(system, false)),
-        lines: true,
-      },
-    },
-    make: ({ command, args, check, variables }) => {
-      const read = readVariables(variables);
-      if (typeof read === "string") return read;
-      const env = { ...variablesOf(system, true), ...read };
-      const container = {
-        command: command || undefined,
-        arguments: args || undefined,
-        health_check: { probe: check || undefined },
-        // The last variable is removed by its name, because `acpctl` cannot unset all of them.
-        env: system.spec.container?.env || Object.keys(env).length ? env : undefined,
-      };
-      return declare("system", undefined, { container }, system);
-    },
-  });
 
 /** `disk`: the one with the image. */
 const updating = (system: Resource<"system">, disk: DiskSpec & { name: string }, images: string[]): Question =>
@@ -96,7 +55,10 @@ export function Program({ system }: { system: Resource<"system"> }) {
   ].filter(([, text]) => text);
   return (
     <section className="sec">
-      <Head title="Program" more={<FormButton question={editing(system)} look="s" />} />
+      <Head
+        title="Program"
+        more={<LaterEditButton resource={system} label="Edit program" featured={{ "/spec/container": [] }} />}
+      />
       <dl className="facts">
         {disk && (
           <>

@@ -18,6 +18,7 @@ import { listed, upper } from "../../lib/format";
 import { useNamed } from "../../lib/hooks";
 import { hasVolumes, isRestoring, silentNodes, systemStyle } from "../../lib/states";
 import { Notes, useScore } from "../alarms";
+import { LaterEditButton } from "../objects";
 import { NodeDown, Protection, Restoring } from "../protection";
 import { Console } from "./Console";
 import { ContainerLog } from "./ContainerLog";
@@ -133,6 +134,7 @@ function System({ system }: { system: Resource<"system"> }) {
             <IconHelpCircle size={15} stroke={1.75} /> Why {nodeOf(system)}?
           </button>
         )}
+        {at === undefined && <LaterEditButton resource={system} label="All settings" look="quiet s" />}
         {pending && <span className="tag warn wrapped">Pending restart: {listed(pending)}</span>}
         {silent.has(nodeOf(system)) && system.places[0] && (
           <span className="s3">

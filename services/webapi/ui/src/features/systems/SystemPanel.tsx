@@ -4,9 +4,9 @@ import { IconArrowRight, IconPlayerPlay, IconPower, IconRefresh } from "@tabler/
 import { useQuery } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import type { Action } from "../../api/action";
+import { NO_QUORUM } from "../../api/action";
 import * as actions from "../../api/actions";
 import { useMembers, useNoQuorum } from "../../api/live";
-import { NO_QUORUM } from "../../api/quorum";
 import { named, nodeOf, type Resource, statusOf } from "../../api/resource";
 import { ActionButton, useObstacle } from "../../components/ActionButton";
 import { Head, Meter, NodeLink, Said } from "../../components/basics";

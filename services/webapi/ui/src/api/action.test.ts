@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
+import { needsQuorum } from "./action";
 import * as actions from "./actions";
-import { needsQuorum } from "./quorum";
 
 test("changes of the configuration need a quorum, and what one node does alone does not", () => {
   const local = [

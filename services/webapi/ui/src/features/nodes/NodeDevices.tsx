@@ -1,0 +1,52 @@
+//! The PCI and USB devices of a node, and the mappings through which systems use them.
+
+import { IconCpu2, IconUsb } from "@tabler/icons-react";
+import { Link } from "@tanstack/react-router";
+import { type Resource, statusOf } from "../../api/resource";
+import { useResources } from "../../api/resources";
+import { Head } from "../../components/basics";
+import { NewButton } from "../objects";
+import { isDisk } from "../storage";
+
+export default function NodeDevices({ node }: { node: string }) {
+  const devices = useResources("device").resources.filter((device) => device.node === node && !isDisk(device));
+  const mappings = useResources("mapping").resources;
+  const row = (device: Resource<"device">) => {
+    const { name } = device;
+    const { model, path, note, state } = statusOf(device);
+    const mapping = mappings.find(({ spec }) => spec.devices[node]?.includes(name));
+    const Icon = name.startsWith("usb-") ? IconUsb : IconCpu2;
+    return (
+      <li key={name} className="row roomy">
+        <Icon size={16} stroke={1.75} className="icon s3" />
+        <div className="grow wrapped">
+          <b>{model || name}</b>
+          <div className="s3 small">{[model && name, path, note].filter(Boolean).join(" · ")}</div>
+        </div>
+        {mapping ? (
+          <Link to="/objects/$kind" params={{ kind: "mapping" }} search={{ show: mapping.name }}>
+            in mapping <b>{mapping.name}</b>
+          </Link>
+        ) : (
+          state === "available" && <NewButton kind="mapping" initial={{ spec: { devices: { [node]: [name] } } }} />
+        )}
+      </li>
+    );
+  };
+  const { usable = [], others = [] } = Object.groupBy(devices, (one) =>
+    one.state === "unavailable" ? "others" : "usable",
+  );
+  if (!devices.length) return null;
+  return (
+    <section className="sec">
+      <Head title="PCI and USB devices" beside="passthrough" />
+      <ul className="lines">{usable.map(row)}</ul>
+      {others.length > 0 && (
+        <details>
+          <summary className="s2">{others.length} unavailable</summary>
+          <ul className="lines">{others.map(row)}</ul>
+        </details>
+      )}
+    </section>
+  );
+}

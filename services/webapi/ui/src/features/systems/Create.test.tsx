@@ -1,0 +1,53 @@
+import { expect, test } from "vitest";
+import { page } from "vitest/browser";
+import { useResource } from "../../api/resources";
+import { button, expectAccessible, field, show } from "../../testing/render";
+import { FakeServer } from "../../testing/server";
+import { Create } from "./Create";
+import { Hardware } from "./Hardware";
+
+function withImages(images: number): FakeServer {
+  const server = new FakeServer("admin");
+  server.reads["/v1/nodes"] = () => ({ items: [{ name: "n1", uid: "n1", online: true }] });
+  for (let number = 1; number <= images; number++) server.put("image", `image-${number}`, { format: "qcow2" });
+  return server;
+}
+
+test("W3: one request creates and starts, also if the watch event comes before the response", async () => {
+  const server = withImages(1);
+  const response = Promise.withResolvers();
+  server.change = () => response.promise;
+  const router = await show(() => <Create close={() => {}} />);
+  await button("Create and start").click();
+  server.put("system", "first", {});
+  await expect.element(page.getByText("Created.")).toBeVisible();
+  await expect.element(field("Name")).toHaveValue("first");
+  response.resolve({});
+  await expect.poll(() => router.history.location.pathname).toBe("/systems/first");
+  expect(server.changes).toMatchObject([{ path: "/v1/systems", body: { name: "first", start: true } }]);
+});
+
+test("W4: every image is offered, and can be searched", async () => {
+  withImages(12);
+  await show(() => <Create close={() => {}} />);
+  await expect.poll(() => page.getByRole("radio", { name: /^image-/ }).all().length).toBe(12);
+  await field("Search images").fill("-12");
+  await page.getByTitle("image-12").click();
+  await expect.element(page.getByText("Disk from image-12")).toBeVisible();
+  await expectAccessible();
+});
+
+function Details() {
+  const system = useResource("system", "db");
+  return system && <Hardware system={system} />;
+}
+
+test("W22: the values of variables are hidden until “Show”", async () => {
+  const container = { env: { DB_PASSWORD: "hunter2" } };
+  new FakeServer("admin").put("system", "db", { type: "container", cpus: 1, memory_bytes: 2 ** 28, container });
+  await show(Details);
+  await expect.element(page.getByText("DB_PASSWORD")).toBeVisible();
+  expect(document.body.innerHTML).not.toContain("hunter2");
+  await button("Show").click();
+  await expect.element(page.getByText("DB_PASSWORD=hunter2")).toBeVisible();
+});

@@ -1,0 +1,134 @@
+//! Creates or edits a declared object of any kind.
+
+import { useState } from "react";
+import type { Action } from "../api/action";
+import { type KindInfo, kindInfo, type Operation } from "../api/document";
+import { inWords, isSavedAnyway } from "../api/problem";
+import { fill } from "../api/request";
+import type { Resource } from "../api/resource";
+import { useResources } from "../api/resources";
+import type { Kind } from "../api/schema";
+import { Said, Waiting } from "../components/basics";
+import { listed, upper } from "../lib/format";
+import { fieldsIn, flagsOf, type JsonObject, patchBack, word } from "../lib/spec";
+import type { FormState } from "./context";
+import { childOf, type Field, fieldsBelow, toField } from "./fields";
+import { SchemaForm } from "./SchemaForm";
+import { concealed } from "./values";
+
+/** The command never shows a secret, and a request with one is not part of the script of changes. */
+function commandOf(root: Field, words: string[], spec: unknown): Pick<Action, "command" | "hasSecret"> {
+  const shown = fieldsIn(concealed(childOf(root, "spec"), spec));
+  return {
+    command: ["acpctl", ...words.map(word), ...flagsOf(shown)].join(" "),
+    hasSecret: JSON.stringify(shown) !== JSON.stringify(spec ?? {}),
+  };
+}
+
+function creation({ kind }: KindInfo, { path, scope }: Operation, root: Field, body: JsonObject): Action {
+  const { command, hasSecret } = commandOf(root, [kind, "create", String(body.name ?? "NAME")], body.spec);
+  const isJob = body.start === true;
+  return {
+    label: "Create",
+    method: "POST",
+    path,
+    body,
+    scope,
+    isJob,
+    hasSecret,
+    command: command + (isJob ? " --start" : ""),
+  };
+}
+
+/** Sends only the changed fields. The server refuses them if the object has a newer version than this page knows. */
+function change(resource: Resource, { path, scope }: Operation, root: Field, patch: JsonObject): Action | undefined {
+  const { kind, name, version } = resource;
+  if (!Object.keys(patch).length) return undefined;
+  const request = { method: "PATCH", path: fill(path, { name, if_version: version }), body: patch } as const;
+  return { label: "Save", scope, ...request, ...commandOf(root, [kind, "set", name], patch) };
+}
+
+/** The fields of a request for a new object, with its name first. */
+function newObject(create: Operation): Field {
+  const root = toField("", create.body ?? {});
+  const fields = fieldsBelow(root).map((one) => (one.name === "name" ? { ...one, description: "" } : one));
+  return { ...root, type: "object", fields };
+}
+
+export interface ObjectFormProps {
+  kind: Kind;
+  /** The ID of the object to edit; absent: a new one is created. */
+  uid?: string;
+  /** Suggested values for a new object. */
+  initial?: { name?: string; spec?: object };
+  featured?: FormState["featured"];
+  /** Gets the name of the object after it was saved. */
+  done?: (name: string) => void;
+  close: () => void;
+}
+
+export function ObjectForm({ kind, uid, initial, featured, done, close }: ObjectFormProps) {
+  const info = kindInfo(kind)!;
+  const { resources, ready } = useResources(kind);
+  /** An object that was saved although its nodes could not apply it. From then on the form edits it. */
+  const [unapplied, setUnapplied] = useState<{ name: string; reason: string; attempt: number }>();
+  const resource = resources.find((one) => (unapplied ? one.name === unapplied.name : one.uid === uid));
+  const nameOf = (value: JsonObject) => resource?.name ?? String(value.name);
+  const common = {
+    featured,
+    cancel: close,
+    done: (_answer: unknown, value: JsonObject) => {
+      done?.(nameOf(value));
+      close();
+    },
+    failed: (error: unknown, value: JsonObject) => {
+      if (!isSavedAnyway(error)) return false;
+      setUnapplied({ name: nameOf(value), reason: inWords(error), attempt: (unapplied?.attempt ?? 0) + 1 });
+      return true;
+    },
+  };
+  const { create, edit } = info;
+  if (!uid && !unapplied && create) {
+    const root = newObject(create);
+    return (
+      <SchemaForm
+        {...common}
+        id={`new ${kind} ${initial?.name ?? ""}`}
+        root={root}
+        initial={{ ...initial, spec: initial?.spec ?? {} }}
+        action={(value) => creation(info, create, root, value)}
+        label="Create"
+        hasPlan={create.hasPlan}
+        about={info.about}
+      />
+    );
+  }
+  const notice = unapplied && <Unapplied resource={resource} reason={unapplied.reason} />;
+  if (!resource || !edit)
+    return notice || (ready ? <p className="s2">This {kind} does not exist any more.</p> : <Waiting />);
+  const root = toField("", { properties: { spec: info.spec } });
+  return (
+    <SchemaForm
+      {...common}
+      key={`edit ${unapplied?.attempt}`}
+      id={resource.uid}
+      root={root}
+      initial={{ spec: resource.spec }}
+      action={(value, base) => change(resource, edit, root, patchBack(fieldsIn(value.spec), fieldsIn(base.spec)))}
+      label="Save"
+      hasPlan={edit.hasPlan}
+      isEdit
+      about={notice || info.about}
+    />
+  );
+}
+
+function Unapplied({ resource, reason }: { resource?: Resource; reason: string }) {
+  const failed = resource?.places.filter((place) => place.reason) ?? [];
+  return (
+    <p className="warn" role="alert">
+      <b>Saved, but not applied{failed.length > 0 && ` on ${listed(failed.map((place) => place.node))}`}.</b>{" "}
+      <Said text={upper(failed[0]?.reason ?? reason)} />
+    </p>
+  );
+}

@@ -1,0 +1,56 @@
+//! Asks the server what a request would do, and why it would be refused.
+
+import { useDebouncedValue } from "@mantine/hooks";
+import { keepPreviousData, useQuery } from "@tanstack/react-query";
+import { send } from "../api/client";
+import { ApiError, inWords, statusOf } from "../api/problem";
+import { type ApiRequest, withQuery } from "../api/request";
+import type { Plan } from "../api/schema";
+import { upper } from "../lib/format";
+import type { FieldError } from "./context";
+
+/** The pause after a change before the plan is requested. */
+const PAUSE_MS = 300;
+
+export interface Verdict {
+  plan?: Plan;
+  errors: FieldError[];
+  /** Why the server could not make a plan. */
+  unavailable?: string;
+}
+
+/** The obstacles in an error, or else the error itself. */
+export function errorsOf(error: unknown): FieldError[] {
+  const problem = error instanceof ApiError ? error.problem : undefined;
+  const obstacles: (FieldError | string)[] = problem?.plan?.obstacles ?? [];
+  const all = obstacles.length
+    ? obstacles
+    : [{ message: inWords(error), field: (problem as FieldError | undefined)?.field }];
+  return all
+    .map((one) => (typeof one === "string" ? { message: one } : one))
+    .map(({ message, field }) => ({ message: upper(message.replace(/^the body: /, "")), field }));
+}
+
+async function judge(request: ApiRequest): Promise<Verdict> {
+  try {
+    return { plan: (await send({ ...request, path: withQuery(request.path, "plan=true") })) as Plan, errors: [] };
+  } catch (error) {
+    const isRefused = statusOf(error) >= 400 && statusOf(error) < 500 && statusOf(error) !== 429;
+    return isRefused ? { errors: errorsOf(error) } : { errors: [], unavailable: inWords(error) };
+  }
+}
+
+/** Returns the verdict on the newest request that was answered. A late response to an older one is dropped. */
+export function usePlan(request: ApiRequest | undefined): Verdict | undefined {
+  const text = request && JSON.stringify({ method: request.method, path: request.path, body: request.body });
+  const [settled] = useDebouncedValue(text, PAUSE_MS);
+  const { data } = useQuery({
+    queryKey: ["plan", settled],
+    queryFn: () => judge(JSON.parse(settled ?? "")),
+    enabled: !!settled,
+    placeholderData: settled ? keepPreviousData : undefined,
+    // The key can contain secrets.
+    gcTime: 0,
+  });
+  return request && data;
+}
