@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::{
     command::{command, run, workspace},
-    out,
+    out, packages,
 };
 
 /// Arguments of the npm commands, in order.
@@ -15,7 +15,7 @@ const STEPS: [(&str, &[&str]); 6] = [
     ("packages", &["ci", "--no-audit", "--no-fund"]),
     ("format and lints", &["run", "lint"]),
     ("types", &["run", "types"]),
-    ("unit tests", &["test"]),
+    ("tests", &["test"]),
     ("pages", &["run", "build"]),
     ("archive", &["run", "pack"]),
 ];
@@ -23,6 +23,8 @@ const STEPS: [(&str, &[&str]); 6] = [
 /// Rebuilds `services/webapi/ui.tar`.
 pub(crate) fn make() -> Result<()> {
     let folder = workspace().join("services/webapi/ui");
+    // The tests of components run in it.
+    packages::install(&["chromium"])?;
     STEPS
         .iter()
         .try_for_each(|(name, words)| out::noisy_step(name, |_note| run(command("npm", words).current_dir(&folder))))
