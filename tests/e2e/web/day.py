@@ -20,8 +20,9 @@ with browsers(node["net"]) as (chromium,), Tab(chromium, run=node["run"], viewpo
     dialog, sidebar = page.locator(".mantine-Modal-content"), page.get_by_label("Cluster", exact=True)
 
     sidebar.get_by_role("link", name="Alarms").click()
-    page.get_by_role("button", name="Add rule").click()
+    page.get_by_role("button", name="New rule").click()
     dialog.get_by_label("Name").fill("paused")
+    dialog.get_by_label("Object kind").select_option("system")
     dialog.get_by_label("Condition").fill("state=paused")
     dialog.get_by_role("button", name="Create").click()
     # The dialog shows the same words.
