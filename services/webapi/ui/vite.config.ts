@@ -13,6 +13,10 @@ export default defineConfig({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     reportCompressedSize: false,
+    // `pack.mjs` checks the size that matters.
+    chunkSizeWarningLimit: Infinity,
+    // The first load is one script, which compresses better than the fifty parts that it shares with later pages.
+    rolldownOptions: { output: { codeSplitting: { groups: [{ name: "index", tags: ["$initial"] }] } } },
   },
   test: {
     projects: [

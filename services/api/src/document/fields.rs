@@ -4,10 +4,9 @@ use acp_wire_model::{Kind, resource::ABOUT};
 use serde_json::{Value, json};
 
 /// Titles of fields whose names say too little. A key is the name of a field, or `Schema.field`.
-const TITLES: [(&str, &str); 22] = [
+const TITLES: [(&str, &str); 21] = [
     ("address6", "IPv6 address"),
     ("ca", "CA certificate"),
-    ("cpus", "CPUs"),
     ("env", "Environment"),
     ("every_s", "Interval"),
     ("for_ms", "Duration"),
@@ -29,8 +28,8 @@ const TITLES: [(&str, &str); 22] = [
     ("WindowSpec.at", "Time of day"),
 ];
 
-/// Words that are written in capitals.
-const ACRONYMS: &str = "2fa cd cpu dhcp dns id mac mtu nat numa os qemu sha256 tls tpm url utc vlan vni";
+/// Words that are written with capitals.
+const SPELLINGS: &str = "2FA CD CPU CPUs DHCP DNS ID MAC MTU NAT NIC NICs NUMA OS QEMU SHA256 TLS TPM URL UTC VLAN VNI";
 
 /// Fields with texts of several lines.
 const MULTILINE: [&str; 7] =
@@ -59,7 +58,7 @@ const REFERENCES: [(&str, Kind); 12] = [
 pub(super) fn title(name: &str) -> String {
     let name = name.to_lowercase();
     let bare = ["_bytes", "_ms", "_s"].iter().find_map(|unit| name.strip_suffix(unit)).unwrap_or(&name);
-    let word = |word: &str| if ACRONYMS.split(' ').any(|one| one == word) { word.to_uppercase() } else { word.into() };
+    let word = |word: &str| SPELLINGS.split(' ').find(|one| one.eq_ignore_ascii_case(word)).unwrap_or(word).to_owned();
     let mut title = bare.split(['_', ' ']).map(word).collect::<Vec<_>>().join(" ");
     title.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
     title

@@ -16,7 +16,7 @@ import {
   TextControl,
   TextsControl,
 } from "./inputs";
-import { below, isWithin } from "./values";
+import { below, differ, isWithin } from "./values";
 
 function Control(props: ControlProps) {
   const control = controlFor(props);
@@ -71,7 +71,7 @@ const FEW_FIELDS = 6;
 
 /** The fields of an object. `isFolded`: those that are rarely needed and have no value are under “All settings”. */
 export function Fields({ isFolded, ...props }: ControlProps & { isFolded?: boolean }) {
-  const { featured } = use(FormContext);
+  const { featured, isEdit } = use(FormContext);
   const all = fieldsBelow(props.field);
   // A field does not move while it is edited.
   const [first] = useState(fieldsIn(props.value));
@@ -81,10 +81,13 @@ export function Fields({ isFolded, ...props }: ControlProps & { isFolded?: boole
     one.isMain ||
     below(props.pointer, one.name) in featured ||
     (one.name in first && first[one.name] !== one.default);
+  // Suggested values of a new object are sent, so they have to be in view.
+  const rank = (one: Field) => (one.isRequired ? 0 : !isEdit && one.name in first ? 1 : 2);
+  const main = all.filter(isMain).sort((a, b) => (isFolded ? rank(a) - rank(b) : 0));
   const rest = all.filter((one) => !isMain(one));
   return (
     <div className="fields">
-      {controlsOf(all.filter(isMain), props)}
+      {controlsOf(main, props)}
       {rest.length > 0 && (
         <Folded
           title={props.pointer === "/spec" ? "All settings" : "More settings"}
@@ -190,7 +193,7 @@ const partsOf = (rows: Row[]) => Object.fromEntries(rows.map(({ key, value }) =>
 function NamedParts(props: ControlProps<FieldOf<"map">>) {
   const { field, pointer, value, set } = props;
   const [own, setRows] = useState(() => rowsOf(value));
-  const rows = JSON.stringify(partsOf(own)) === JSON.stringify(fieldsIn(value)) ? own : rowsOf(value);
+  const rows = differ(partsOf(own), fieldsIn(value)) ? rowsOf(value) : own;
   const change = (next: Row[]) => {
     setRows(next);
     set(partsOf(next));

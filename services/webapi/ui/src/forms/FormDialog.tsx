@@ -287,7 +287,7 @@ export function More({
   if (!all.length) return null;
   return (
     <>
-      <Menu position={opensUp ? "top-end" : "bottom-end"}>
+      <Menu position={opensUp ? "top-end" : "bottom-end"} middlewares={{ flip: true, shift: true, size: true }}>
         <Menu.Target>
           <button type="button" className={`btn ${look}`} aria-label="More">
             <IconDots size={15} stroke={1.75} />

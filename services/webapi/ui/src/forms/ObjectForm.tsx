@@ -1,43 +1,41 @@
 //! Creates or edits a declared object of any kind.
 
 import { useState } from "react";
-import type { Action } from "../api/action";
+import { type Action, asCurl } from "../api/action";
 import { type KindInfo, kindInfo, type Operation } from "../api/document";
 import { inWords, isSavedAnyway } from "../api/problem";
-import { fill } from "../api/request";
+import { fill, hasField } from "../api/request";
 import type { Resource } from "../api/resource";
 import { useResources } from "../api/resources";
-import type { Kind } from "../api/schema";
+import type { Kind, SystemSpec } from "../api/schema";
 import { Said, Waiting } from "../components/basics";
 import { listed, upper } from "../lib/format";
 import { fieldsIn, flagsOf, type JsonObject, patchBack, word } from "../lib/spec";
 import type { FormState } from "./context";
 import { childOf, type Field, fieldsBelow, toField } from "./fields";
 import { SchemaForm } from "./SchemaForm";
-import { concealed } from "./values";
+import { concealed, differ } from "./values";
+
+/** `acpctl` has no options for these kinds, and reads the settings of cloud-init from files. */
+const WITHOUT_OPTIONS: Kind[] = ["alarm", "certificate", "manifest"];
+const hasOptions = (kind: Kind, spec: JsonObject): boolean =>
+  !WITHOUT_OPTIONS.includes(kind) && !(hasField<SystemSpec>(spec, "vm") && spec.vm?.cloud_init);
 
 /** The command never shows a secret, and a request with one is not part of the script of changes. */
-function commandOf(root: Field, words: string[], spec: unknown): Pick<Action, "command" | "hasSecret"> {
-  const shown = fieldsIn(concealed(childOf(root, "spec"), spec));
-  return {
-    command: ["acpctl", ...words.map(word), ...flagsOf(shown)].join(" "),
-    hasSecret: JSON.stringify(shown) !== JSON.stringify(spec ?? {}),
-  };
-}
-
 function creation({ kind }: KindInfo, { path, scope }: Operation, root: Field, body: JsonObject): Action {
-  const { command, hasSecret } = commandOf(root, [kind, "create", String(body.name ?? "NAME")], body.spec);
-  const isJob = body.start === true;
-  return {
-    label: "Create",
-    method: "POST",
-    path,
-    body,
-    scope,
-    isJob,
-    hasSecret,
-    command: command + (isJob ? " --start" : ""),
-  };
+  const request = { method: "POST", path, body } as const;
+  const shown = fieldsIn(concealed(root, body));
+  const [spec, isJob] = [fieldsIn(shown.spec), body.start === true];
+  const words = [
+    "acpctl",
+    kind,
+    "create",
+    word(String(body.name ?? "NAME")),
+    ...flagsOf(spec),
+    ...(isJob ? ["--start"] : []),
+  ];
+  const command = hasOptions(kind, spec) ? words.join(" ") : asCurl({ ...request, body: shown });
+  return { ...request, label: "Create", scope, isJob, command, hasSecret: differ(body, shown) };
 }
 
 /** Sends only the changed fields. The server refuses them if the object has a newer version than this page knows. */
@@ -45,7 +43,10 @@ function change(resource: Resource, { path, scope }: Operation, root: Field, pat
   const { kind, name, version } = resource;
   if (!Object.keys(patch).length) return undefined;
   const request = { method: "PATCH", path: fill(path, { name, if_version: version }), body: patch } as const;
-  return { label: "Save", scope, ...request, ...commandOf(root, [kind, "set", name], patch) };
+  const shown = fieldsIn(concealed(childOf(root, "spec"), patch));
+  const words = ["acpctl", kind, "set", word(name), ...flagsOf(shown)];
+  const command = hasOptions(kind, shown) ? words.join(" ") : asCurl({ ...request, body: shown });
+  return { ...request, label: "Save", scope, command, hasSecret: differ(patch, shown) };
 }
 
 /** The fields of a request for a new object, with its name first. */

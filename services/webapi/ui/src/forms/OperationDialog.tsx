@@ -12,7 +12,7 @@ import { upper } from "../lib/format";
 import { fieldsIn, type JsonObject, word } from "../lib/spec";
 import { type Field, fieldsBelow, toField } from "./fields";
 import { SchemaDialog, SchemaForm } from "./SchemaForm";
-import { concealed } from "./values";
+import { concealed, differ } from "./values";
 
 const isRenaming = ({ path }: Operation): boolean => path.endsWith("/rename");
 
@@ -54,7 +54,7 @@ function actionOf(operation: Operation, root: Field, value: JsonObject, resource
     label: titleOf(operation, resource?.kind),
     scope,
     isJob,
-    hasSecret: JSON.stringify(body) !== JSON.stringify(shown),
+    hasSecret: differ(body, shown),
     command: commandFor(operation, parameters, shown) ?? asCurl(withBody(shown)),
   };
 }

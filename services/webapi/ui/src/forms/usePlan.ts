@@ -19,6 +19,9 @@ export interface Verdict {
   unavailable?: string;
 }
 
+/** A message can begin with the name of a field, which keeps its spelling. */
+const sentence = (message: string): string => (/^\S+:/.test(message) ? message : upper(message));
+
 /** The obstacles in an error, or else the error itself. */
 export function errorsOf(error: unknown): FieldError[] {
   const problem = error instanceof ApiError ? error.problem : undefined;
@@ -28,7 +31,7 @@ export function errorsOf(error: unknown): FieldError[] {
     : [{ message: inWords(error), field: (problem as FieldError | undefined)?.field }];
   return all
     .map((one) => (typeof one === "string" ? { message: one } : one))
-    .map(({ message, field }) => ({ message: upper(message.replace(/^the body: /, "")), field }));
+    .map(({ message, field }) => ({ message: sentence(message.replace(/^the body: /, "")), field }));
 }
 
 async function judge(request: ApiRequest): Promise<Verdict> {

@@ -89,6 +89,8 @@ export function revealed(value: unknown, original: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([key, one]) => [key, revealed(one, fieldsIn(original)[key])]));
 }
 
+export const differ = (one: unknown, other: unknown): boolean => JSON.stringify(one) !== JSON.stringify(other);
+
 /** The pointers at which two people have changed `base` in different ways. */
 export const conflicts = (base: JsonObject, mine: JsonObject, theirs: JsonObject): string[] =>
   overlap(patchBack(mine, base), patchBack(theirs, base), "");
@@ -98,5 +100,5 @@ function overlap(mine: unknown, theirs: unknown, pointer: string): string[] {
     return Object.keys(mine).flatMap((key) =>
       key in theirs ? overlap(mine[key], theirs[key], below(pointer, key)) : [],
     );
-  return JSON.stringify(mine) === JSON.stringify(theirs) ? [] : [pointer];
+  return differ(mine, theirs) ? [pointer] : [];
 }

@@ -69,7 +69,8 @@ export function noteAction(action: Action, now = Date.now()): void {
 }
 
 export function declarationOf({ method, body, command }: Action): Step["declared"] {
-  const [, kind = ""] = command.split(" ");
+  const [program, kind = ""] = command.split(" ");
+  if (program !== "acpctl") return undefined;
   if (method === "POST" && hasField<NewSystem>(body, "spec"))
     return { kind, name: body.name, isNew: true, spec: body.spec };
   const name = subjectOf(command, "set")?.split(" ")[1];

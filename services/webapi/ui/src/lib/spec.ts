@@ -78,7 +78,10 @@ const flagOf = (field: string): string =>
     ? "on"
     : field === UNTIL
       ? "for"
-      : field.replace(/_(bytes|s)$|(?<=_max|_reserve)_percent$/, "").replaceAll("_", "-");
+      : field
+          .replace(/_(bytes|s)$|(?<=_max|_reserve)_percent$/, "")
+          .replace(/^aliases$/, "alias")
+          .replaceAll("_", "-");
 
 function written(field: string, value: unknown): string {
   if (typeof value === "boolean") return value ? "yes" : "no";
@@ -97,7 +100,8 @@ export function flagsOf(spec: object): string[] {
     const flag = flagOf(field);
     if (value === null) gone.push(flag);
     else if (isParts(value))
-      for (const [name, part] of entries(value)) flags.push(...partOf(flag.replace(/s$/, ""), name, part, gone));
+      for (const [name, part] of entries(value))
+        flags.push(...partOf(flag.replace(/(?<!tmpf)s$/, ""), name, part, gone));
     else
       flags.push(
         typeof value === "boolean" ? `--${flag}=${written(field, value)}` : `--${flag} ${word(written(field, value))}`,

@@ -12,7 +12,7 @@ import {
   RouterProvider,
 } from "@tanstack/react-router";
 import axe from "axe-core";
-import { StrictMode } from "react";
+import { Fragment, StrictMode } from "react";
 import { afterEach, expect, vi } from "vitest";
 import { page } from "vitest/browser";
 import { cleanup, render } from "vitest-browser-react";
@@ -30,8 +30,17 @@ afterEach(async () => {
   vi.restoreAllMocks();
 });
 
-/** Shows a component at a URL, with the objects of the `FakeServer`. `route`: the pattern of that URL. */
-export async function show(component: () => React.ReactNode, url = "/", route = "$") {
+interface Options {
+  url?: string;
+  /** The pattern of the URL. */
+  route?: string;
+  /** Without transitions and React's additional checks, for tests that open many dialogs. */
+  isQuick?: boolean;
+}
+
+/** Shows a component with the objects of the `FakeServer`. */
+export async function show(component: () => React.ReactNode, { url = "/", route = "$", isQuick }: Options = {}) {
+  const Mode = isQuick ? Fragment : StrictMode;
   const root = createRootRoute();
   const router = createRouter({
     routeTree: root.addChildren([createRoute({ getParentRoute: () => root, path: route, component })]),
@@ -40,13 +49,18 @@ export async function show(component: () => React.ReactNode, url = "/", route = 
   });
   watchResources();
   await render(
-    <StrictMode>
-      <MantineProvider theme={theme} cssVariablesResolver={variables} defaultColorScheme="dark">
+    <Mode>
+      <MantineProvider
+        theme={theme}
+        cssVariablesResolver={variables}
+        defaultColorScheme="dark"
+        env={isQuick ? "test" : "default"}
+      >
         <QueryClientProvider client={queryClient}>
           <RouterProvider router={router} />
         </QueryClientProvider>
       </MantineProvider>
-    </StrictMode>,
+    </Mode>,
   );
   return router;
 }

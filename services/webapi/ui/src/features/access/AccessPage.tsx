@@ -15,10 +15,10 @@ import { Head, Time } from "../../components/basics";
 import { ErrorBoundary } from "../../components/ErrorBoundary";
 import { ask, type Field, FormButton, listOf, type Question } from "../../forms/FormDialog";
 import { browserSince, some, span } from "../../lib/format";
-import { ResourceSections } from "../objects";
-import { Grants, Providers } from "./Grants";
+import { ResourceSection, ResourceSections } from "../objects";
 import { Joining } from "./Joining";
 import { Keys } from "./Keys";
+import { Providers } from "./Providers";
 import { Sessions, UserPanel, Users } from "./Users";
 
 /** Browsers that are listed, the newest. */
@@ -43,7 +43,7 @@ export function AccessPage() {
           <ErrorBoundary part="The list of users">
             <Users shown={show} />
             <Sessions />
-            <Grants />
+            <ResourceSection kind="grant" />
             <Providers />
             <ResourceSections page="access" except={["user", "grant", "provider"]} />
           </ErrorBoundary>

@@ -15,7 +15,7 @@ import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Head, Meter, SystemLink, Waiting } from "../../components/basics";
 import { Chart, useSeries, valuesOf } from "../../components/Chart";
-import { onDemand } from "../../components/ErrorBoundary";
+import { ErrorBoundary, onDemand } from "../../components/ErrorBoundary";
 import { Glyph } from "../../components/Glyph";
 import { Tags } from "../../components/Tags";
 import { ask, More, type Question } from "../../forms/FormDialog";
@@ -228,7 +228,9 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
           <Systems systems={systems} members={members} />
         </div>
       </div>
-      <NodeDevices node={member.name} />
+      <ErrorBoundary part="The list of devices">
+        <NodeDevices node={member.name} />
+      </ErrorBoundary>
     </>
   );
 }

@@ -6,7 +6,7 @@ import { button, dialog, expectAccessible, field, show } from "../../testing/ren
 import { FakeServer, refusal } from "../../testing/server";
 import { ResourcePage } from "./ResourcePage";
 
-const open = (url: string) => show(ResourcePage, `/objects/${url}`, "/objects/$kind");
+const open = (url: string) => show(ResourcePage, { url: `/objects/${url}`, route: "/objects/$kind" });
 const link = (name: string) => page.getByRole("link", { name, exact: true });
 const SHOP = { host: "shop.example.org", path: "/", port: 80, systems: ["web"] };
 

@@ -1,6 +1,19 @@
 //! Parts for the pages of the first load, which contains neither the forms nor their schemas.
 
-import { onDemand } from "../../components/ErrorBoundary";
+import type { ComponentProps } from "react";
+import { ErrorBoundary, onDemand } from "../../components/ErrorBoundary";
 
-export const LaterSections = onDemand(() => import("./ResourceSection"));
-export const LaterEditButton = onDemand(() => import("./actions"));
+const Sections = onDemand(() => import("./ResourceSection"));
+const EditButton = onDemand(() => import("./actions"));
+
+export const LaterSections = (props: ComponentProps<typeof Sections>) => (
+  <ErrorBoundary part="The list of other objects">
+    <Sections {...props} />
+  </ErrorBoundary>
+);
+
+export const LaterEditButton = (props: ComponentProps<typeof EditButton>) => (
+  <ErrorBoundary part="The form">
+    <EditButton {...props} />
+  </ErrorBoundary>
+);

@@ -89,13 +89,14 @@ async function press(selector: string, label: string): Promise<void> {
 async function renderedFields(): Promise<string[]> {
   await until(() => all(".schema-form").length);
   for (;;) {
-    const [folded] = all<HTMLDetailsElement>("details:not([open])");
-    const [empty] = all("fieldset.parts:not(:has(.named-part))");
-    const opened = folded ?? empty;
-    if (!opened) break;
-    const before = opened.childElementCount;
-    opened.querySelector<HTMLElement>(":scope > :is(summary, button)")?.click();
-    await until(() => opened.childElementCount > before);
+    const closed = all("details:not([open]), fieldset.parts:not(:has(.named-part))");
+    if (!closed.length) break;
+    for (const one of closed) {
+      one.querySelector<HTMLElement>(":scope > :is(summary, button)")?.click();
+      // React draws the result of a click before the next task.
+      await Promise.resolve();
+    }
+    await until(() => closed.every((one) => one.querySelector(":scope > :is(div, fieldset)")));
   }
   const controls = all("[data-pointer]").filter((one) => one.querySelector("input, select, textarea"));
   return controls.map((one) => one.dataset.pointer!.replace(/\/0?(?=\/|$)/g, "/*"));
@@ -116,7 +117,7 @@ const KINDS = Object.values(schemas).flatMap((schema) => schema["x-kind"] ?? [])
 
 test.each(KINDS)("every operation and field of the kind %s has a control", async (kind) => {
   new FakeServer("admin").put(kind, "one", {});
-  await show(ResourcePage, `/objects/${kind}`, "/objects/$kind");
+  await show(ResourcePage, { url: `/objects/${kind}`, route: "/objects/$kind", isQuick: true });
   await until(() => all("table.objects").length);
   for (const operation of CHANGING.filter((one) => one["x-kind"] === kind && (isOfObject(one) || isCreation(one)))) {
     if (isCreation(operation)) await press("main button", `New ${kind}`);
@@ -125,14 +126,14 @@ test.each(KINDS)("every operation and field of the kind %s has a control", async
       await press("table button", "More");
       await press("[role=menuitem]", label(operation, kind));
     }
-    // These two have all types of controls.
-    await checkForm(operation, ["createSystem", "createWindow"].includes(operation.operationId));
+    // These have all types of controls. Axe would take ten seconds for a system.
+    await checkForm(operation, /^create(Pipeline|Repository|Window)$/.test(operation.operationId));
   }
 });
 
 test("every other operation has a form", async () => {
   new FakeServer("admin");
-  await show(ObjectsPage);
+  await show(ObjectsPage, { isQuick: true });
   await until(() => all(".kinds").length);
   await expectAccessible();
   expect(all(".kinds a").length).toBe(KINDS.length);

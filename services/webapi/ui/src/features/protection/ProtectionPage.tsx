@@ -14,7 +14,7 @@ import { count, size, some, when } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
 import { fieldsOf } from "../../lib/systemFields";
 import { HealthLines, useScore } from "../alarms";
-import { NewButton, ResourceSection, ResourceSections } from "../objects";
+import { ResourceSection, ResourceSections } from "../objects";
 import {
   causesOf,
   DAYS,
@@ -33,8 +33,6 @@ import { replicasOf } from "./replicas";
 import { showKey } from "./repositoryKey";
 import { BackUpNow, Days, useCopies } from "./SystemBackups";
 import { backupSchedules, nextRun } from "./schedule";
-
-const NEW_REPOSITORY = { name: "nas" };
 
 /** Systems that are listed; the filter finds the others. */
 const LISTED = 200;
@@ -193,7 +191,6 @@ export function ProtectionPage() {
       {!repositories.length ? (
         <div className="nothing">
           <p>Backups are stored in a repository: a directory outside of the pools, for example on a mounted share.</p>
-          <NewButton kind="repository" initial={NEW_REPOSITORY} look="pri" />
         </div>
       ) : (
         <>
@@ -287,11 +284,11 @@ export function ProtectionPage() {
         </>
       )}
       <Replicas replicas={replicas} systems={systems} />
+      <ResourceSection kind="repository" initial={{ name: "nas" }} more={(one) => [showKey(one)]} />
       <ResourceSection
         kind="schedule"
         initial={{ name: "nightly", spec: { systems: "*", backup: repositories[0]?.name, at: "02:30" } }}
       />
-      <ResourceSection kind="repository" initial={NEW_REPOSITORY} more={(one) => [showKey(one)]} />
       <ResourceSections page="protection" except={["schedule", "repository"]} />
     </Page>
   );

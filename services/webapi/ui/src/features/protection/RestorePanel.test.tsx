@@ -11,7 +11,7 @@ test("W10: the result of a restore replaces the plan and its button", async () =
   const backup = { id: "0123456789ab", state: { taken_ms: Date.now() }, disks: {}, statistics: { stored_bytes: 1 } };
   server.reads["/v1/backups/nas/web"] = () => ({ items: [backup], backups: [backup] });
   const row = {
-    ...sample<Protected>({ name: "web", copies: [{ repository: "nas", system: "web", count: 1, days: "" }] }),
+    ...sample<Protected>({ name: "web", copies: [{ repository: "nas", system: "web", count: 1, days: [] }] }),
     system: sampleResource({ kind: "system", name: "web", spec: { node: "n1" } }),
   };
   await show(() => <RestorePanel row={row} choose={() => {}} repositories={[]} close={() => {}} />);

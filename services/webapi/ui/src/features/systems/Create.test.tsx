@@ -4,7 +4,7 @@ import { useResource } from "../../api/resources";
 import { button, expectAccessible, field, show } from "../../testing/render";
 import { FakeServer } from "../../testing/server";
 import { Create } from "./Create";
-import { Hardware } from "./Hardware";
+import { Parts } from "./Hardware";
 
 function withImages(images: number): FakeServer {
   const server = new FakeServer("admin");
@@ -39,7 +39,7 @@ test("W4: every image is offered, and can be searched", async () => {
 
 function Details() {
   const system = useResource("system", "db");
-  return system && <Hardware system={system} />;
+  return system && <Parts system={system} />;
 }
 
 test("W22: the values of variables are hidden until “Show”", async () => {
