@@ -65,6 +65,18 @@ test("an error without a control appears at the top", async () => {
   await expect.element(page.getByRole("alert")).toHaveTextContent("No node has room");
 });
 
+test("each obstacle of a plan appears at its field", async () => {
+  const obstacles = [
+    { message: "the name is taken", field: "/name" },
+    { message: "the domain belongs to another zone", field: "/spec/domain" },
+  ];
+  new FakeServer("admin").plan = () => Promise.reject(refusal("refused", { plan: { ...EMPTY_PLAN, obstacles } }));
+  await open("zone");
+  await field("Name").fill("lan");
+  await expect.element(field("Name")).toHaveAccessibleDescription("The name is taken");
+  await expect.element(field("Domain")).toHaveAccessibleDescription(/The domain belongs to another zone/);
+});
+
 test("a late plan for an older input is dropped", async () => {
   const server = new FakeServer("admin");
   const slow = Promise.withResolvers();

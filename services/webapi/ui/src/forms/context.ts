@@ -1,15 +1,11 @@
 //! What all controls of one form share.
 
 import { createContext, use } from "react";
-import type { Kind } from "../api/schema";
+import type { Kind, Obstacle } from "../api/schema";
 import type { Field } from "./fields";
 
-/** A reason why the server refuses a request. */
-export interface FieldError {
-  message: string;
-  /** A JSON pointer into the request body. */
-  field?: string | null;
-}
+/** A reason why the server refuses a request. `field` is a JSON pointer into its body. */
+export type FieldError = Pick<Obstacle, "message" | "field">;
 
 export interface FormState {
   /** Each has the pointer of an existing control. */

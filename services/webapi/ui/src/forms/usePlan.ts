@@ -25,13 +25,9 @@ const sentence = (message: string): string => (/^\S+:/.test(message) ? message :
 /** The obstacles in an error, or else the error itself. */
 export function errorsOf(error: unknown): FieldError[] {
   const problem = error instanceof ApiError ? error.problem : undefined;
-  const obstacles: (FieldError | string)[] = problem?.plan?.obstacles ?? [];
-  const all = obstacles.length
-    ? obstacles
-    : [{ message: inWords(error), field: (problem as FieldError | undefined)?.field }];
-  return all
-    .map((one) => (typeof one === "string" ? { message: one } : one))
-    .map(({ message, field }) => ({ message: sentence(message.replace(/^the body: /, "")), field }));
+  const obstacles = problem?.plan?.obstacles ?? [];
+  const all = obstacles.length ? obstacles : [{ message: inWords(error), field: problem?.field }];
+  return all.map(({ message, field }) => ({ message: sentence(message.replace(/^the body: /, "")), field }));
 }
 
 async function judge(request: ApiRequest): Promise<Verdict> {

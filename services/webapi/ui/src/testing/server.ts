@@ -18,7 +18,7 @@ type Take = (event: string, data: unknown) => void;
 
 export const EMPTY_PLAN: Plan = { changes: [], effects: [], obstacles: [], warnings: [], unchecked: [] };
 
-export const refusal = (detail: string, more: Partial<PartialErrorBody> & { field?: string } = {}) =>
+export const refusal = (detail: string, more: Partial<PartialErrorBody> = {}) =>
   new ApiError({ status: 400, title: "The request is wrong", detail, ...more });
 
 export class FakeServer {
