@@ -32,6 +32,8 @@ export default defineConfig({
           testTimeout: 120_000,
           expect: { poll: { timeout: 15_000 } },
           fileParallelism: false,
+          isolate: false,
+          setupFiles: ["src/testing/setup.ts"],
           browser: {
             enabled: true,
             headless: true,

@@ -19,7 +19,7 @@ import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "reac
 import { type Action, may } from "../api/action";
 import * as actions from "../api/actions";
 import { useConnection, useMembers } from "../api/live";
-import { nodeOf } from "../api/resource";
+import { nodeOf, type Resource } from "../api/resource";
 import { useResource, useResources } from "../api/resources";
 import type { Kind } from "../api/schema";
 import { ActionButton, useObstacle, useRun } from "../components/ActionButton";
@@ -89,6 +89,11 @@ export function Palette() {
 /** Kinds whose objects `useTargets` finds, and alarms, whose names say nothing. */
 const WITH_OWN_PAGES: Kind[] = ["system", "node", "network", "pool", "alarm"];
 
+function toTarget({ kind, name }: Resource<"network"> | Resource<"pool">): Target {
+  const to = `/${kind === "pool" ? "storage" : kind}/${name}`;
+  return { name, beside: kind, glyph: "runs", to, actions: [], also: [] };
+}
+
 function useTargets(): Target[] {
   const networks = useResources("network").resources;
   const pools = useResources("pool").resources;
@@ -115,8 +120,8 @@ function useTargets(): Target[] {
       also.push(
         { words: "snapshots revert", label: `Snapshots of ${name}`, to: `/systems/${name}/snapshots` },
         { words: "backups restore", label: `Backups of ${name}`, to: `/protection?show=${name}` },
+        { words: "settings edit", label: `Settings of ${name}`, to: `/objects/system?show=${name}` },
       );
-      also.push({ words: "settings edit", label: `Settings of ${name}`, to: `/objects/system?show=${name}` });
       if (members.length > 1)
         also.push({
           words: "why placement",
@@ -155,16 +160,7 @@ function useTargets(): Target[] {
         also,
       };
     });
-    const rest = [...networks, ...pools].map(
-      ({ kind, name }): Target => ({
-        name,
-        beside: kind,
-        glyph: "runs",
-        to: `/${kind === "pool" ? "storage" : kind}/${name}`,
-        actions: [],
-        also: [],
-      }),
-    );
+    const rest = [...networks, ...pools].map(toTarget);
     const pages = [...PAGES, ...(may(identity?.scope, "write") ? [IMPORT] : [])].map(
       ([name, to, keys]): Target => ({ name, beside: keys, to, actions: [], also: [], isPage: true }),
     );

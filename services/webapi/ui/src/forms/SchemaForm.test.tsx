@@ -211,7 +211,7 @@ test("a reference searches all objects, and can create a new one", async () => {
   await expect.poll(() => bodies(server).at(-1)).toEqual({ name: "files", spec: { pool: "fast" } });
 });
 
-test("a new part keeps its values while its name equals that of another, and a list takes an unfinished text", async () => {
+test("a part keeps its values while it has the name of another, and a list takes an unfinished text", async () => {
   const server = new FakeServer("admin");
   server.put("firewall", "web", { rules: { ssh: { port: 22 } } });
   await open("firewall", "web");

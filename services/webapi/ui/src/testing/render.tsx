@@ -13,22 +13,12 @@ import {
 } from "@tanstack/react-router";
 import axe from "axe-core";
 import { Fragment, StrictMode } from "react";
-import { afterEach, expect, vi } from "vitest";
+import { expect, vi } from "vitest";
 import { page } from "vitest/browser";
-import { cleanup, render } from "vitest-browser-react";
+import { render } from "vitest-browser-react";
 import { queryClient } from "../api/client";
 import { watchResources } from "../api/resources";
 import { theme, variables } from "../app/theme";
-import { forgetDrafts } from "../forms/useDraft";
-import { forgetSteps } from "../lib/script";
-
-afterEach(async () => {
-  await cleanup();
-  queryClient.clear();
-  forgetDrafts();
-  forgetSteps();
-  vi.restoreAllMocks();
-});
 
 interface Options {
   url?: string;

@@ -17,6 +17,10 @@ import { spread } from "../systems";
 
 /** Systems that stay and are listed with their reasons. */
 const LISTED = 6;
+const AT_WORK = "The systems are being moved. This continues if you close the page.";
+const ABOUT =
+  "Draining moves the systems to other nodes. Parking then marks the node as switched off on purpose, so that no " +
+  "alarms are raised. This is the plan; nothing has happened yet.";
 
 export function Park({ member: { name, uid }, close }: { member: Node; close: () => void }) {
   const here = useResourcesAt("system").resources.filter((one) => nodeOf(one) === name);
@@ -33,11 +37,7 @@ export function Park({ member: { name, uid }, close }: { member: Node; close: ()
   const isAtWork = isDrained && migrations.length > 0;
   return (
     <Panel title={`Drain ${name}`} close={close} plan>
-      <p className="s2">
-        {isAtWork
-          ? "The systems are being moved. This continues if you close the page."
-          : "Draining moves the systems to other nodes. Parking then marks the node as switched off on purpose, so that no alarms are raised. This is the plan; nothing has happened yet."}
-      </p>
+      <p className="s2">{isAtWork ? AT_WORK : ABOUT}</p>
       {isWaiting && <Waiting rows={4} />}
       <ul className="lines">
         {migrations.length > 0 && (
