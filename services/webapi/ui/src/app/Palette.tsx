@@ -319,7 +319,7 @@ function Body({ close }: { close: () => void }) {
       <div className="palette-found" id="found" role="listbox" aria-label="Results" ref={list}>
         {found.length === 0 && <p className="nothing">No matches.</p>}
         {found.map((one, index) => (
-          <div key={one.group + one.label} role="presentation">
+          <div key={one.group + one.label + one.to} role="presentation">
             {one.group !== found[index - 1]?.group && <div className="s3 small palette-group">{one.group}</div>}
             {/* biome-ignore lint/a11y/useFocusableInteractive: the focus stays in the field */}
             {/* biome-ignore lint/a11y/useKeyWithClickEvents: the field handles the keys */}

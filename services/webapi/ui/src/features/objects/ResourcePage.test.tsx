@@ -121,7 +121,10 @@ test.each([
   ["new window", "/objects/window?open=new"],
   ["trust volume", "/objects?open=trustVolume"],
 ])("the search finds %s", async (words, url) => {
-  new FakeServer("admin").put("registry", "ghcr", { host: "registry.example.org" });
+  const server = new FakeServer("admin");
+  server.put("registry", "ghcr", { host: "registry.example.org" });
+  // Objects with one name must not stay in the results.
+  for (const kind of ["network", "pool", "zone"] as const) server.put(kind, "default", {});
   const router = await show(Palette);
   openPalette();
   await page.getByRole("combobox").fill(words);
