@@ -1,6 +1,7 @@
 //! Tests of the health report: the monitor detects a problem, and its suggested command helps.
 
 mod full_disk;
+mod remedies;
 
 use acp_dev_testkit::{http, wait_for};
 use anyhow::{Context as _, Result, ensure};

@@ -171,11 +171,10 @@ fn rights(world: &World) -> Result<()> {
         error_of(world, ORCHESTRATOR, &job, change.0, &change.1)? == "PermissionDenied",
         "a revoked key still works"
     );
-    let health = world.call("orchestrator", "acp.daemon.GetHealth", json!({}))?;
-    ensure!(
-        health["reason"].as_str().is_some_and(|reason| reason.contains(&format!("acpctl job resume {id}"))),
-        "{health}"
-    );
+    wait_for("health to offer the way out", LIMIT, || {
+        let health = run("health").map_err(|error| format!("{error:#}"))?;
+        if health.contains(&format!("acpctl job resume {id}  # Resume")) { Ok(()) } else { Err(health) }
+    })?;
     points.disarm("jobs.step.recorded")?;
     run(&format!("job resume {id}"))?;
     wait_for_job(world, id, "succeeded", LIMIT)?;
