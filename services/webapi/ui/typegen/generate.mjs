@@ -65,9 +65,11 @@ const verbs = operations
     return [id, { method, path: withFields, scope, command, words, isJob }];
   });
 const local = operations.filter((one) => !one.needsQuorum).map(({ path }) => path.replace(/\{\w+\}/g, "*"));
+const declared = operations.map(({ id, scope, isJob }) => [id, { scope, isJob }]);
 write(
   "verbs.ts",
   `export const VERBS = ${JSON.stringify(Object.fromEntries(verbs), null, 1)} as const;\n` +
+    `export const DECLARATIONS = ${JSON.stringify(Object.fromEntries(declared))} as const;\n` +
     `export const PATHS_WITHOUT_QUORUM = ${JSON.stringify(local)};\n`,
 );
 

@@ -473,13 +473,4 @@ export function copyVolume(on: string, name: string, to: string, target: string,
     command,
   };
 }
-export const resumeJob = (id: string, on: string): Action => ({
-  ...act("resumeJob", "Resume", { id }, on),
-  command: `acpctl job resume ${id}`,
-});
-export const abandonJob = (id: string, on: string): Action => ({
-  ...act("abandonJob", "Give up", { id }, on),
-  command: `acpctl job cancel ${id} --force`,
-  ask: { title: "Give up this job?", about: "Its steps are not undone. The job then lists the steps that remain." },
-});
 export const cancelJob = (id: string, on: string): Action => act("cancelJob", "Cancel", { id }, on);

@@ -7,13 +7,15 @@ import { type Action, asCurl, type Consequence, may, NO_QUORUM, needsQuorum } fr
 import { get, refresh } from "../api/client";
 import { type ApiResponse, connection } from "../api/connection";
 import { useConnection, useNoQuorum } from "../api/live";
-import { inWords, isSavedAnyway } from "../api/problem";
+import { ApiError, inWords, isSavedAnyway } from "../api/problem";
 import { hasField, withQuery } from "../api/request";
 import { placeOn, toResource } from "../api/resource";
-import type { Accepted, Job, JobEvent, Scope } from "../api/schema";
+import type { Accepted, Job, JobEvent, Remedy, Scope } from "../api/schema";
 import { useAt } from "../lib/at";
+import { remediesOf } from "../lib/remedies";
 import { noteAction } from "../lib/script";
 import { Cmd } from "./Cmd";
+import { Remedies } from "./Remedies";
 
 const ECHO_MS = 300;
 
@@ -75,6 +77,10 @@ export interface Run {
   /** The current step of its job. */
   step: string;
   refused: string;
+  /** Those of the refusal. */
+  remedies: Remedy[];
+  /** Removes the refusal. */
+  clear: () => void;
   run: (action: Action) => Promise<void>;
 }
 
@@ -149,7 +155,7 @@ export async function perform(
 /** Executes actions for a part of a page, which shows their progress and why one has failed. */
 export function useRun(done?: (answer: ApiResponse) => void): Run {
   const [busy, setBusy] = useState(false);
-  const [refused, setRefused] = useState("");
+  const [failure, setFailure] = useState<unknown>();
   const [job, setJob] = useState<Job>();
   const last = useRef(done);
   // Who has gone to another page is not called back.
@@ -162,19 +168,33 @@ export function useRun(done?: (answer: ApiResponse) => void): Run {
 
   const run = useCallback(async (action: Action) => {
     setBusy(true);
-    setRefused("");
+    setFailure(undefined);
     try {
       const answer = await perform(action, setJob);
       last.current?.(answer);
     } catch (error) {
-      setRefused(inWords(error));
+      setFailure(error);
     } finally {
       setJob(undefined);
       setBusy(false);
     }
   }, []);
-  return { busy, step: stepOf(job), refused, run };
+  const problem = failure instanceof ApiError ? failure.problem : undefined;
+  const remedies = remediesOf(problem ? [problem, ...(problem.plan?.obstacles ?? [])] : []);
+  const clear = () => setFailure(undefined);
+  return { busy, step: stepOf(job), refused: failure ? inWords(failure) : "", remedies, clear, run };
 }
+
+/** Why an action has failed, with the remedies of the error. */
+export const Refusal = ({ run: { refused, remedies, clear } }: { run: Run }) =>
+  refused && (
+    <>
+      <span className="refused" role="alert">
+        {refused}
+      </span>
+      <Remedies remedies={remedies} done={clear} />
+    </>
+  );
 
 export const stepOf = (job?: Job): string => `${job?.step || "Working"}${job?.percent ? ` ${job.percent}%` : ""}`;
 
@@ -220,7 +240,7 @@ export function ActionButton({
   shared,
 }: DoProps) {
   const own = useRun(done);
-  const { busy, step, refused, run } = shared ?? own;
+  const { busy, step, run } = shared ?? own;
   const [isAsked, setAsked] = useState(false);
   const obstacle = useObstacle()(action);
   const at = useAt();
@@ -258,11 +278,7 @@ export function ActionButton({
           close={() => setAsked(false)}
         />
       )}
-      {refused && (
-        <span className="refused" role="alert">
-          {refused}
-        </span>
-      )}
+      <Refusal run={shared ?? own} />
     </span>
   );
 }

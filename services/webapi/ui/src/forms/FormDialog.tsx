@@ -6,7 +6,7 @@ import { useId, useRef, useState } from "react";
 import { type Action, may, NO_QUORUM } from "../api/action";
 import type { ApiResponse } from "../api/connection";
 import { useConnection, useNoQuorum } from "../api/live";
-import { ActionButton, lacking, useObstacle, useRun } from "../components/ActionButton";
+import { ActionButton, lacking, Refusal, useObstacle, useRun } from "../components/ActionButton";
 import { Checkbox } from "../components/basics";
 import { Cmd } from "../components/Cmd";
 import { ErrorBoundary } from "../components/ErrorBoundary";
@@ -112,6 +112,7 @@ export function Form({ question, close, done, isInline }: Props) {
     if (
       event.key !== "Enter" ||
       !(event.target instanceof HTMLInputElement) ||
+      !event.currentTarget.contains(event.target) ||
       !["text", "password"].includes(event.target.type)
     )
       return;
@@ -148,7 +149,7 @@ export function Form({ question, close, done, isInline }: Props) {
             {cancel}
           </div>
           <p className="s2 small">{made}</p>
-          {run.refused && <p className="refused">{run.refused}</p>}
+          <Refusal run={run} />
         </>
       ) : (
         <>

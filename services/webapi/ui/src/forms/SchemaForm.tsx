@@ -9,16 +9,18 @@ import { perform, stepOf, useObstacle } from "../components/ActionButton";
 import { Said, Waiting } from "../components/basics";
 import { Cmd } from "../components/Cmd";
 import { ErrorBoundary, onDemand } from "../components/ErrorBoundary";
+import { Remedies } from "../components/Remedies";
 import { merged } from "../lib/events";
 import { listed, upper } from "../lib/format";
 import { useIsPhone } from "../lib/hooks";
+import { remediesOf } from "../lib/remedies";
 import { fieldsIn, type JsonObject, patchBack } from "../lib/spec";
 import { Fields } from "./Control";
 import { type FieldError, FormContext, type FormState } from "./context";
 import { type Field, fieldsBelow } from "./fields";
 import { ObjectForm } from "./ObjectForm";
 import { useDraft } from "./useDraft";
-import { errorsOf, usePlan, type Verdict } from "./usePlan";
+import { errorsOf, planAgain, usePlan, type Verdict } from "./usePlan";
 import { conflicts, controlOf, keysOf, missingFields } from "./values";
 
 const YamlEditor = onDemand(() => import("./YamlEditor"));
@@ -82,7 +84,11 @@ function useForm({ id, root, initial, action, hasPlan, isEdit, done, failed }: S
   };
   const isRefused = refusal?.value === draft.value && refusal.errors.length > 0;
   const errors = isRefused ? refusal.errors : running ? [] : (verdict?.errors ?? []);
-  return { draft, request, running, missing, overlaps, verdict, errors, refusal, submit };
+  const recheck = () => {
+    setRefusal(undefined);
+    planAgain();
+  };
+  return { draft, request, running, missing, overlaps, verdict, errors, refusal, submit, recheck };
 }
 
 export function SchemaForm(props: SchemaFormProps) {
@@ -111,6 +117,8 @@ export function SchemaForm(props: SchemaFormProps) {
   };
   const onSubmit = (event: React.SyntheticEvent) => {
     event.preventDefault();
+    // The form of a remedy can be inside another form.
+    event.stopPropagation();
     void form.submit();
   };
   return (
@@ -188,6 +196,7 @@ function Footer({ form, label, isDanger, cancel }: SchemaFormProps & { form: Ret
           <span className="s2">{obstacle || required || <Outcome verdict={form.verdict} />}</span>
         )}
       </div>
+      <Remedies remedies={remediesOf(errors)} done={form.recheck} />
       {request && <Cmd text={request.command} />}
       <div className="row">
         <button

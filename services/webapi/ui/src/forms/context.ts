@@ -5,7 +5,7 @@ import type { Kind, Obstacle } from "../api/schema";
 import type { Field } from "./fields";
 
 /** A reason why the server refuses a request. `field` is a JSON pointer into its body. */
-export type FieldError = Pick<Obstacle, "message" | "field">;
+export type FieldError = Obstacle;
 
 export interface FormState {
   /** Each has the pointer of an existing control. */

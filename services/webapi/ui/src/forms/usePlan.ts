@@ -2,7 +2,7 @@
 
 import { useDebouncedValue } from "@mantine/hooks";
 import { keepPreviousData, useQuery } from "@tanstack/react-query";
-import { send } from "../api/client";
+import { queryClient, send } from "../api/client";
 import { ApiError, inWords, statusOf } from "../api/problem";
 import { type ApiRequest, withQuery } from "../api/request";
 import type { Plan } from "../api/schema";
@@ -26,8 +26,10 @@ const sentence = (message: string): string => (/^\S+:/.test(message) ? message :
 export function errorsOf(error: unknown): FieldError[] {
   const problem = error instanceof ApiError ? error.problem : undefined;
   const obstacles = problem?.plan?.obstacles ?? [];
-  const all = obstacles.length ? obstacles : [{ message: inWords(error), field: problem?.field }];
-  return all.map(({ message, field }) => ({ message: sentence(message.replace(/^the body: /, "")), field }));
+  const all = obstacles.length
+    ? obstacles
+    : [{ message: inWords(error), field: problem?.field, remedies: problem?.remedies }];
+  return all.map((one) => ({ ...one, message: sentence(one.message.replace(/^the body: /, "")) }));
 }
 
 async function judge(request: ApiRequest): Promise<Verdict> {
@@ -38,6 +40,9 @@ async function judge(request: ApiRequest): Promise<Verdict> {
     return isRefused ? { errors: errorsOf(error) } : { errors: [], unavailable: inWords(error) };
   }
 }
+
+/** Requests the plans again, after an obstacle was removed. */
+export const planAgain = (): void => void queryClient.invalidateQueries({ queryKey: ["plan"] });
 
 /** Returns the verdict on the newest request that was answered. A late response to an older one is dropped. */
 export function usePlan(request: ApiRequest | undefined): Verdict | undefined {

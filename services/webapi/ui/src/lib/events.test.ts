@@ -4,7 +4,7 @@ import { type ProblemGroup, type Score, toEvent } from "../api/schema";
 import { sameDigits } from "../features/access";
 import { compare, differences, specChanges, tell } from "./events";
 import { readSize, size, sizeOf, span } from "./format";
-import { active, remedyOf } from "./problems";
+import { active } from "./problems";
 
 const MIB = 1024 ** 2;
 const event = (index: number, action: object) => toEvent({ index, cursor: "", hash: "", action });
@@ -147,15 +147,6 @@ test("one problem on several nodes is one thing that is wrong", () => {
   expect(active(all, undefined).map((same) => same.map((one) => one.name))).toEqual([["n1", "n3"], ["n2"]]);
 });
 
-test("a command for several hosts is one step, and different ones are none", () => {
-  const on = (host: string, command = "mkdir /srv/bulk") => ({ remedies: [{ command, host }] });
-  expect(remedyOf([on("n10"), on("n2")])).toEqual([{ command: "mkdir /srv/bulk", host: "n2 and n10" }]);
-  expect(remedyOf([on("n1"), on("n2", "mount /srv")])).toEqual([]);
-  expect(remedyOf([{ remedies: [{ command: "acpctl event undo 9" }] }, {}])).toEqual([
-    { command: "acpctl event undo 9" },
-  ]);
-});
-
 test("an alarm whose problem is resolved does not count, although it ends minutes later", () => {
   const alarm = (object: string) =>
     sampleResource({
@@ -171,7 +162,7 @@ test("an alarm whose problem is resolved does not count, although it ends minute
       severity: "error" as const,
       penalty: 9,
       count,
-      problems: names.map((name) => ({ name, uid: name, text: "is offline", since_ms: 1 })),
+      problems: names.map((name) => ({ name, uid: name, title: "is offline", since_ms: 1 })),
     });
   const score = (...lines: ReturnType<typeof line>[]) =>
     sample<Score>({ score: 91, state: "error" as const, summary: "", groups: lines });

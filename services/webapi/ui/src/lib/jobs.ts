@@ -3,6 +3,7 @@
 import { type Resource, statusOf } from "../api/resource";
 import type { Kind } from "../api/schema";
 import { upper } from "./format";
+import { pageOf } from "./remedies";
 
 /** `Move web-1`, of the verb `system-move`. */
 export const jobTitle = (job: Resource<"job">): string => {
@@ -23,21 +24,10 @@ export const jobTitle = (job: Resource<"job">): string => {
   )} ${name}`;
 };
 
-const PAGES: Partial<Record<Kind, (name: string) => string>> = {
-  system: (name) => `/systems/${name}`,
-  node: (name) => `/nodes/${name}`,
-  pool: (name) => `/storage/${name}`,
-  network: (name) => `/network/${name}`,
-  image: () => "/storage",
-  volume: () => "/storage",
-  backup: () => "/protection",
-  replica: () => "/protection",
-  repository: () => "/protection",
-};
 /** The page of the object that a job works on. */
 export function objectOf(job: Resource<"job">): { name: string; to: string } {
   const { object_kind: kind, object_name: name = "" } = statusOf(job);
-  return { name, to: (kind && PAGES[kind]?.(encodeURIComponent(name))) ?? "/events" };
+  return { name, to: kind ? pageOf(kind, name).to : "/events" };
 }
 
 export const isRunning = ({ state }: Resource<"job">): boolean => state === "running";

@@ -11,13 +11,15 @@ import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Head, Said, Time, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
+import { Remedies } from "../../components/Remedies";
 import { ask, FormButton, type Question } from "../../forms/FormDialog";
 import { listed, some, span, upper } from "../../lib/format";
-import { active, isActive, remedyOf } from "../../lib/problems";
+import { active, isActive } from "../../lib/problems";
+import { remediesOf } from "../../lib/remedies";
 import { word } from "../../lib/spec";
 import { Joining } from "../access";
 import { LaterSections } from "../objects";
-import { Remedy, useScore } from "./HealthReport";
+import { useScore } from "./HealthReport";
 
 const HOUR_MS = 3_600_000;
 /** Resolved alarms that are listed. */
@@ -183,11 +185,11 @@ function Alarm({ same }: { same: Resource<"alarm">[] }) {
   const { name, spec } = same[0]!;
   const nodes = same.flatMap(({ spec: { at, object } }) => (at && at !== object ? [at] : []));
   const isBad = spec.severity === "error";
-  // The monitor's score has the same problem, with the steps that fix it.
+  // The monitor's score has the same problem, with its remedies.
   const problems = (useScore()?.groups ?? [])
     .filter((line) => line.rule === spec.rule && line.kind === spec.object_kind)
     .flatMap((line) => line.problems);
-  const steps = remedyOf(
+  const remedies = remediesOf(
     problems.filter((one) =>
       same.some(({ spec }) => one.name === spec.object && (one.node ?? null) === (spec.at ?? null)),
     ),
@@ -210,7 +212,7 @@ function Alarm({ same }: { same: Resource<"alarm">[] }) {
         </small>
       </span>
       {!/ for \d/.test(spec.text) && <span className="s3 small optional">for {span(Date.now() - spec.since_ms)}</span>}
-      {steps.length > 0 && <Remedy steps={steps} isBad={isBad} />}
+      <Remedies remedies={remedies} isUrgent={isBad} />
       {!spec.acknowledged && <FormButton question={acknowledging(same)} look="s" />}
       <FormButton question={silencing(name, `alarm=${same.map((one) => one.name).join(",")}`)} look="s" />
     </li>

@@ -1,29 +1,18 @@
-//! The health report: the score, and for each problem its cause, its age, and the button that fixes it.
+//! The health report: the score, and for each problem its cause, its age, and its remedies.
 
 import { Link } from "@tanstack/react-router";
-import { useState } from "react";
-import type { Action } from "../../api/action";
 import { useApi } from "../../api/client";
-import type { Node, Problem, Scope, Score, Step } from "../../api/schema";
-import { ActionButton } from "../../components/ActionButton";
+import type { Node, Problem, Score } from "../../api/schema";
 import { Said } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
+import { Remedies } from "../../components/Remedies";
 import { listed, some, span, upper } from "../../lib/format";
-import { gathered, remedyOf } from "../../lib/problems";
+import { gathered } from "../../lib/problems";
+import { pageOf, remediesOf } from "../../lib/remedies";
 import { memberStyle, type StatusStyle } from "../../lib/states";
 
 /** Problems of one sort that are listed; the others are counted. */
 const LISTED = 3;
-
-const PAGES: Record<string, (name: string) => string> = {
-  system: (name) => `/systems/${name}`,
-  node: (name) => `/nodes/${name}`,
-  pool: (name) => `/storage/${name}`,
-  network: (name) => `/network/${name}`,
-  repository: () => "/protection",
-};
-const pageOf = (kind: string, { name, node }: Problem): string =>
-  PAGES[kind]?.(name) ?? (kind === "service" && node ? `/nodes/${node}/services/${name}` : "/events");
 
 export function HealthReport({ score }: { score: Score }) {
   return (
@@ -46,8 +35,9 @@ export const HealthLines = ({ lines }: { lines: Score["groups"] }) => (
     {lines.flatMap((line) =>
       gathered(line.problems, (one) => [
         one.remedies?.length ? one.name : "",
-        one.text,
-        one.remedies?.map((step) => step.command),
+        one.title,
+        one.evidence,
+        one.remedies?.map((remedy) => remedy.command),
       ])
         .slice(0, LISTED)
         .map((same, at, all) => (
@@ -76,9 +66,8 @@ interface RowProps {
 
 function Row({ kind, same, isBad, points, more }: RowProps) {
   const problem = same[0]!;
-  const { text, cause, affected: others } = problem;
+  const { title, affected: others } = problem;
   const names = [...new Set(same.map((one) => one.name))];
-  const remedy = remedyOf(same);
   const nodes = same
     .flatMap(({ node }) => (node && !names.includes(node) ? [node] : []))
     .filter((node, at, all) => all.indexOf(node) === at)
@@ -87,20 +76,30 @@ function Row({ kind, same, isBad, points, more }: RowProps) {
     <li>
       <span className="s2 num cost">{points ? `−${points}` : ""}</span>
       <Glyph shape={isBad ? "down" : "warn"} size={13} title={isBad ? "error" : "warning"} />
-      <Link to={pageOf(kind, problem) as "/"} className="grow">
+      <Link {...(pageOf(kind, problem.name, problem.node) as { to: "/" })} className="grow">
         <b>{listed(names)}</b>
-        {nodes.length > 0 && <span className="s2"> on {listed(nodes)}</span>}: <Said text={text} />
+        {nodes.length > 0 && <span className="s2"> on {listed(nodes)}</span>}: <Said text={title} />
         {!!others?.length && (
           <span className="s2">; with it {listed(others.map((one) => some(one.count, one.kind)))}</span>
         )}
-        {cause && <small className="s3 small">{cause.text}</small>}
+        <Evidence problem={problem} />
         {more > 0 && <small className="s3 small">and {more} more like this</small>}
       </Link>
       <span className="s3 small optional lasting">{lasting(problem)}</span>
-      {remedy.length > 0 && <Remedy steps={remedy} isBad={isBad} />}
+      <Remedies remedies={remediesOf(same)} isUrgent={isBad} />
     </li>
   );
 }
+
+const Evidence = ({ problem: { evidence = [], cause } }: { problem: Problem }) =>
+  [upper(evidence.join("; ")), cause?.text].map(
+    (text) =>
+      text && (
+        <small key={text} className="s2 small wrapped">
+          <Said text={text} />
+        </small>
+      ),
+  );
 
 /** The cluster's score; nothing while no monitor judges: what one has said before is none. */
 export function useScore(enabled = true): Score | undefined {
@@ -149,76 +148,18 @@ export function Notes({ of, own }: NotesProps) {
           <Glyph shape={line.severity === "error" ? "down" : "warn"} />
           <span className="grow">
             {own ? (
-              <Said text={upper(problem.text)} />
+              <Said text={upper(problem.title)} />
             ) : (
               <>
-                <b>{problem.name}</b>: <Said text={problem.text} />
+                <b>{problem.name}</b>: <Said text={problem.title} />
               </>
             )}
-            {problem.cause && <small className="s2 small">{problem.cause.text}</small>}
+            <Evidence problem={problem} />
           </span>
           <span className="s2 small optional lasting">{lasting(problem)}</span>
-          {!!problem.remedies?.length && <Remedy steps={problem.remedies} isBad={line.severity === "error"} />}
+          <Remedies remedies={problem.remedies} isUrgent={line.severity === "error"} />
         </li>
       ))}
     </ul>
-  );
-}
-
-/** What a key needs for a path. */
-const scopeOf = (path: string): Scope =>
-  path.includes("/undo") || path.startsWith("/v1/replicas/")
-    ? "write"
-    : /^\/v1\/(systems|backups)\//.test(path)
-      ? "operate"
-      : "admin";
-const VERBS: [RegExp, (found: string[]) => string][] = [
-  [/ event undo /, () => "Undo"],
-  [/ service (\w+) (\S+)$/, ([, verb, unit]) => `${upper(verb!)} ${unit}`],
-  [/ replica sync /, () => "Sync now"],
-  [/ backup create /, () => "Back up now"],
-  [/ (?:system|node|pool|network) (\w+) /, ([, verb]) => upper(verb!)],
-];
-/** `Undo, start` for two steps. */
-function labelOf(steps: Step[]): string {
-  const words = steps.map(({ command }) => {
-    for (const [form, say] of VERBS) {
-      const found = form.exec(command);
-      if (found) return say(found);
-    }
-    return "Fix";
-  });
-  return upper([...new Set(words)].join(", ").toLowerCase());
-}
-
-/** All steps at one press; what only a person can type is copied. */
-export function Remedy({ steps, isBad }: { steps: Step[]; isBad?: boolean }) {
-  const [isCopied, setCopied] = useState(false);
-  const command = steps.map((step) => step.command).join(" && ");
-  if (steps.every((step) => step.post)) {
-    const action = steps.reduceRight<Action | undefined>(
-      (next, step) => ({
-        label: labelOf(steps),
-        command,
-        method: "POST",
-        path: step.post!,
-        scope: scopeOf(step.post!),
-        isJob: true,
-        next,
-      }),
-      undefined,
-    )!;
-    return <ActionButton action={action} look={isBad ? "s pri" : "s"} />;
-  }
-  const host = steps.find((step) => step.host)?.host;
-  return (
-    <button
-      type="button"
-      className="btn s"
-      title={host ? `Run as root on ${host}: ${command}` : command}
-      onClick={() => void navigator.clipboard?.writeText(command).then(() => setCopied(true))}
-    >
-      {isCopied ? "Copied" : host ? `Copy for ${host}` : "Copy command"}
-    </button>
   );
 }

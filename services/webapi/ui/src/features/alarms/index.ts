@@ -1,3 +1,3 @@
 //! The parts of this feature that others use.
 
-export { HealthLines, HealthReport, isOfNode, Notes, Remedy, useMemberStyle, useScore } from "./HealthReport";
+export { HealthLines, HealthReport, isOfNode, Notes, useMemberStyle, useScore } from "./HealthReport";

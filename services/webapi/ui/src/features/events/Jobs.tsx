@@ -5,7 +5,7 @@ import { IconCheck, IconChevronDown } from "@tabler/icons-react";
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect, useRef, useState, useSyncExternalStore } from "react";
 import { may } from "../../api/action";
-import { abandonJob, cancelJob, resumeJob } from "../../api/actions";
+import { cancelJob } from "../../api/actions";
 import { useApi } from "../../api/client";
 import { useConnection } from "../../api/live";
 import { nodeOf, type Resource, statusOf } from "../../api/resource";
@@ -14,11 +14,13 @@ import { ActionButton } from "../../components/ActionButton";
 import { Age, Bar, NodeLink, Said, Time, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { Entry } from "../../components/LogLines";
+import { Remedies } from "../../components/Remedies";
 import { useStableRows } from "../../components/useStableRows";
 import { some, span, upper } from "../../lib/format";
 import { inOrder, isNewFailure, isRunning, jobTitle, objectOf, type Progress, timeLeft } from "../../lib/jobs";
 import { entriesOfJob, type LogEntry } from "../../lib/log";
 import { partGlyph } from "../../lib/states";
+import { useScore } from "../alarms";
 import { see, seenAt, subscribeSeen } from "./seen";
 
 const SHOWN_MAX = 100;
@@ -54,13 +56,13 @@ export function JobCounts() {
 
 type Shown = "recent" | "running" | "failed";
 
-/** `end`: what stands beside the heading. */
-export function Jobs({ end }: { end?: React.ReactNode }) {
+/** `end`: what stands beside the heading. `first`: the ID of the job that is shown first. */
+export function Jobs({ end, first }: { end?: React.ReactNode; first?: string }) {
   const { resources: allJobs, ready: complete } = useResources("job");
   // What was new when the list was opened stays on top.
   const [seen] = useState(seenAt);
   const [shown, setShown] = useState<Shown>("recent");
-  const [picked, setPicked] = useState<string>();
+  const [picked, setPicked] = useState(first);
   const list = useRef<HTMLUListElement>(null);
   const navigate = useNavigate();
   const all = inOrder(allJobs, seen);
@@ -70,7 +72,7 @@ export function Jobs({ end }: { end?: React.ReactNode }) {
     uidOf,
     shown,
   );
-  const chosen = jobs.find((job) => job.uid === picked) ?? jobs[0];
+  const chosen = (picked === first ? [...jobs, ...all] : jobs).find((job) => job.uid === picked) ?? jobs[0];
   // biome-ignore lint/correctness/useExhaustiveDependencies: a job that fails while the list is open counts as seen
   useEffect(() => {
     see();
@@ -213,6 +215,8 @@ function Details({ job }: { job: Resource<"job"> }) {
   const { identity } = useConnection();
   const { started_ms: start = 0, ended_ms: end, step, percent, error, cancellable, steps = [], actor } = statusOf(job);
   const isPaused = job.state === "paused";
+  const problems = useScore(isPaused)?.groups.flatMap((group) => (group.kind === "job" ? group.problems : []));
+  const remedies = isPaused ? problems?.find(({ name }) => name === job.uid)?.remedies : undefined;
   const object = objectOf(job);
   const entries = useJobLog(job);
   const isDeleted = job.state === "succeeded" && statusOf(job).verb?.endsWith("-delete");
@@ -221,13 +225,8 @@ function Details({ job }: { job: Resource<"job"> }) {
       <div className="row wrap">
         {glyphOf(job)}
         <h2 className="box-title grow">{jobTitle(job)}</h2>
-        {isPaused && may(identity?.scope, "write") && (
-          <>
-            <ActionButton action={resumeJob(job.uid, nodeOf(job))} look="s" />
-            <ActionButton action={abandonJob(job.uid, nodeOf(job))} look="s" />
-          </>
-        )}
-        {cancellable && may(identity?.scope, steps.length ? "write" : "operate") && (
+        <Remedies remedies={remedies} />
+        {cancellable && !remedies?.length && may(identity?.scope, steps.length ? "write" : "operate") && (
           <ActionButton action={cancelJob(job.uid, nodeOf(job))} look="s" />
         )}
         {!isDeleted && (

@@ -17,6 +17,7 @@ import { Failed, Head, Meter, SystemLink, Waiting } from "../../components/basic
 import { Chart, useSeries, valuesOf } from "../../components/Chart";
 import { ErrorBoundary, onDemand } from "../../components/ErrorBoundary";
 import { Glyph } from "../../components/Glyph";
+import { Remedies } from "../../components/Remedies";
 import { Tags } from "../../components/Tags";
 import { ask, More, type Question } from "../../forms/FormDialog";
 import { listed, sizeOf, some, span, upper } from "../../lib/format";
@@ -316,14 +317,20 @@ function useQuestions(member: Node, members: Node[]): (Question | false)[] {
 /** The effects of removing a node, and what prevents it. */
 function Removal({ node }: { node: string }) {
   const plan = request("DELETE", "/v1/nodes/{node}", { node, plan: true }) as ApiRequest<Plan>;
-  const { data, error } = useQuery({ queryKey: [plan], queryFn: () => sendPlan(plan), retry: false, gcTime: 0 });
+  const { data, error, refetch } = useQuery({
+    queryKey: [plan],
+    queryFn: () => sendPlan(plan),
+    retry: false,
+    gcTime: 0,
+  });
   if (error) return <Failed error={error} />;
   if (!data) return <Waiting rows={3} />;
   return (
     <ul className="lines">
       {data.obstacles.map((one) => (
-        <li key={one} className="warn plan-line">
-          {upper(one)}
+        <li key={one.message} className="warn plan-line">
+          {upper(one.message)}
+          <Remedies remedies={one.remedies} done={() => void refetch()} />
         </li>
       ))}
       {data.effects.map((one) => (

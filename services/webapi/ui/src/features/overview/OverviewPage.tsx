@@ -16,13 +16,13 @@ import { fates } from "../../lib/failure";
 import { count, sizeOf, some, span } from "../../lib/format";
 import { jobTitle } from "../../lib/jobs";
 import { counted, usageOf } from "../../lib/poolUsage";
-import { problems, sentence, since } from "../../lib/problems";
 import { memberStyle, silentNodes } from "../../lib/states";
 import { HealthReport, useMemberStyle, useScore } from "../alarms";
 import { JobProgress, Lines, useEventLines } from "../events";
 import { type Failure, FailureList, FailureReport, useFailure } from "./FailureReport";
 import { FirstRun } from "./FirstRun";
 import { NoQuorum, NoQuorumBanner } from "./NoQuorum";
+import { Outages } from "./Outages";
 import { Legend, NAMED_MAX, SystemMap } from "./SystemMap";
 
 export function OverviewPage() {
@@ -80,32 +80,10 @@ export function OverviewPage() {
 }
 
 function Health({ systems, members }: { systems: Resource<"system">[]; members: Node[] }) {
-  const pools = useResourcesAt("pool").resources;
-  const networks = useResourcesAt("network").resources;
   const at = useAt();
-  // Without a monitor there is no score, and the reports of the nodes are listed.
   const score = useScore(at === undefined);
   if (at !== undefined) return <h1 className="say">{some(systems.length, "system")} at that time</h1>;
-  if (score) return <HealthReport score={score} />;
-  const found = problems(systems, pools, networks, members, silentNodes(members));
-  return (
-    <section aria-label="Health">
-      <h1 className="say">{sentence(found)}</h1>
-      <ul className="lines bill">
-        {found.slice(0, 8).map((one) => (
-          <li key={one.id}>
-            <Glyph shape={one.glyph} size={13} title={one.glyph} />
-            <Link to={one.to as "/"} className="grow ell">
-              <b>{one.subject}</b> {one.what} {one.why && <span className="s3">· {one.why}</span>}
-            </Link>
-            <span className="s3 small optional">{since(one.since)}</span>
-            {one.remedy && <ActionButton action={one.remedy} look="s pri" />}
-          </li>
-        ))}
-      </ul>
-      {found.length > 8 && <p className="s3 small">and {found.length - 8} more</p>}
-    </section>
-  );
+  return score ? <HealthReport score={score} /> : <Outages systems={systems} members={members} />;
 }
 
 function SystemsByNode({

@@ -6,12 +6,12 @@ import type { Resource } from "../../api/resource";
 import { useResourcesAt } from "../../api/resources";
 import { Said } from "../../components/basics";
 import { Effect } from "../../components/Effect";
+import { Remedies } from "../../components/Remedies";
 import { free } from "../../forms/choices";
 import { ask, FormButton, type Question } from "../../forms/FormDialog";
 import { listed, some } from "../../lib/format";
-import { remedyOf } from "../../lib/problems";
+import { remediesOf } from "../../lib/remedies";
 import { hasVolumes } from "../../lib/states";
-import { Remedy } from "../alarms";
 import { type Cause, widened } from "./backups";
 import { rhythm, selectionChange } from "./schedule";
 
@@ -38,7 +38,7 @@ export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Resou
               `${some(count, "system has", "systems have")} missed two or more scheduled backups.`
             )}
           </span>
-          {remedyOf(cause.problems).length > 0 && <Remedy steps={remedyOf(cause.problems)} />}
+          <Remedies remedies={remediesOf(cause.problems)} />
         </>
       )}
     </div>

@@ -65,7 +65,7 @@ test("systems without a recent backup come first, and those that are gone last",
     severity: "warning",
     penalty: 1,
     count: 1,
-    problems: [{ name: "web", uid: "web", text: "", since_ms: 0 }],
+    problems: [{ name: "web", uid: "web", title: "", since_ms: 0 }],
   };
   const score = sample<Score>({ score: 99, state: "warning", summary: "", groups: [line] });
   expect(protectedSystems(systems, copies, score).map((one) => one.name)).toEqual(["web", "db", "old"]);

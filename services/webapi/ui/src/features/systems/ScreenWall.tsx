@@ -30,7 +30,7 @@ export default function Screens({ systems, silent }: { systems: Resource<"system
   const problems = useMemo(
     () =>
       new Map(
-        (score?.groups ?? []).flatMap((line) => line.problems.map((one): [string, string] => [one.uid, one.text])),
+        (score?.groups ?? []).flatMap((line) => line.problems.map((one): [string, string] => [one.uid, one.title])),
       ),
     [score],
   );

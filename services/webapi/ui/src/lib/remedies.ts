@@ -1,0 +1,82 @@
+//! Converts the remedies of the server into actions and links.
+
+import { DECLARATIONS } from "../../typegen/dist/verbs";
+import type { Action } from "../api/action";
+import type { Problem, Remedy, RemedyView } from "../api/schema";
+import { listed } from "./format";
+
+const OPERATIONS: Record<string, Pick<Action, "scope" | "isJob"> | undefined> = DECLARATIONS;
+
+/** An operation has a second ID for its path that names a node. */
+export const operationOf = ({ operation }: Remedy): string => operation?.replace(/OfNode$/, "") ?? "";
+
+/** The request of a call. */
+export const actionOf = (remedy: Remedy): Action => ({
+  scope: "admin",
+  ...OPERATIONS[operationOf(remedy)],
+  label: remedy.label,
+  command: remedy.command,
+  method: remedy.method as Action["method"],
+  path: remedy.path ?? "",
+  body: remedy.body ?? undefined,
+});
+
+export interface Target {
+  to: string;
+  search?: Record<string, string>;
+}
+
+const OWN_PAGES: Record<string, string> = { system: "/systems", node: "/nodes", pool: "/storage", network: "/network" };
+const AREAS: Record<string, string> = {
+  image: "/storage",
+  volume: "/storage",
+  device: "/storage",
+  backup: "/protection",
+  replica: "/protection",
+  repository: "/protection",
+  source: "/sources",
+  upgrade: "/nodes",
+};
+
+/** The page that shows an object. */
+export function pageOf(kind: string, name: string, node?: string | null): Target {
+  if (OWN_PAGES[kind]) return { to: `${OWN_PAGES[kind]}/${encodeURIComponent(name)}` };
+  if (kind === "service") return { to: node ? `/nodes/${node}/services/${name}` : "/nodes" };
+  if (AREAS[kind]) return { to: AREAS[kind] };
+  return { to: kind === "job" ? "/jobs" : `/objects/${kind}`, search: { show: name } };
+}
+
+/** The page of a view. */
+export function targetOf({ kind, name, node, view }: Remedy): Target {
+  const page = pageOf(kind ?? "", name ?? "", node);
+  const views: Record<RemedyView, Target> = {
+    log: kind === "pipeline" && node ? { to: `/nodes/${node}/pipelines`, search: page.search } : page,
+    volumes: page,
+    systems: { to: "/systems", search: { where: `node=${name}` } },
+    placement: { ...page, search: { why: "yes" } },
+    quorum: { to: "/nodes" },
+    roles: { to: "/nodes" },
+    connectivity: { to: "/network" },
+  };
+  return (view && views[view]) || page;
+}
+
+/** The remedies of several problems. Equal commands become one remedy, and others with equal labels name their object. */
+export function remediesOf(problems: Partial<Pick<Problem, "name" | "node" | "remedies">>[]): Remedy[] {
+  const all = problems.flatMap((problem) => (problem.remedies ?? []).map((remedy) => ({ problem, remedy })));
+  const hasOneName = problems.every(({ name }) => name === problems[0]?.name);
+  return [...Map.groupBy(all, ({ remedy }) => remedy.command).values()].map((same) => {
+    const { problem, remedy } = same[0]!;
+    const hosts = [...new Set(same.flatMap((one) => one.remedy.node ?? []))];
+    hosts.sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
+    const isAmbiguous = all.some(
+      ({ remedy: other }) => other.label === remedy.label && other.command !== remedy.command,
+    );
+    const subject = isAmbiguous && (hasOneName ? problem.node : problem.name);
+    return {
+      ...remedy,
+      label: subject ? `${remedy.label} (${subject})` : remedy.label,
+      node: remedy.type === "host" && hosts.length ? listed(hosts) : remedy.node,
+    };
+  });
+}
