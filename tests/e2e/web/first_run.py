@@ -101,7 +101,7 @@ with browsers() as (chromium,), Tab(chromium) as page:
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("Pending restart: memory")).to_be_visible()
     assert spec()["memory_bytes"] == 512 * MIB
-    page.get_by_role("listitem").filter(has_text="Memory 1 GiB → 512 MiB").get_by_role("button", name="Undo").click()
+    page.get_by_role("listitem").filter(has_text="memory_bytes 1GiB -> 512MiB").get_by_role("button", name="Undo").click()
     expect(page.get_by_text("Pending restart: memory")).to_have_count(0)
     assert spec()["memory_bytes"] == 1024 * MIB
 

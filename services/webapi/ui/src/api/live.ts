@@ -2,6 +2,7 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { useMemo, useSyncExternalStore } from "react";
+import { outdatedBy } from "../lib/events";
 import { heardVoters } from "../lib/states";
 import { get, queryClient, READ, useApi, WATCH } from "./client";
 import { connection } from "./connection";
@@ -31,6 +32,27 @@ function takeEntries(more: Event[]): void {
   publish.later();
 }
 
+const outdated = new Set<number>();
+let isRereading = false;
+
+/** Takes a new event. `undo` is only true at the time of reading, so earlier events of its object are read again. */
+export async function takeEvent(event: Event): Promise<void> {
+  for (const index of outdatedBy(event, entries.values())) outdated.add(index);
+  takeEntries([event]);
+  if (isRereading) return;
+  isRereading = true;
+  // One request at a time: a late response must not replace a newer one, and a burst of events shares the next request.
+  while (outdated.size) {
+    const from = Math.min(...outdated);
+    const batch = [...outdated].filter((index) => index < from + 1000);
+    for (const index of batch) outdated.delete(index);
+    // After a failure the button can be out of date. The server checks each undo again.
+    const page = await get("/v1/events", { from, limit: Math.max(...batch) - from + 1 }).catch(() => undefined);
+    takeEntries(page?.items.map(toEvent) ?? []);
+  }
+  isRereading = false;
+}
+
 /** Reads the newest thousand entries, then follows the log. */
 async function followLog(): Promise<void> {
   const { items } = await get("/v1/events", { limit: 1000 });
@@ -39,7 +61,7 @@ async function followLog(): Promise<void> {
   const from = (items.at(-1)?.index ?? 0) + 1;
   connection.watch<LogEvent>(
     url("/v1/events/watch", { from }),
-    (...[event, data]) => event === "event" && takeEntries([data]),
+    (...[event, data]) => event === "event" && void takeEvent(data),
     () => {},
   );
 }

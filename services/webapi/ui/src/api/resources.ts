@@ -127,9 +127,6 @@ export function watchResources(): () => void {
 export const useWatchFailure = (): Silence | undefined =>
   useQuery<Silence | null>({ queryKey: FAILURE }).data ?? undefined;
 
-/** The name of a watched object. */
-export const nameOf = (uid: string): string | undefined => replica.items.get(uid)?.name;
-
 async function read<K extends Kind>(kind: K): Promise<ResourceList<K>> {
   const path = ACCOUNTS[kind as Kind];
   const resources = path

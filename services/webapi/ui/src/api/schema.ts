@@ -63,46 +63,17 @@ export type FirewallRule = Api.Named_Rule[string];
 export type SeriesField =
   keyof Api.SystemStats | keyof Api.NodeStats | `${"read" | "written" | "rx" | "tx"}_bytes_per_s`;
 
-// The action of an event: `crates/wire/model/src/entry.rs`, `account.rs`, and `crates/core/membership/src/command.rs`.
-
-type ObjectAction = {
-  [K in Api.Kind]: { kind: K; uid: string } & (
-    | { type: "create"; name: string; spec: Spec<K> }
-    | { type: "update"; patch: Patch<Spec<K>>; runtime?: Patch<Api.Runtime> }
-    | { type: "rename"; name: string }
-    | { type: "delete" }
-    | { type: "note"; text: string }
-  );
-}[Api.Kind];
-export interface AccountChange {
-  change: string;
-  description?: string;
-  session?: { method: string };
+/** The fields of an event's action that pages read: `crates/wire/model/src/entry.rs`. */
+export interface EventAction {
+  type: string;
+  /** Of a move. */
+  from?: string;
+  to?: string;
+  /** Of a change of an account. */
+  change?: { change: string };
+  /** Of a change of the membership. */
+  command?: { type: string; name?: string };
 }
-export type MembershipCommand =
-  | { type: "init"; name: string; node: { uid: string; name: string } }
-  | { type: "join" | "ask" | "rejoin"; node: { uid: string; name: string } }
-  | { type: "rename"; node: string; to: string }
-  | { type: "readdress"; node: string; address: string }
-  | { type: "park" | "unpark" | "set_controller" | "leave" | "assign_domain"; node: string }
-  | { type: "set_learner"; node: string; is_learner: boolean }
-  | { type: "set_voters"; max_voters: number }
-  | { type: "set_role"; name: string; units?: string[]; nodes?: string[] }
-  | { type: "remove" | "revoke_key"; name: string }
-  | { type: "create_key"; name: string; scope: Api.Scope }
-  | { type: "approve" | "reject" | "create_token" | "revoke_token" | "prune" };
-export type EventAction =
-  | ObjectAction
-  | { type: "verdict"; node: string; state: string; omitted?: number }
-  | { type: "lease"; system: string; act: { act: "grant" | "release" | "revoke"; node: string } }
-  | { type: "move"; system: string; from: string; to: string; reason: string }
-  | { type: "power"; system: string; intent: Api.PowerIntent; report?: { node: string; observed: number } }
-  | { type: "arming"; act: { act: "disarm"; for_ms: number } | { act: "arm" } | { act: "vouch"; node: string } }
-  | { type: "genesis"; node: string; node_name: string }
-  | { type: "end_epoch"; epoch: { number: number }; reason: string }
-  | { type: "feature_level"; level: number }
-  | { type: "account"; user: string; change: AccountChange }
-  | { type: "membership"; command: MembershipCommand };
 export type Event = Retype<Api.Event, "action", EventAction | null>;
 export const toEvent = (event: Api.Event) => event as Event;
 

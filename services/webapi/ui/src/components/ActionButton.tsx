@@ -46,8 +46,9 @@ export function CommandHint() {
     if (!action) return;
     const copy = (event: KeyboardEvent) => {
       if (event.key.toLowerCase() !== "c" || event.ctrlKey || event.metaKey || event.altKey || isTyping(event)) return;
-      void navigator.clipboard?.writeText(event.shiftKey ? asCurl(action) : action.command);
-      setCopied(event.shiftKey ? "copied as curl" : "copied");
+      const isCurl = event.shiftKey && !action.hasSecret;
+      void navigator.clipboard?.writeText(isCurl ? asCurl(action) : action.command);
+      setCopied(isCurl ? "copied as curl" : "copied");
     };
     addEventListener("keydown", copy);
     return () => removeEventListener("keydown", copy);

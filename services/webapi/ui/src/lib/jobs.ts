@@ -1,7 +1,6 @@
 //! Jobs as lists show them: their order, their names, their steps, and the page of their object.
 
 import { type Resource, statusOf } from "../api/resource";
-import type { Kind } from "../api/schema";
 import { upper } from "./format";
 import { pageOf } from "./remedies";
 

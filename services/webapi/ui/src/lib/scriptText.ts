@@ -1,8 +1,7 @@
 //! Writes the steps of `script.ts` as a shell script or as YAML. It is loaded on demand.
 
-import { merged } from "./events";
 import { type Step, subjectOf } from "./script";
-import { isParts } from "./spec";
+import { isParts, merged } from "./spec";
 import { toYaml } from "./yaml";
 
 export type Form = "shell" | "curl" | "yaml";

@@ -32,6 +32,17 @@ const flatEntries = (fields: unknown, section: string): [string, unknown][] =>
     return SECTIONS.includes(path) && isParts(value) ? flatEntries(value, path) : [[flatName(section, field), value]];
   });
 
+/** A JSON merge patch (RFC 7396). */
+export function merged(target: unknown, patch: unknown): unknown {
+  if (!isParts(patch)) return patch;
+  const result = { ...fieldsIn(target) };
+  for (const [key, value] of Object.entries(patch)) {
+    if (value === null) delete result[key];
+    else result[key] = merged(result[key], value);
+  }
+  return result;
+}
+
 /** Replaces fields of a spec. Sections are merged field by field. */
 export function withFields(spec: unknown, fields: object, section = ""): JsonObject {
   const result = { ...fieldsIn(spec) };

@@ -6,16 +6,15 @@ import { useState } from "react";
 import { type Action, may, rankOf, SCOPES } from "../../api/action";
 import { createKey, revokeKey } from "../../api/actions";
 import { useApi } from "../../api/client";
-import { useConnection } from "../../api/live";
+import { useConnection, useLog } from "../../api/live";
 import { hasField } from "../../api/request";
 import { useResources } from "../../api/resources";
-import type { CreateKeyReply, Key, Scope, UserScope } from "../../api/schema";
+import type { CreateKeyReply, Event, Key, Scope, UserScope } from "../../api/schema";
 import { ActionButton, Command } from "../../components/ActionButton";
 import { Failed, Head, Time, Waiting } from "../../components/basics";
 import { Cmd } from "../../components/Cmd";
 import { oneOf } from "../../forms/choices";
 import { browserSince, some } from "../../lib/format";
-import { type Line, useEventLines } from "../events";
 
 export const ScopeHeads = () => SCOPES.map((scope) => <th key={scope}>{scope}</th>);
 export const ScopeBars = ({ scope }: { scope: Scope | null | undefined }) =>
@@ -82,7 +81,7 @@ export function Keys({ owner }: { owner?: string }) {
   );
 }
 
-function Did({ line, made }: { line: Line | undefined; made: number }) {
+function Did({ line, made }: { line: Event | undefined; made: number }) {
   if (!line)
     return (
       <span className="s3">
@@ -91,8 +90,7 @@ function Did({ line, made }: { line: Line | undefined; made: number }) {
     );
   return (
     <>
-      <span className="s3">{line.entry.time_ms && <Time ms={line.entry.time_ms} />}</span> <b>{line.told.subject}</b>{" "}
-      {line.told.what}
+      <span className="s3">{line.time_ms && <Time ms={line.time_ms} />}</span> {line.text}
     </>
   );
 }
@@ -100,10 +98,10 @@ function Did({ line, made }: { line: Line | undefined; made: number }) {
 function KeyTable({ keys, made }: { keys: Key[]; made: string | undefined }) {
   const users = useResources("user").resources;
   const mayManage = useMayManage();
-  const did = new Map<string, Line>();
-  const lines = useEventLines();
+  const did = new Map<string, Event>();
+  const lines = useLog().entries;
   for (const line of lines) {
-    const by = (line.entry.actor ?? "").replace(/^key (\S+).*/, "$1");
+    const by = (line.actor ?? "").replace(/^key (\S+).*/, "$1");
     if (!did.has(by)) did.set(by, line);
   }
   return (

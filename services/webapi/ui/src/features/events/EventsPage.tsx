@@ -1,40 +1,34 @@
 //! The log, and with `?at=` the differences between then and now, with Restore.
 
-import { IconEqual, IconMinus, IconPlus } from "@tabler/icons-react";
-import { useQueries } from "@tanstack/react-query";
-import { Link, useNavigate, useSearch } from "@tanstack/react-router";
-import { Fragment, memo, useCallback, useEffect, useRef, useState } from "react";
-import { asCurl } from "../../api/action";
-import { restoreSpec } from "../../api/actions";
+import { useNavigate, useSearch } from "@tanstack/react-router";
+import { Fragment, useCallback, useEffect, useRef, useState } from "react";
 import { get } from "../../api/client";
 import { readOlder, useLog } from "../../api/live";
 import { inWords } from "../../api/problem";
-import type { Resource } from "../../api/resource";
-import { pastQuery, resourceQuery } from "../../api/resources";
-import type { Event, Kind } from "../../api/schema";
+import type { Event } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
-import { ActionButton } from "../../components/ActionButton";
-import { Time, Waiting } from "../../components/basics";
+import { Waiting } from "../../components/basics";
+import { ErrorBoundary, onDemand } from "../../components/ErrorBoundary";
 import { useAt } from "../../lib/at";
-import { compare, type Difference, objectUid } from "../../lib/events";
-import { count, moment, Some } from "../../lib/format";
+import { isInternal } from "../../lib/events";
+import { count, moment } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
-import { type Line, Undo, useEventLines, who } from "./EventLines";
+import { EventCells, Undo, useEvents, who } from "./EventLines";
 import { Timeline } from "./Timeline";
 
 /** Entries that are drawn at once; more come when one asks for them. */
 const DRAWN = 200;
 /** Entries after the moment that is shown. */
 const LATER = 3;
-const DECLARED: Kind[] = ["node", "firewall", "network", "pool", "image", "system"];
+const Differences = onDemand(() => import("./ThenAndNow"));
 
-function chosen({ of, by }: Search, { entry, told }: Line): boolean {
-  const isOwnAccount = entry.action?.type === "account" && told.subject === by;
+function chosen({ of, by }: Search, entry: Event): boolean {
+  const isOwnAccount = entry.action?.type === "account" && entry.object?.name === by;
   if (by && !who(entry).includes(by) && !isOwnAccount) return false;
   if (!of) return true;
   const [kind, name] = of.includes("/") ? of.split("/") : [undefined, of];
-  return told.subject === name && (!kind || told.kind === kind);
+  return entry.object?.name === name && (!kind || entry.object?.kind === kind);
 }
 
 export function EventsPage() {
@@ -43,12 +37,12 @@ export function EventsPage() {
   const { complete, entries } = useLog();
   const isFiltered = !!(search.of || search.by);
   const [most, setMost] = useState(DRAWN);
-  const wanted = useEventLines(
-    (line) => chosen(search, line) && (isFiltered || !line.told.internal),
+  const wanted = useEvents(
+    (line) => chosen(search, line) && (isFiltered || !isInternal(line)),
     at === undefined ? most : Infinity,
   );
-  const all = at === undefined ? wanted : wanted.slice(0, wanted.findIndex((line) => line.entry.index <= at) + most);
-  const newest = all[0]?.entry.index ?? 0;
+  const all = at === undefined ? wanted : wanted.slice(0, wanted.findIndex((line) => line.index <= at) + most);
+  const newest = all[0]?.index ?? 0;
   // The list stands still while it is read: what comes meanwhile is counted above it.
   const [top, setTop] = useState(0);
   const box = useRef<HTMLOListElement>(null);
@@ -56,7 +50,7 @@ export function EventsPage() {
   useEffect(() => {
     if (newest > top && !isRead()) setTop(newest);
   }, [newest, top, isRead]);
-  const fresh = all.filter((line) => line.entry.index > top).length;
+  const fresh = all.filter((line) => line.index > top).length;
   // In the past, the list begins a little after the moment that is shown.
   const [later, setLater] = useState(LATER);
   const moment =
@@ -64,7 +58,7 @@ export function EventsPage() {
       ? 0
       : Math.max(
           0,
-          all.findIndex((line) => line.entry.index <= at),
+          all.findIndex((line) => line.index <= at),
         );
   const begins = at === undefined ? (isRead() ? fresh : 0) : Math.max(0, moment - later);
   const lines = all.slice(begins);
@@ -98,11 +92,15 @@ export function EventsPage() {
           )}
           <ol className="story long" ref={box}>
             {lines.map((line, index) => (
-              <Fragment key={line.entry.index}>
-                {at !== undefined && line.entry.index <= at && (lines[index - 1]?.entry.index ?? Infinity) > at && (
-                  <Moment entry={line.entry} />
+              <Fragment key={line.index}>
+                {at !== undefined && line.index <= at && (lines[index - 1]?.index ?? Infinity) > at && (
+                  <Moment entry={line} />
                 )}
-                <Row line={line} at={at} />
+                <li data-now={line.index === at || undefined}>
+                  <EventCells event={line} search={search} />
+                  <Undo event={line} />
+                  <span className="s3 small num index">{count(line.index)}</span>
+                </li>
               </Fragment>
             ))}
           </ol>
@@ -129,7 +127,11 @@ export function EventsPage() {
             )
           )}
         </section>
-        {at !== undefined && <Differences at={at} />}
+        {at !== undefined && (
+          <ErrorBoundary part="The differences">
+            <Differences at={at} fallback={<h1 className="hidden">Differences</h1>} />
+          </ErrorBoundary>
+        )}
       </div>
     </Page>
   );
@@ -195,134 +197,4 @@ function Moment({ entry }: { entry: Event }) {
       <b>{entry.time_ms ? moment(entry.time_ms) : `Entry ${entry.index}`}</b>
     </li>
   );
-}
-
-function Row({ line, at }: { line: Line; at: number | undefined }) {
-  const { entry, told } = line;
-  return (
-    <li data-now={entry.index === at || undefined}>
-      <span className="s3 small">{entry.time_ms ? <Time ms={entry.time_ms} /> : ""}</span>
-      <div className="grow">
-        <Link
-          to="/events"
-          search={(now: Search) => ({ ...now, at: entry.index })}
-          className="ell"
-          style={{ display: "block" }}
-        >
-          {entry.refused && <span className="warn">Refused: </span>}
-          <b>{told.subject}</b> {told.what}
-        </Link>
-        <div className="s3 small ell">
-          {who(entry)}
-          {entry.refused && <span className="warn"> · {entry.refused}</span>}
-        </div>
-      </div>
-      <Undo line={line} />
-      <span className="s3 small num index">{count(entry.index)}</span>
-    </li>
-  );
-}
-
-/** Comparing all objects takes too long to repeat it for each keystroke in the filter. */
-const Differences = memo(function Differences({ at }: { at: number }) {
-  const present = useQueries({ queries: DECLARED.map((kind) => resourceQuery(kind)) });
-  const past = useQueries({ queries: DECLARED.map((kind) => pastQuery(kind, at)) });
-  const { entries } = useLog();
-  const isReady = past.every((one) => one.data);
-  const error = past.find((one) => one.error)?.error;
-  if (error)
-    return (
-      <p className="nothing">The configuration of that time is not available: {String((error as Error).message)}</p>
-    );
-  if (!isReady)
-    return (
-      <section>
-        <h1 className="hidden">Differences</h1>
-        <Waiting rows={10} />
-      </section>
-    );
-  const now = present.flatMap((one) => one.data?.resources ?? []);
-  const then = past.flatMap((one) => one.data?.resources ?? []);
-  const found = DECLARED.flatMap((_, index) =>
-    compare(past[index]!.data!.resources, present[index]!.data?.resources ?? []),
-  );
-  const last = (uid: string) => entries.find((entry) => objectUid(entry) === uid && entry.index > at);
-  return (
-    <section>
-      <h1 className="say">
-        {found.length
-          ? `${Some(found.length, "object has", "objects have")} changed since then`
-          : "Nothing has changed since then"}
-      </h1>
-      <p className="s2 small">
-        <span className="tag past">Violet</span> values are from that time, the others are current.
-      </p>
-      <ul className="lines differences">
-        {found.map((one) => (
-          <Different
-            key={one.uid}
-            one={one}
-            entry={last(one.uid)}
-            resource={now.find((resource) => resource.uid === one.uid)}
-            was={then.find((resource) => resource.uid === one.uid)}
-          />
-        ))}
-      </ul>
-      <code className="cmd" style={{ marginTop: 16 }}>
-        acpctl object diff {at} {entries[0]?.index}
-      </code>
-    </section>
-  );
-});
-
-function Different({
-  one,
-  entry,
-  resource,
-  was,
-}: {
-  one: Difference;
-  entry: Event | undefined;
-  resource: Resource | undefined;
-  was: Resource | undefined;
-}) {
-  const Icon = { changed: IconEqual, new: IconPlus, gone: IconMinus }[one.how];
-  return (
-    <li>
-      <div className="row">
-        <Icon
-          size={16}
-          stroke={1.75}
-          className={`icon sign ${one.how === "new" ? "busy" : one.how === "gone" ? "warn" : "s2"}`}
-        />
-        <b className="ell">{one.name}</b>
-        <span className="s3">{one.kind}</span>
-        <span className="s2 ell grow">
-          {one.how === "new" ? "created since then" : one.how === "gone" ? "deleted since then" : ""}
-        </span>
-        <span className="s3 small end optional">
-          {entry && (
-            <>
-              {who(entry)}, {entry.time_ms ? <Time ms={entry.time_ms} /> : ""}
-            </>
-          )}
-        </span>
-        {one.how === "changed" && resource && was && <PutBack resource={resource} was={was} />}
-      </div>
-      {one.changes.map((field) => (
-        <div key={field.field} className="field">
-          <span className="s3">{field.field}</span>
-          <span className="tag past">{field.was}</span>
-          <span className="s3">→</span>
-          <span className="wrapped">{field.is}</span>
-        </div>
-      ))}
-    </li>
-  );
-}
-
-function PutBack({ resource, was }: { resource: Resource; was: Resource }) {
-  const action = restoreSpec(resource, was);
-  // `acpctl` sets some fields only; the request sets all.
-  return <ActionButton action={{ ...action, label: "Restore", command: asCurl(action) }} look="s" inPast />;
 }

@@ -12,12 +12,11 @@ import { Failed, Head, Said, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { fieldsBelow, toField } from "../../forms/fields";
 import { concealed } from "../../forms/values";
-import { objectUid } from "../../lib/events";
 import { upper } from "../../lib/format";
 import { useNamed } from "../../lib/hooks";
 import { fieldsIn, isParts } from "../../lib/spec";
 import { toYaml } from "../../lib/yaml";
-import { Lines, Undo, useEventLines } from "../events";
+import { Lines, useEvents } from "../events";
 import { NewButton, NewDialog, ObjectActions } from "./actions";
 import { textOf } from "./columns";
 import { ResourceTable } from "./ResourceTable";
@@ -91,7 +90,7 @@ function Resources({ info }: { info: KindInfo }) {
 }
 
 function Details({ info, resource, close }: { info: KindInfo; resource: Resource; close: () => void }) {
-  const lines = useEventLines(({ entry }) => objectUid(entry) === resource.uid, HISTORY_MAX);
+  const events = useEvents(({ object }) => object?.uid === resource.uid, HISTORY_MAX);
   return (
     <Panel title={resource.name} close={close}>
       <div>
@@ -113,10 +112,10 @@ function Details({ info, resource, close }: { info: KindInfo; resource: Resource
           </ul>
         </section>
       )}
-      {lines.length > 0 && (
+      {events.length > 0 && (
         <section className="sec">
           <Head title="History" />
-          <Lines lines={lines} plain end={(line) => <Undo line={line} />} />
+          <Lines events={events} hasUndo />
         </section>
       )}
     </Panel>

@@ -12,13 +12,14 @@ import { Bar, Head, Meter, Waiting } from "../../components/basics";
 import { ErrorBoundary } from "../../components/ErrorBoundary";
 import { Glyph } from "../../components/Glyph";
 import { useAt } from "../../lib/at";
+import { isInternal } from "../../lib/events";
 import { fates } from "../../lib/failure";
 import { count, sizeOf, some, span } from "../../lib/format";
 import { jobTitle } from "../../lib/jobs";
 import { counted, usageOf } from "../../lib/poolUsage";
 import { memberStyle, silentNodes } from "../../lib/states";
 import { HealthReport, useMemberStyle, useScore } from "../alarms";
-import { JobProgress, Lines, useEventLines } from "../events";
+import { JobProgress, Lines, useEvents } from "../events";
 import { type Failure, FailureList, FailureReport, useFailure } from "./FailureReport";
 import { FirstRun } from "./FirstRun";
 import { NoQuorum, NoQuorumBanner } from "./NoQuorum";
@@ -290,11 +291,11 @@ function Running() {
 
 function Recent() {
   const at = useAt() ?? Infinity;
-  const lines = useEventLines(({ entry, told }) => entry.index <= at && !told.internal && !entry.refused, 8);
+  const events = useEvents((one) => one.index <= at && !isInternal(one) && !one.refused, 8);
   return (
     <section className="sec">
       <Head title="Recent activity" more={<Link to="/events">all events</Link>} />
-      <Lines lines={lines} />
+      <Lines events={events} />
     </section>
   );
 }

@@ -37,8 +37,8 @@ export function Console({
   const [isLeft, setLeft] = useState(isShell && !isAlone);
   const isOn = ["running", "paused", "stopping"].includes(system.state);
   const moved = useLog().entries.find(
-    ({ action, refused }) =>
-      !refused && action?.type === "move" && action.system === system.uid && action.from !== action.to,
+    ({ action, object, refused }) =>
+      !refused && action?.type === "move" && object?.uid === system.uid && action.from !== action.to,
   )?.time_ms;
   const blank = moved
     ? `No output since ${system.name} was moved to ${nodeOf(system)} (${when(moved)}). Earlier output is not migrated.`

@@ -7,9 +7,10 @@ import type { SeriesField } from "../../api/schema";
 import type { Search } from "../../app/router";
 import { Head } from "../../components/basics";
 import { Chart, type Mark, SPANS, useSeries, type Values, valuesOf } from "../../components/Chart";
+import { isInternal } from "../../lib/events";
 import { rate, upper } from "../../lib/format";
 import { memoryChart } from "../../lib/memory";
-import { useEventLines } from "../events";
+import { useEvents } from "../events";
 import { Load } from "./SystemPanel";
 
 /** `small`: in one row, without axes. */
@@ -17,12 +18,12 @@ export function LoadHistory({ system, small }: { system: Resource<"system">; sma
   const { last = "1h" } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
   const series = useSeries("system", system.name, last);
-  const changes = useEventLines(({ told }) => told.uid === system.uid && !told.internal, 50);
+  const changes = useEvents((one) => one.object?.uid === system.uid && !isInternal(one), 50);
   // There is no history yet, or no monitor.
   if (!series?.fields.length) return <Load system={system} />;
   const marks: Mark[] = changes
-    .filter(({ entry }) => entry.time_ms)
-    .map(({ entry, told }) => ({ time: entry.time_ms!, what: upper(told.what) }));
+    .filter((entry) => entry.time_ms)
+    .map((entry) => ({ time: entry.time_ms!, what: upper(entry.text) }));
   const cpus = system.spec.cpus || 1;
   const lines = (...all: [field: SeriesField, colour: string, name?: string][]) => {
     const found = all.map(([field, colour, name]) => ({ values: valuesOf(series, field), colour, name }));

@@ -13,9 +13,8 @@ import type { Outcome, PlannedMove } from "../../api/schema";
 import { Failed, Head, NodeLink, Said, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { ask, FormButton, type Question, YES_NO } from "../../forms/FormDialog";
-import { reasonOf } from "../../lib/events";
 import { listed, some, span, upper } from "../../lib/format";
-import { placementRows, verdict } from "./placement";
+import { placementRows, reasonOf, verdict } from "./placement";
 
 const WAITS = "wait for the node";
 const FLOATS = "start on another node";
@@ -65,7 +64,9 @@ export const placing = (system: Resource<"system">): Question =>
 /** How the system came to its node, the criterion that decides the rank of this node now, and the other nodes. */
 export function WhyHere({ system }: { system: Resource<"system"> }) {
   const { data, error, refetch } = useApi("/v1/systems/{name}/why", { name: system.name }, { refetchInterval: 15_000 });
-  const created = useLog().entries.find(({ action }) => action?.type === "create" && action.uid === system.uid);
+  const created = useLog().entries.find(
+    ({ action, object }) => action?.type === "create" && object?.uid === system.uid,
+  );
   if (error && !data) return <Failed error={error} retry={() => void refetch()} />;
   if (!data) return <Waiting rows={2} />;
   const { node, moves, nodes } = data;

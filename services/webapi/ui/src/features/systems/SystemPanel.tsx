@@ -14,11 +14,12 @@ import { Chart, useSeries, valuesOf } from "../../components/Chart";
 import { Tags } from "../../components/Tags";
 import { ask, More, type Question } from "../../forms/FormDialog";
 import { useAt } from "../../lib/at";
+import { isInternal } from "../../lib/events";
 import { listed, plain, size, some, span, upper } from "../../lib/format";
 import { shortened } from "../../lib/log";
 import { memoryChart, memoryShare } from "../../lib/memory";
 import { isOff, isRestoring, systemStyle } from "../../lib/states";
-import { Lines, Undo, useEventLines } from "../events";
+import { Lines, useEvents } from "../events";
 import { copies, TakeSnapshot } from "../protection";
 import { outputQuery } from "./Console";
 import { Parts } from "./Hardware";
@@ -176,9 +177,9 @@ export function Load({ system }: { system: Resource<"system"> }) {
 }
 
 export function History({ uid, most = 8 }: { uid: string; most?: number }) {
-  const lines = useEventLines(({ told }) => told.uid === uid && !told.internal, most);
-  if (!lines.length) return <p className="s3 small">No entries in the retained log.</p>;
-  return <Lines lines={lines} plain end={(line) => <Undo line={line} />} />;
+  const events = useEvents((one) => one.object?.uid === uid && !isInternal(one), most);
+  if (!events.length) return <p className="s3 small">No entries in the retained log.</p>;
+  return <Lines events={events} hasUndo />;
 }
 
 export function Sentence({ system, silent }: { system: Resource<"system">; silent: ReadonlySet<string> }) {

@@ -47,3 +47,10 @@ export function placementRows(current: string, nodes: RankedNode[]): PlacementRo
     ...row(unlisted.flat(), "not possible", some(unlisted.length, "other reason")),
   ];
 }
+
+/** A browser has a key that nobody knows by its name. */
+export const reasonOf = (reason: string): string =>
+  reason.replace(
+    /^(?:requested by key web-\d{13}(?:@\S+)?|key web-\d{13}(?:@\S+)? asked for it)$/,
+    "requested in a browser",
+  );
