@@ -1,6 +1,6 @@
 //! Dialogs that ask for values before an action, with its effect and the equivalent command.
 
-import { Input as Base, Menu, Modal, NativeSelect, TextInput } from "@mantine/core";
+import { Input as Base, Menu, NativeSelect, TextInput } from "@mantine/core";
 import { IconDots } from "@tabler/icons-react";
 import { useId, useRef, useState } from "react";
 import { type Action, may, NO_QUORUM } from "../api/action";
@@ -9,6 +9,7 @@ import { useConnection, useNoQuorum } from "../api/live";
 import { ActionButton, lacking, Refusal, useObstacle, useRun } from "../components/ActionButton";
 import { Checkbox } from "../components/basics";
 import { Cmd } from "../components/Cmd";
+import { Dialog } from "../components/Dialog";
 import { ErrorBoundary } from "../components/ErrorBoundary";
 import { overtaken, type Typed } from "../lib/spec";
 import type { Choice } from "./choices";
@@ -259,9 +260,9 @@ function Input({
 export function FormDialog({ question, close, done }: Props) {
   return (
     <ErrorBoundary part="The dialog" isOver close={close}>
-      <Modal opened onClose={close} title={<b>{question.title}</b>} size={460} centered>
+      <Dialog onClose={close} title={<b>{question.title}</b>} size={460} centered>
         <Form question={question} close={close} done={done} />
-      </Modal>
+      </Dialog>
     </ErrorBoundary>
   );
 }
@@ -269,11 +270,14 @@ export function FormDialog({ question, close, done }: Props) {
 /** The three dots: all that is done more seldom. */
 export function More({
   questions,
+  label,
   look = "",
   opensUp,
   done,
 }: {
   questions: (Question | Opener | Download | false | undefined)[];
+  /** The text of the button, instead of the dots. */
+  label?: string;
   look?: string;
   opensUp?: boolean;
   done?: (answer: ApiResponse) => void;
@@ -290,8 +294,8 @@ export function More({
     <>
       <Menu position={opensUp ? "top-end" : "bottom-end"} middlewares={{ flip: true, shift: true, size: true }}>
         <Menu.Target>
-          <button type="button" className={`btn ${look}`} aria-label="More">
-            <IconDots size={15} stroke={1.75} />
+          <button type="button" className={`btn ${look}`} aria-label={label ?? "More"}>
+            {label ?? <IconDots size={15} stroke={1.75} />}
           </button>
         </Menu.Target>
         <Menu.Dropdown>

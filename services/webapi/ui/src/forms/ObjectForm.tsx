@@ -60,15 +60,17 @@ export interface ObjectFormProps {
   kind: Kind;
   /** The ID of the object to edit; absent: a new one is created. */
   uid?: string;
-  /** Suggested values for a new object. */
+  /** Suggested values for a new object, or suggested changes of an existing one. */
   initial?: { name?: string; spec?: object };
+  /** Forms with different suggestions keep their input apart by this. */
+  variant?: string;
   featured?: FormState["featured"];
   /** Gets the name of the object after it was saved. */
   done?: (name: string) => void;
   close: () => void;
 }
 
-export function ObjectForm({ kind, uid, initial, featured, done, close }: ObjectFormProps) {
+export function ObjectForm({ kind, uid, initial, variant = "", featured, done, close }: ObjectFormProps) {
   const info = kindInfo(kind)!;
   const { resources, ready } = useResources(kind);
   /** An object that was saved although its nodes could not apply it. From then on the form edits it. */
@@ -94,7 +96,7 @@ export function ObjectForm({ kind, uid, initial, featured, done, close }: Object
     return (
       <SchemaForm
         {...common}
-        id={`new ${kind} ${initial?.name ?? ""}`}
+        id={`new ${kind} ${initial?.name ?? ""} ${variant}`}
         root={root}
         initial={{ ...initial, spec: initial?.spec ?? {} }}
         action={(value) => creation(info, create, root, value)}
@@ -112,7 +114,8 @@ export function ObjectForm({ kind, uid, initial, featured, done, close }: Object
     <SchemaForm
       {...common}
       key={`edit ${unapplied?.attempt}`}
-      id={resource.uid}
+      id={resource.uid + variant}
+      suggested={unapplied ? undefined : initial}
       root={root}
       initial={{ spec: resource.spec }}
       action={(value, base) => change(resource, edit, root, patchBack(fieldsIn(value.spec), fieldsIn(base.spec)))}

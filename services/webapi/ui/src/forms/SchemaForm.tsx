@@ -29,6 +29,8 @@ export interface SchemaFormProps {
   id: string;
   root: Field;
   initial: JsonObject;
+  /** Changes of `initial` that the form begins with, as a merge patch. */
+  suggested?: JsonObject;
   /** The request for a value. `base`: the value before the first change. `undefined`: nothing has changed. */
   action: (value: JsonObject, base: JsonObject) => Action | undefined;
   /** The text of the primary button. */
@@ -46,8 +48,8 @@ export interface SchemaFormProps {
 }
 
 /** The state of a form: its input, the verdict of the server, and the request that is running. */
-function useForm({ id, root, initial, action, hasPlan, isEdit, done, failed }: SchemaFormProps) {
-  const draft = useDraft(id, initial);
+function useForm({ id, root, initial, suggested, action, hasPlan, isEdit, done, failed }: SchemaFormProps) {
+  const draft = useDraft(id, initial, suggested);
   const [running, setRunning] = useState<{ action: Action; job?: Job }>();
   /** Why the last attempt has failed, until the next change. */
   const [refusal, setRefusal] = useState<{ errors: FieldError[]; value: JsonObject }>();

@@ -1,7 +1,7 @@
 //! The input of a form. It outlives its dialog until it is sent or cancelled, but only in memory: it can contain secrets.
 
 import { useState } from "react";
-import type { JsonObject } from "../lib/spec";
+import { fieldsIn, type JsonObject, merged } from "../lib/spec";
 
 export interface Draft {
   value: JsonObject;
@@ -15,11 +15,11 @@ const drafts = new Map<string, Draft>();
 
 export const forgetDrafts = (): void => drafts.clear();
 
-/** Follows `initial` until the first change. */
-export function useDraft(key: string, initial: JsonObject) {
+/** Follows `initial` until the first change. `suggested`: a merge patch that the form begins with. */
+export function useDraft(key: string, initial: JsonObject, suggested?: JsonObject) {
   const [own, setOwn] = useState(() => drafts.get(key));
   const [isRestored] = useState(!!own);
-  const draft = own ?? { value: initial, base: initial };
+  const draft = own ?? { value: suggested ? fieldsIn(merged(initial, suggested)) : initial, base: initial };
   const update = (change: Partial<Draft>) => {
     const next = { ...(drafts.get(key) ?? draft), ...change };
     drafts.set(key, next);

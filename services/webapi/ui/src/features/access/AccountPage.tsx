@@ -1,6 +1,5 @@
 //! The account of the signed-in user: password, second factor, sessions and keys.
 
-import { Modal } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import { refresh, useApi } from "../../api/client";
@@ -9,6 +8,7 @@ import { useConnection } from "../../api/live";
 import type { Principal } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { Failed, Head, Waiting } from "../../components/basics";
+import { Dialog } from "../../components/Dialog";
 import { Keys } from "./Keys";
 import { PasswordForm } from "./PasswordForm";
 import { AccessReason, providerOf, Sessions } from "./Users";
@@ -87,7 +87,7 @@ function Account({ identity }: { identity: Principal }) {
       <Sessions owner={{ name, uid }} />
       <Keys owner={uid} />
       {change && (
-        <Modal opened onClose={close} title={<b>{TITLES[change]}</b>} size={440} centered>
+        <Dialog onClose={close} title={<b>{TITLES[change]}</b>} size={440} centered>
           <PasswordForm
             label={change === "password" ? TITLES.password : "Continue"}
             user={name}
@@ -102,7 +102,7 @@ function Account({ identity }: { identity: Principal }) {
                 : "Confirm that it is you first."}
             </p>
           </PasswordForm>
-        </Modal>
+        </Dialog>
       )}
     </div>
   );

@@ -1,6 +1,6 @@
 //! API keys, and the bars that show a scope.
 
-import { Modal, NativeSelect, TextInput } from "@mantine/core";
+import { NativeSelect, TextInput } from "@mantine/core";
 import { IconKey } from "@tabler/icons-react";
 import { useState } from "react";
 import { type Action, may, rankOf, SCOPES } from "../../api/action";
@@ -13,6 +13,7 @@ import type { CreateKeyReply, Event, Key, Scope, UserScope } from "../../api/sch
 import { ActionButton, Command } from "../../components/ActionButton";
 import { Failed, Head, Time, Waiting } from "../../components/basics";
 import { Cmd } from "../../components/Cmd";
+import { Dialog } from "../../components/Dialog";
 import { oneOf } from "../../forms/choices";
 import { browserSince, some } from "../../lib/format";
 
@@ -190,7 +191,7 @@ function NewKey({
   const { identity } = useConnection();
   const action = forAnyScope(createKey(name, scope, Number(days) || undefined));
   return (
-    <Modal opened onClose={close} title={<b>Create key</b>} size={460}>
+    <Dialog onClose={close} title={<b>Create key</b>} size={460}>
       <div className="stack">
         <TextInput
           data-autofocus
@@ -229,6 +230,6 @@ function NewKey({
           done={({ body }) => hasField<CreateKeyReply>(body, "secret") && made({ name, scope, secret: body.secret })}
         />
       </div>
-    </Modal>
+    </Dialog>
   );
 }

@@ -150,7 +150,11 @@ function Alarms() {
           ))}
         </ul>
       </section>
-      <LaterSections page="alarms" except={["alarm", "mute"]} />
+      <LaterSections
+        page="alarms"
+        except={["alarm", "mute"]}
+        more={({ kind, name }) => (kind === "rule" ? [silencing(name, `rule=${name}`)] : [])}
+      />
       {resolved.length > 0 && (
         <section className="sec">
           <Head title="Resolved" />

@@ -6,14 +6,14 @@ import { useCallback } from "react";
 import { useMembers } from "../../api/live";
 import { placeOn, type Resource } from "../../api/resource";
 import { useResourcesAt } from "../../api/resources";
-import type { Node } from "../../api/schema";
+import type { Node, Spec } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Head, Waiting } from "../../components/basics";
 import { Some, some } from "../../lib/format";
 import { useNamed } from "../../lib/hooks";
 import { memberStyle } from "../../lib/states";
-import { NewButton, ResourceSections } from "../objects";
+import { FormMenu, NewButton, ResourceSections } from "../objects";
 import { ConnectivityMatrix } from "./Connectivity";
 import { FirewallPanel } from "./FirewallPanel";
 import { summary } from "./firewall";
@@ -71,13 +71,7 @@ export function NetworkPage() {
             number of systems.
           </p>
           <Topology networks={networks} members={members} />
-          <NewButton
-            kind="network"
-            look=""
-            initial={{ spec: { address: freeAddress(networks) } }}
-            featured={{ "/spec/uplink": freeLinks, "/spec/trunk": [] }}
-            done={(name) => void navigate({ to: "/network/$name", params: { name } })}
-          />
+          <NewNetwork networks={networks} links={freeLinks} />
         </div>
         {members.length > 1 && <ConnectivityMatrix members={members} />}
       </div>
@@ -180,5 +174,29 @@ function Row({ network, members }: { network: Resource<"network">; members: Node
         );
       })}
     </tr>
+  );
+}
+
+/** The button suggests a network with NAT, and the menu the other types. `links`: unused interfaces of the nodes. */
+function NewNetwork({ networks, links }: { networks: Resource<"network">[]; links: string[] }) {
+  const navigate = useNavigate();
+  const address = freeAddress(networks);
+  const vni = Math.max(0, ...networks.map(({ spec }) => spec.vni ?? 0)) + 1;
+  const form = (spec: Spec<"network">, featured: Record<string, string[]>) => ({
+    kind: "network" as const,
+    initial: { spec },
+    featured,
+    done: (name: string) => void navigate({ to: "/network/$name", params: { name } }),
+  });
+  const others = {
+    "New LAN bridge": form({ uplink: links[0] }, { "/spec/uplink": links }),
+    "New VLAN": form({}, { "/spec/trunk": [], "/spec/vlan": [] }),
+    "New overlay": form({ address, vni }, { "/spec/vni": [] }),
+  };
+  return (
+    <div className="row">
+      <NewButton look="" {...form({ address }, { "/spec/uplink": links, "/spec/trunk": [] })} />
+      <FormMenu label="Other types" look="" forms={others} />
+    </div>
   );
 }

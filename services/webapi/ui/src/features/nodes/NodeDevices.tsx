@@ -5,12 +5,21 @@ import { Link } from "@tanstack/react-router";
 import { type Resource, statusOf } from "../../api/resource";
 import { useResources } from "../../api/resources";
 import { Head } from "../../components/basics";
-import { NewButton } from "../objects";
+import { FormMenu } from "../objects";
 import { isDisk } from "../storage";
 
 export default function NodeDevices({ node }: { node: string }) {
   const devices = useResources("device").resources.filter((device) => device.node === node && !isDisk(device));
   const mappings = useResources("mapping").resources;
+  const formsFor = (device: string) => {
+    const form = (mapping?: Resource<"mapping">) => ({
+      kind: "mapping" as const,
+      uid: mapping?.uid,
+      variant: `${node} ${device}`,
+      initial: { spec: { devices: { [node]: [...(mapping?.spec.devices[node] ?? []), device] } } },
+    });
+    return { ...Object.fromEntries(mappings.map((one) => [`Add to ${one.name}`, form(one)])), "New mapping": form() };
+  };
   const row = (device: Resource<"device">) => {
     const { name } = device;
     const { model, path, note, state } = statusOf(device);
@@ -28,7 +37,7 @@ export default function NodeDevices({ node }: { node: string }) {
             in mapping <b>{mapping.name}</b>
           </Link>
         ) : (
-          state === "available" && <NewButton kind="mapping" initial={{ spec: { devices: { [node]: [name] } } }} />
+          state === "available" && <FormMenu label="Add to mapping" forms={formsFor(name)} />
         )}
       </li>
     );

@@ -32,7 +32,11 @@ export function ResourceSection<K extends Kind>({ kind, more, ...form }: Props<K
 }
 
 /** A section for each kind of a page, so that a new kind appears by itself. `except`: kinds that the page shows in its own way. */
-export default function ResourceSections({ page, except }: { page: string; except: Kind[] }) {
+export default function ResourceSections({
+  page,
+  except,
+  more,
+}: { page: string; except: Kind[] } & Pick<Props<Kind>, "more">) {
   const kinds = KINDS.filter((one) => one.page === page && !except.includes(one.kind));
-  return kinds.map(({ kind }) => <ResourceSection key={kind} kind={kind} />);
+  return kinds.map(({ kind }) => <ResourceSection key={kind} kind={kind} more={more} />);
 }

@@ -56,6 +56,32 @@ export const NewDialog = (props: Omit<ObjectFormProps, "uid">) => (
   </SchemaDialog>
 );
 
+/** A menu of forms with suggested values. Each creates an object, or edits the one that its `uid` names. */
+export function FormMenu({
+  label,
+  look = "s",
+  forms,
+}: {
+  label: string;
+  look?: string;
+  forms: Record<string, Omit<ObjectFormProps, "close">>;
+}) {
+  const hindrance = useHindrance();
+  const openers = Object.entries(forms).map(([title, form]): Opener => {
+    const operation = kindInfo(form.kind)?.[form.uid ? "edit" : "create"];
+    return {
+      title,
+      not: operation && hindrance(operation),
+      dialog: (close) => (
+        <SchemaDialog title={title} close={close}>
+          <ObjectForm variant={title} {...form} close={close} />
+        </SchemaDialog>
+      ),
+    };
+  });
+  return <More label={label} look={look} questions={openers} />;
+}
+
 export const NewButton = ({ look = "s", ...props }: Omit<ObjectFormProps, "uid" | "close"> & { look?: string }) => (
   <DialogButton
     operation={kindInfo(props.kind)?.create}

@@ -3,21 +3,29 @@
 import { IconDatabase } from "@tabler/icons-react";
 import { type Resource, statusOf } from "../../api/resource";
 import { useResources } from "../../api/resources";
+import type { PoolSpec } from "../../api/schema";
 import { Head, NodeLink } from "../../components/basics";
 import { size, some } from "../../lib/format";
+import { NewButton } from "../objects";
 
 export const isDisk = (device: Resource<"device">): boolean =>
   ["disk", "lun"].includes(device.places[0]?.status.class ?? "disk");
 
-/** The locations for a new pool: empty disks, and each LUN that all its nodes have found empty. */
-export function emptyDevices(devices: Resource<"device">[]): string[] {
-  const sources = devices.flatMap((device) => {
-    const { class: kind, path = "" } = statusOf(device);
-    const views = kind === "lun" ? devices.filter((other) => other.name === device.name) : [device];
-    return views.every((view) => statusOf(view).is_empty) ? [kind === "lun" ? device.name : path] : [];
-  });
-  return [...new Set(sources)];
+/** The location and the nodes of a pool on a device, if it is an empty disk, or a LUN that all its nodes have found empty. */
+function poolOn(
+  device: Resource<"device">,
+  devices: Resource<"device">[],
+): Pick<PoolSpec, "source" | "nodes"> | undefined {
+  const { class: kind, path = "" } = statusOf(device);
+  const views = kind === "lun" ? devices.filter((other) => other.name === device.name) : [device];
+  if (!views.every((view) => statusOf(view).is_empty)) return undefined;
+  return { source: kind === "lun" ? device.name : path, nodes: views.map((view) => view.node) };
 }
+
+/** The locations for a new pool. */
+export const emptyDevices = (devices: Resource<"device">[]): string[] => [
+  ...new Set(devices.flatMap((device) => poolOn(device, devices)?.source ?? [])),
+];
 
 export function Devices() {
   const devices = useResources("device").resources.filter(isDisk);
@@ -36,6 +44,14 @@ export function Devices() {
               </span>
               <span className={device.reason ? "warn ell grow" : "s2 ell grow"}>{device.reason || about(device)}</span>
               <span className="s3 small optional">{heat(device)}</span>
+              {poolOn(device, devices) && (
+                <NewButton
+                  kind="pool"
+                  variant={device.uid}
+                  initial={{ spec: poolOn(device, devices) }}
+                  featured={{ "/spec/nodes": [] }}
+                />
+              )}
             </li>
           ))}
       </ul>

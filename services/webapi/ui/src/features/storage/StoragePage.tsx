@@ -13,6 +13,7 @@ import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { ActionButton } from "../../components/ActionButton";
 import { Head, Waiting } from "../../components/basics";
+import { Dialog } from "../../components/Dialog";
 import { Glyph } from "../../components/Glyph";
 import { FormButton, type Question } from "../../forms/FormDialog";
 import { useAt } from "../../lib/at";
@@ -261,9 +262,9 @@ function Images({ members }: { members: Node[] }) {
         <p className="nothing">No images yet. Import one to create systems from it.</p>
       )}
       {isImporting && (
-        <Modal opened onClose={() => setImporting(false)} title={<b>Import image</b>} size={520}>
+        <Dialog onClose={() => setImporting(false)} title={<b>Import image</b>} size={520}>
           <ImportImage done={() => setImporting(false)} />
-        </Modal>
+        </Dialog>
       )}
     </section>
   );

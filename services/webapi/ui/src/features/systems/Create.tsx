@@ -1,6 +1,6 @@
 //! The dialog that creates a system: the form at the left, a summary and the equivalent command at the right.
 
-import { Modal, NativeSelect, SegmentedControl, TextInput } from "@mantine/core";
+import { NativeSelect, SegmentedControl, TextInput } from "@mantine/core";
 import {
   IconDatabase,
   IconDisc,
@@ -17,6 +17,7 @@ import { useMembers } from "../../api/live";
 import { useResources } from "../../api/resources";
 import { ActionButton, useRun } from "../../components/ActionButton";
 import { Cmd } from "../../components/Cmd";
+import { Dialog } from "../../components/Dialog";
 import { FIRMWARES, OPERATING_SYSTEMS, offered, preferred } from "../../forms/choices";
 import { Lines } from "../../forms/FormDialog";
 import { nameFault, readSize, size, some } from "../../lib/format";
@@ -209,8 +210,7 @@ export function Create({ close }: { close: () => void }) {
   ];
 
   return (
-    <Modal
-      opened
+    <Dialog
       onClose={close}
       withCloseButton={false}
       size={984}
@@ -443,6 +443,6 @@ export function Create({ close }: { close: () => void }) {
           {fault && name && !submit.busy && !isCreated && <p className="s2 small">{fault}</p>}
         </div>
       </div>
-    </Modal>
+    </Dialog>
   );
 }

@@ -1,11 +1,12 @@
 //! The screen of a system, by VNC over the page's one connection, with its keyboard. It reconnects by itself.
 
-import { Menu, Modal, NativeSelect } from "@mantine/core";
+import { Menu, NativeSelect } from "@mantine/core";
 import RFB from "@novnc/novnc";
 import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from "react";
 import { connection } from "../../api/connection";
 import { useConnection } from "../../api/live";
 import { Bar } from "../../components/basics";
+import { Dialog } from "../../components/Dialog";
 import { Lines } from "../../forms/FormDialog";
 import { some } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
@@ -336,7 +337,7 @@ function Paste({
   );
   const isBusy = done !== undefined;
   return (
-    <Modal opened onClose={close} title={<b>Paste as keystrokes</b>} size={520} centered portalProps={useOverlay()}>
+    <Dialog onClose={close} title={<b>Paste as keystrokes</b>} size={520} centered portalProps={useOverlay()}>
       <div className="stack">
         <p className="s2">The text is typed into the guest. Click into the right window of the guest first.</p>
         <Lines label="Text" value={text} set={setText} />
@@ -371,6 +372,6 @@ function Paste({
           </button>
         )}
       </div>
-    </Modal>
+    </Dialog>
   );
 }
