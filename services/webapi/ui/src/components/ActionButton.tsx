@@ -58,7 +58,7 @@ export function CommandHint() {
     <div className="echo" role="status">
       <span>{action.command}</span>
       <i>{copied || "C: copy"}</i>
-      {!copied && <i>Shift C: copy as curl</i>}
+      {!copied && !action.hasSecret && <i>Shift C: copy as curl</i>}
     </div>
   );
 }

@@ -73,10 +73,12 @@ export function remediesOf(problems: Partial<Pick<Problem, "name" | "node" | "re
       ({ remedy: other }) => other.label === remedy.label && other.command !== remedy.command,
     );
     const subject = isAmbiguous && (hasOneName ? problem.node : problem.name);
+    // The log of a pipeline is on the page of its node.
+    const node = remedy.node ?? (remedy.type === "view" ? problem.node : undefined);
     return {
       ...remedy,
       label: subject ? `${remedy.label} (${subject})` : remedy.label,
-      node: remedy.type === "host" && hosts.length ? listed(hosts) : remedy.node,
+      node: remedy.type === "host" && hosts.length ? listed(hosts) : node,
     };
   });
 }

@@ -157,7 +157,7 @@ export function Notes({ of, own }: NotesProps) {
             <Evidence problem={problem} />
           </span>
           <span className="s2 small optional lasting">{lasting(problem)}</span>
-          <Remedies remedies={problem.remedies} isUrgent={line.severity === "error"} />
+          <Remedies remedies={remediesOf([problem])} isUrgent={line.severity === "error"} />
         </li>
       ))}
     </ul>
