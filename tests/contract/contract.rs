@@ -122,14 +122,12 @@ const WITHOUT_PLAN: [(&str, &str); 8] = [
     ("only the effect makes their checks", "hub.Transfer hypervisor.AdaptSystem"),
     (
         "the worker of the pool has no separate checks yet",
-        "storage.CreateVolume storage.ExpandVolume storage.FetchImage \
-        storage.ImportImage storage.ResetTpm storage.TrustVolume",
+        "storage.CreateVolume storage.ExpandVolume storage.ResetTpm storage.TrustVolume",
     ),
     (
         "their checks are not separate from their effect yet",
-        "agent.InitCluster agent.LeaveCluster agent.Rejoin backup.DeleteReplica \
-        orchestrator.DiscardUpload backup.FetchBackup backup.SyncReplica cluster.Arm cluster.Disarm cluster.PromoteReplica \
-        cluster.TakeOverSystem cluster.Vouch hub.Approve hub.Reject hub.SetVoters",
+        "agent.InitCluster agent.LeaveCluster agent.Rejoin orchestrator.DiscardUpload cluster.Arm cluster.Disarm \
+        cluster.PromoteReplica cluster.TakeOverSystem cluster.Vouch",
     ),
 ];
 

@@ -1,5 +1,6 @@
 //! Tests of plans, and of procedures with the rights of their callers.
 
+mod balance;
 mod faults;
 
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
@@ -51,6 +52,10 @@ const COMMANDS: &[(&str, i32)] = &[
     ("system move web elsewhere", 2),
     ("image publish demo --from web", 3),
     ("image publish copy --from web", 0),
+    ("image import new http://127.0.0.1:1/x --pool none", 2),
+    ("image import new ftp://nowhere/x", 64),
+    ("node approve 01a00000-0000-7000-8000-000000000076", 2),
+    ("replica sync n9/web", 2),
     ("image delete demo", 4),
     ("image delete copy", 0),
     ("system start twin", 0),
@@ -183,4 +188,14 @@ fn rights(world: &World) -> Result<()> {
         "a finished job still has rights"
     );
     run("system delete web twin").map(drop)
+}
+
+/// Calls a procedure, and returns its job.
+fn start_job(agent: &std::path::Path, method: &str, request: Value) -> Result<String> {
+    let mut conversation = Conversation::open(agent)?;
+    conversation
+        .send(&json!({ "method": "acp.agent.Open", "parameters": { "service": "orchestrator", "needs_handle": true }, "upgrade": true }))?;
+    conversation.receive()?;
+    let reply = conversation.call(&format!("acp.orchestrator.{method}"), request)?;
+    Ok(reply["parameters"]["job"].as_str().with_context(|| reply.to_string())?.to_owned())
 }

@@ -70,7 +70,7 @@ pub enum RemedyType {
 pub enum Risk {
     /// None. It needs no confirmation.
     Safe,
-    /// It interrupts guests, or weakens a protection.
+    /// Guests are interrupted, or a protection is weakened.
     Disruptive,
     /// Data can be lost.
     Destructive,

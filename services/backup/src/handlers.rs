@@ -40,13 +40,13 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.planned::<CreateBackup, _>(|api, call| create_backup(api, call.request));
     routes.once::<ListBackups, _>(|api, call| list(api, call.request));
     routes.planned::<RestoreBackup, _>(restore_backup);
-    routes.once::<FetchBackup, _>(fetch_backup);
+    routes.planned::<FetchBackup, _>(fetch_backup);
     routes.planned::<DeleteBackup, _>(|api, call| delete(api, call.request));
     routes.once::<ListFiles, _>(|api, call| guest_files::list(api, call.request));
     routes.upgrade::<ReadFiles, _, _, _>(|api, call| guest_files::read(api, call.request));
     routes.once::<FindDiskSocket, _>(|api, call| instant::find_socket(api, call.request));
-    routes.once::<SyncReplica, _>(|api, call| replication::sync(api, call.request));
-    routes.once::<DeleteReplica, _>(|api, call| replication::delete(api, call.request));
+    routes.planned::<SyncReplica, _>(|api, call| replication::sync(api, call.request));
+    routes.planned::<DeleteReplica, _>(|api, call| replication::delete(api, call.request));
 }
 
 /// Starts a job again that a restart of the daemon has interrupted.
@@ -138,7 +138,7 @@ repository.name
     }))
 }
 
-async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<StartedJob, Failure> {
+async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<PreparedCall<StartedJob>, Failure> {
     let (by, request) = (call.caller.actor(), call.request);
     let repository = api.repository(&request.repository).await?;
     let (system, backups) = backups(&api, &repository, &request.system, None).await?;
@@ -161,7 +161,11 @@ async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<StartedJob, F
         is_takeover: true,
         by,
     };
-    restore::start(&api, &repository, &request.system, order)
+    let (kind, name) = order.object(&repository, &request.system);
+    api.jobs.admit(kind, &name)?;
+    let plan = Plan::effect(format!("the disks of system {} are fetched to {}", request.system, api.context.node()));
+    let plan = plan.without_checking("the content of the backup");
+    Ok(PreparedCall::new(plan, async move { restore::start(&api, &repository, &request.system, order) }))
 }
 
 async fn delete(api: Api, request: DeleteBackupRequest) -> Result<PreparedCall<Empty>, Failure> {

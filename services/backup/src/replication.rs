@@ -5,6 +5,8 @@
 mod round;
 pub(crate) mod schedules;
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
 use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{ByteSize, Code, Failure, Mutex, Name, Uid};
@@ -62,16 +64,22 @@ impl Transfers {
 }
 
 /// Starts the job that updates a replica.
-pub(crate) async fn sync(api: Api, request: ReplicaRequest) -> Result<StartedJob, Failure> {
+pub(crate) async fn sync(api: Api, request: ReplicaRequest) -> Result<PreparedCall<StartedJob>, Failure> {
     let pair = Pair {
         system: api.system(request.system.as_str()).await?.uid,
         node: node(&api, request.target.as_str()).await?.0,
     };
     let detail = serde_json::to_value(pair).map_err(|error| Failure::internal(error.to_string()))?;
-    let job = api.jobs.begin(VERB, Kind::Replica, &format!("{}/{}", request.target, request.system), detail, true)?;
-    let started = StartedJob { job: Some(job.id()), ..StartedJob::default() };
-    api.context.spawn("replica", run(api.clone(), job, pair));
-    Ok(started)
+    let name = format!("{}/{}", request.target, request.system);
+    api.jobs.admit(Kind::Replica, &name)?;
+    let plan =
+        Plan::effect(format!("replica {name} is updated")).without_checking("whether its node can store the disks");
+    Ok(PreparedCall::new(plan, async move {
+        let job = api.jobs.begin(VERB, Kind::Replica, &name, detail, true)?;
+        let started = StartedJob::new(job.id());
+        api.context.spawn("replica", run(api.clone(), job, pair));
+        Ok(started)
+    }))
 }
 
 /// Performs the job.
@@ -118,7 +126,7 @@ fn withdraw(api: &Api, pair: Pair) {
 }
 
 /// Deletes a replica. Only the node of its system may do that, or the node that stores it if the system no longer exists.
-pub(crate) async fn delete(api: Api, request: ReplicaRequest) -> Result<Empty, Failure> {
+pub(crate) async fn delete(api: Api, request: ReplicaRequest) -> Result<PreparedCall<Empty>, Failure> {
     let ReplicaRequest { target, system: name } = request;
     let found = GetRequest { local: Some(false), ..GetRequest::named(Kind::Replica, format!("{target}/{name}")) };
     let found = api.service("cluster").call::<Get>(found).await?.object;
@@ -137,14 +145,19 @@ pub(crate) async fn delete(api: Api, request: ReplicaRequest) -> Result<Empty, F
     }
     let pair = Pair { system, node: node(&api, target.as_str()).await?.0 };
     let busy = |_locked| Failure::new(Code::Conflict, format!("replica {target}/{name} is being updated: try again"));
-    let _alone = api.shared.transfers.lock_of(pair).try_lock_owned().map_err(busy)?;
-    let storage = api.client().on(Some(&target).filter(|_target| !is_here)).service("storage");
-    storage.call::<TrimReplica>(TrimReplicaRequest { system, keep: None }).await?;
-    withdraw(&api, pair);
-    if exists {
-        note(&api, pair, false).await?;
-    }
-    api.service("storage").call::<SetBase>(SetBaseRequest { system, base_for: pair.node, restore_point: None }).await
+    let alone = api.shared.transfers.lock_of(pair).try_lock_owned().map_err(busy)?;
+    Ok(PreparedCall::new(Plan::effect(format!("replica {target}/{name} is deleted with its data")), async move {
+        let _alone = alone;
+        let storage = api.client().on(Some(&target).filter(|_target| !is_here)).service("storage");
+        storage.call::<TrimReplica>(TrimReplicaRequest { system, keep: None }).await?;
+        withdraw(&api, pair);
+        if exists {
+            note(&api, pair, false).await?;
+        }
+        api.service("storage")
+            .call::<SetBase>(SetBaseRequest { system, base_for: pair.node, restore_point: None })
+            .await
+    }))
 }
 
 /// Tells the hypervisor whether a replica exists.

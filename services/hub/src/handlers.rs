@@ -243,7 +243,7 @@ fn quorum_methods(router: &mut Router, app: &Arc<App>) {
     let mut routes = router.with(app);
     routes.once::<api::GetQuorum, _>(quorum::get);
     routes.once::<api::Transfer, _>(quorum::transfer);
-    routes.once::<api::SetVoters, _>(quorum::set_voters);
+    routes.planned::<api::SetVoters, _>(quorum::set_voters);
     routes.once::<api::GetFeatureLevel, _>(upgrade::level);
     routes.planned::<api::Upgrade, _>(upgrade::upgrade);
     routes.once::<api::Recover, _>(recovery::recover);
@@ -269,8 +269,8 @@ fn membership_methods(router: &mut Router, app: &Arc<App>) {
     routes.once::<api::ListRoles, _>(members::list_roles);
     routes.planned::<api::SetRole, _>(members::set_role);
     routes.once::<api::ListRequests, _>(requests::list);
-    routes.once::<api::Approve, _>(requests::approve);
-    routes.once::<api::Reject, _>(requests::reject);
+    routes.planned::<api::Approve, _>(requests::approve);
+    routes.planned::<api::Reject, _>(requests::reject);
     routes.stream::<api::RequestJoin, _>(requests::ask);
     routes.stream::<api::WatchDirectory, _>(watch::watch);
     routes.stream::<api::WatchNodes, _>(node_list::watch);

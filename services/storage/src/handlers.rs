@@ -42,12 +42,12 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<wire::CompleteReplica, _>(|own, call| replicas::complete(own.for_call(&call.context), call));
     routes.once::<wire::TrimReplica, _>(|own, call| replicas::trim(own.for_call(&call.context), call));
     routes.once::<wire::LeaveReplica, _>(|own, call| replicas::leave(own.for_call(&call.context), call));
-    routes.once::<wire::ImportImage, _>(|own, call| images::import(own.for_call(&call.context), call));
+    routes.planned::<wire::ImportImage, _>(|own, call| images::import(own.for_call(&call.context), call));
     routes.upgrade::<wire::UploadImage, _, _, _>(|own, call| images::upload(own.for_call(&call.context), call));
     routes.upgrade::<wire::UploadPart, _, _, _>(|own, call| ready(uploads::part(own.for_call(&call.context), call)));
     routes.once::<wire::ReadCatalogue, _>(|own, _call| catalogue::answer(own));
     routes.once_fds::<wire::OpenImage, _>(|own, call| images::open(own.for_call(&call.context), call));
-    routes.once::<wire::FetchImage, _>(|own, call| images::fetch(own.for_call(&call.context), call));
+    routes.planned::<wire::FetchImage, _>(|own, call| images::fetch(own.for_call(&call.context), call));
     routes.upgrade::<wire::ReadImage, _, _, _>(|own, call| sending::image(own.for_call(&call.context), call));
     routes.planned::<wire::DeleteImage, _>(|own, call| images::delete(own.for_call(&call.context), call));
 }

@@ -45,13 +45,21 @@ const REPORTS_PAUSE: Duration = Duration::from_millis(200);
 const SOURCE_CHARS_MAX: usize = 512;
 
 /// Starts the import of an image.
-pub(crate) async fn import(api: Api, call: Call<ImportImage>) -> Result<StartedJob, Failure> {
+pub(crate) async fn import(api: Api, call: Call<ImportImage>) -> Result<PreparedCall<StartedJob>, Failure> {
     if call.request.allow_local {
         // Programs of the node trust requests from loopback, and clouds serve credentials at link-local addresses.
         call.caller.check("for an import with --allow-local", Access { scope: Scope::Admin, callers: &[] })?;
     }
-    let detail = detail(&api, call.request, call.fds.len()).await?;
-    jobs::start_import(&api, detail, call.fds)
+    let detail = checked_detail(&api, call.request, call.fds.len()).await?;
+    // A copy of a known image replaces a job that is fetching it.
+    if detail.sha256.is_none() {
+        api.jobs.admit(Kind::Image, detail.name.as_str())?;
+    }
+    let plan = Plan::effect(format!("image {} is imported", detail.name)).without_checking("the content of its source");
+    Ok(PreparedCall::new(plan, async move {
+        stop_fetching_copy(&api, &detail).await?;
+        jobs::start_import(&api, detail, call.fds)
+    }))
 }
 
 /// Imports an image whose file is sent over the connection.
@@ -67,7 +75,17 @@ pub(crate) async fn upload(
 }
 
 /// Prepares an import. `files` is the number of file descriptors that came with the call.
-pub(crate) async fn detail(api: &Api, mut request: ImportImageRequest, files: usize) -> Result<ImportDetail, Failure> {
+pub(crate) async fn detail(api: &Api, request: ImportImageRequest, files: usize) -> Result<ImportDetail, Failure> {
+    let detail = checked_detail(api, request, files).await?;
+    stop_fetching_copy(api, &detail).await.map(|()| detail)
+}
+
+async fn stop_fetching_copy(api: &Api, detail: &ImportDetail) -> Result<(), Failure> {
+    if detail.sha256.is_some() { jobs::stop_fetching(api, &detail.name).await } else { Ok(()) }
+}
+
+/// Checks a request without changing anything.
+async fn checked_detail(api: &Api, mut request: ImportImageRequest, files: usize) -> Result<ImportDetail, Failure> {
     let mut template = None;
     match (&request.url, files, &request.volume) {
         (Some(_), 0, None) | (None, 1, None) | (None, 0, Some(_)) => {}
@@ -105,7 +123,7 @@ pub(crate) async fn detail(api: &Api, mut request: ImportImageRequest, files: us
             let there = ImageSpec { pool: api.pool_name(&spec.pool), ..spec.clone() };
             let pool = request.pool.as_ref().map(|pool| api.pool_name(pool));
             copy_of(&name, &there, has_copy, pool.as_ref(), checksum.as_ref())?;
-            jobs::stop_fetching(api, &name).await?;
+
             (uid, spec.pool, Some(spec.sha256))
         }
     };
@@ -148,10 +166,15 @@ fn checksum(text: Option<&str>) -> Result<(Option<Checksum>, Option<String>), Fa
 }
 
 /// Starts to fetch a copy of an image from another node.
-pub(crate) async fn fetch(api: Api, call: Call<FetchImage>) -> Result<StartedJob, Failure> {
+pub(crate) async fn fetch(api: Api, call: Call<FetchImage>) -> Result<PreparedCall<StartedJob>, Failure> {
     let FetchImageRequest { name, pool } = call.request;
     let image = api.image(&name).await?;
-    jobs::fetch(&api, &image, pool.as_ref()).await
+    if let Some(pool) = pool.as_ref().filter(|_| call.context.is_plan) {
+        api.fresh_pool(pool).await?;
+    }
+    let plan = Plan::effect(format!("image {name} is copied to {}, unless it is there", api.node()));
+    let plan = plan.without_checking("whether another node or its source still has it");
+    Ok(PreparedCall::new(plan, async move { jobs::fetch(&api, &image, pool.as_ref()).await }))
 }
 
 /// Returns an image that has a copy on this node, in the given pool if there is one. If necessary, fetches the copy; if that takes too

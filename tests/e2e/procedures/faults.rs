@@ -6,7 +6,7 @@ use acp_dev_testkit::wait_for;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use super::{wait_for_job, words};
+use super::{start_job, wait_for_job, words};
 use crate::{
     backups::Repository,
     containers::{REGISTRY, Registry},
@@ -74,19 +74,21 @@ fn sweep(world: &World, case: &Case<'_>) -> Result<()> {
     let points = Failpoints::open(world.node.layout())?;
     let steps = attempt(world, &points, case, &[])?["steps"].as_array().map_or(0, Vec::len);
     ensure!(steps > 0, "`{}` has no steps", case.command);
-    for step in 1..=steps {
-        let fails_last = ("jobs.step.checked", Mode::Error, steps);
-        for faults in [
-            &[("jobs.step.recorded", Mode::Kill, step)][..],
-            &[("jobs.step.ran", Mode::Kill, step)],
-            &[("jobs.step.checked", Mode::Error, step)],
-            &[("jobs.step.ran", Mode::Errors, step)],
-            &[fails_last, ("jobs.undo.ran", Mode::Kill, step)],
-        ] {
-            attempt(world, &points, case, faults).with_context(|| format!("`{}` with {faults:?}", case.command))?;
-        }
+    for faults in (1..=steps).flat_map(|step| faults_at(step, steps)) {
+        attempt(world, &points, case, &faults).with_context(|| format!("`{}` with {faults:?}", case.command))?;
     }
     Ok(())
+}
+
+/// Returns the faults at one of a job's steps, each as the failpoints that cause it.
+pub(super) fn faults_at(step: usize, steps: usize) -> [Vec<(&'static str, Mode, usize)>; 5] {
+    [
+        vec![("jobs.step.recorded", Mode::Kill, step)],
+        vec![("jobs.step.ran", Mode::Kill, step)],
+        vec![("jobs.step.checked", Mode::Error, step)],
+        vec![("jobs.step.ran", Mode::Errors, step)],
+        vec![("jobs.step.checked", Mode::Error, steps), ("jobs.undo.ran", Mode::Kill, step)],
+    ]
 }
 
 /// Runs a case with faults, and returns its job. A step that keeps failing is cancelled.
@@ -114,16 +116,6 @@ fn attempt(world: &World, points: &Failpoints, case: &Case<'_>, faults: &[(&str,
     faults.iter().try_for_each(|(point, _mode, _pass)| points.disarm(point))?;
     (case.check)(end == "succeeded").with_context(|| job.to_string())?;
     Ok(job)
-}
-
-/// Calls a procedure, and returns its job.
-fn start_job(world: &World, method: &str, request: Value) -> Result<String> {
-    let mut conversation = acp_dev_testkit::varlink::Conversation::open(&world.node.socket("agent"))?;
-    conversation
-        .send(&json!({ "method": "acp.agent.Open", "parameters": { "service": "orchestrator", "needs_handle": true }, "upgrade": true }))?;
-    conversation.receive()?;
-    let reply = conversation.call(&format!("acp.orchestrator.{method}"), request)?;
-    Ok(reply["parameters"]["job"].as_str().with_context(|| reply.to_string())?.to_owned())
 }
 
 /// Creates the running container `db` with the first version of its image.
@@ -246,7 +238,7 @@ fn starts(world: &World) -> Result<()> {
         world,
         &Case {
             command: "stack shop",
-            start: Some(&|| start_job(world, "StartStack", json!({ "name": "shop" }))),
+            start: Some(&|| start_job(&world.node.socket("agent"), "StartStack", json!({ "name": "shop" }))),
             reset: &reset,
             check: &|_is_done| world.wait_state("db", "running", LIMIT).map(drop),
         },
@@ -294,7 +286,7 @@ fn abandoned_import(world: &World) -> Result<()> {
     let conversion = json!({ "sizes_bytes": {}, "interfaces": {} });
     let request =
         json!({ "uid": uid, "file_name": "half.ova", "survey": survey, "options": {}, "conversion": conversion });
-    let id = start_job(world, "ImportConverted", request)?;
+    let id = start_job(&world.node.socket("agent"), "ImportConverted", request)?;
     run(world, "volume create default/half-root --size 1MiB")?;
     let job = wait_for_job(world, &id, "failed", LIMIT + Duration::from_secs(60))?;
     ensure!(job.to_string().contains("has not sent volume default/half-root"), "{job}");

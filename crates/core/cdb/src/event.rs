@@ -116,6 +116,7 @@ impl State {
         match action {
             Action::Genesis { node_name, .. } => format!("created the log on node {node_name}"),
             Action::Create { kind: Kind::Upgrade, spec, .. } => maintenance::of_upgrade(spec),
+            Action::Create { kind: Kind::Alarm, spec, .. } => alarm_in_words(spec, spec),
             Action::Create { kind, name, .. } => format!("created {kind} {name}"),
             Action::Update { kind, uid, patch, runtime, .. } => {
                 match runtime.as_ref().and_then(|runtime| runtime_in_words(runtime, patch)) {
@@ -175,6 +176,7 @@ impl State {
         let words = match kind {
             Kind::Node => maintenance::of_node(patch).map(|words| format!("node {name}: {words}")),
             Kind::Upgrade => Some(maintenance::of_upgrade(patch)),
+            Kind::Alarm => self.get(uid).map(|alarm| alarm_in_words(&alarm.value, patch)),
             Kind::System => self.disk_move_in_words(patch).map(|words| format!("system {name}: {words}")),
             _ => None,
         };
@@ -219,6 +221,21 @@ impl State {
         }
         Some(format!("{verb} disk {name} to pool {}", self.name_of(disk[pool].as_str()?.parse().ok()?)))
     }
+}
+
+/// Describes a new alarm, or a patch of one, by its subject. The name of an alarm is a hash.
+fn alarm_in_words(alarm: &Value, patch: &Value) -> String {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let change = match () {
+        () if patch["ended_ms"].is_u64() => "resolved".to_owned(),
+        () if patch["text"].is_string() => text(&patch["text"]),
+        () if patch["acknowledged"].is_string() => format!("acknowledged: {}", text(&patch["acknowledged"])),
+        () if patch["notified"].is_array() || patch["notified_resolved"].is_array() => {
+            "a notification was sent".to_owned()
+        }
+        () => "changed".to_owned(),
+    };
+    format!("alarm for {} {}: {change}", text(&alarm["object_kind"]), text(&alarm["object"]))
 }
 
 /// Returns the object that an action is about.

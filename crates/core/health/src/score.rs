@@ -109,12 +109,15 @@ fn problem(
     for (kind, _) in with.get(key).into_iter().flatten() {
         *affected.entry(*kind).or_default() += 1;
     }
-    let (title, evidence) = crate::wording::title_and_evidence(&finding.text);
+    // A command at the end of the text must stay at its end, so that it can be copied.
+    let (text, command) = finding.text.split_at(finding.text.find(": acpctl ").unwrap_or(finding.text.len()));
+    let times = if episode.recurs { format!(" ({} times)", episode.recurrence.count()) } else { String::new() };
+    let (title, evidence) = crate::wording::title_and_evidence(&format!("{text}{times}{command}"));
     Problem {
         name: finding.name.clone(),
         uid: finding.uid,
         node: finding.node.clone(),
-        title: if episode.recurs { format!("{title} ({} times)", episode.recurrence.count()) } else { title },
+        title,
         evidence,
         since_ms: episode.since_ms,
         first_ms: episode.first_ms,

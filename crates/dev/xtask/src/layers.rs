@@ -17,6 +17,8 @@ enum Layer {
     Wire,
     Core,
     Io,
+    /// `io/import`, which feeds files to the parsers of `core` for two programs.
+    Import,
     Client,
     Dev,
     Service,
@@ -31,6 +33,7 @@ impl Layer {
             (Some("crates"), Some("base")) => Some(Self::Base),
             (Some("crates"), Some("wire")) => Some(Self::Wire),
             (Some("crates"), Some("core")) => Some(Self::Core),
+            _ if path == "crates/io/import" => Some(Self::Import),
             (Some("crates"), Some("io")) => Some(Self::Io),
             (Some("crates"), Some("client")) => Some(Self::Client),
             (Some("crates"), Some("dev")) => Some(Self::Dev),
@@ -50,8 +53,11 @@ impl Layer {
             Self::Core => matches!(other, Self::Base | Self::Wire | Self::Core),
             Self::Io => matches!(other, Self::Base | Self::Wire | Self::Io),
             Self::Client => matches!(other, Self::Base | Self::Wire | Self::Io),
-            Self::Service => matches!(other, Self::Base | Self::Wire | Self::Core | Self::Io | Self::Client),
-            Self::Program => matches!(other, Self::Service | Self::Io),
+            Self::Import => matches!(other, Self::Base | Self::Wire | Self::Core | Self::Io),
+            Self::Service => {
+                matches!(other, Self::Base | Self::Wire | Self::Core | Self::Io | Self::Import | Self::Client)
+            }
+            Self::Program => matches!(other, Self::Service | Self::Io | Self::Import),
             Self::Dev | Self::Test => !matches!(other, Self::Service | Self::Program | Self::Test),
         }
     }

@@ -40,7 +40,7 @@ interface! {
         => POST restoreBackup "/backups/{repository}/{system}/restore";
     /// Fetches a backup of a system whose node has failed to this node. The data is kept for a day, and the system does
     /// not change until you take it over.
-    Once FetchBackup(FetchBackupRequest) -> StartedJob, Admin, [], backup repository system
+    Once FetchBackup(FetchBackupRequest) -> StartedJob | crate::Empty, Admin, [], backup repository system
         => POST fetchBackup "/backups/{repository}/{system}/fetch";
     /// Deletes a backup.
     Once DeleteBackup(DeleteBackupRequest) -> crate::Empty | crate::Empty, Write, [], backup repository system
@@ -53,10 +53,10 @@ interface! {
     /// Returns the socket at which a system that is being restored reads a disk of its backup.
     Once FindDiskSocket(DiskSocketRequest) -> DiskSocketReply, Internal, ["hypervisor"];
     /// Sends the changes of a system to its replica on another node now. The first transfer creates the replica.
-    Once SyncReplica(ReplicaRequest) -> StartedJob, Write, [], replica target system
+    Once SyncReplica(ReplicaRequest) -> StartedJob | crate::Empty, Write, [], replica target system
         => POST syncReplica "/replicas/{target}/{system}/sync" "replica sync";
     /// Deletes a replica. A schedule that includes the system creates it again.
-    Once DeleteReplica(ReplicaRequest) -> crate::Empty, Write, [], replica target system
+    Once DeleteReplica(ReplicaRequest) -> crate::Empty | crate::Empty, Write, [], replica target system
         => DELETE deleteReplica "/replicas/{target}/{system}" "--yes replica delete";
 }
 

@@ -68,7 +68,7 @@ interface! {
     /// Transfers the leadership to another voter.
     Once Transfer(TransferRequest) -> QuorumStatus, Admin, [], cluster => POST transferLeadership "/quorum/transfer" "hub transfer";
     /// Sets the maximum number of voters: 1, 3 or 5.
-    Once SetVoters(VotersRequest) -> QuorumStatus, Admin, [], cluster => POST setVoters "/quorum/voters" "cluster voters";
+    Once SetVoters(VotersRequest) -> QuorumStatus | Empty, Admin, [], cluster => POST setVoters "/quorum/voters" "cluster voters";
     /// Returns the feature level, and whether it can be raised.
     Once GetFeatureLevel(Empty) -> UpgradePlan, Read, [], cluster;
     /// Raises the cluster's feature level to the newest one of the hub that replies. Fails if a member has an older
@@ -97,9 +97,9 @@ interface! {
     /// Lists pending join requests.
     Once ListRequests(Empty) -> ListRequestsReply, Admin, [], cluster => GET listRequests "/requests" "node requests";
     /// Approves a join request.
-    Once Approve(TokenRequest) -> Empty, Admin, [], request uid => POST approveRequest "/requests/{uid}/approve" "node approve";
+    Once Approve(TokenRequest) -> Empty | Empty, Admin, [], request uid => POST approveRequest "/requests/{uid}/approve" "node approve";
     /// Rejects a join request.
-    Once Reject(TokenRequest) -> Empty, Admin, [], request uid => POST rejectRequest "/requests/{uid}/reject" "node reject";
+    Once Reject(TokenRequest) -> Empty | Empty, Admin, [], request uid => POST rejectRequest "/requests/{uid}/reject" "node reject";
     /// Renames a node, also in all references to it.
     Once Rename(RenameRequest) -> Empty | Empty, Admin, [], node name => POST renameNode "/nodes/{node}/rename" "node rename";
     /// Sets the address for connections to a member. The node itself may also call this.

@@ -123,7 +123,7 @@ interface! {
     /// Imports an image: from `url`, by name from the node's catalogue, or from a snapshot. A call on the same node can also
     /// contain a file descriptor. The job detects the format, rejects invalid images and those that refer to files outside
     /// the pool, and declares the image at its end.
-    Once ImportImage(ImportImageRequest) -> StartedJob, Write, [], image name => POST importImage "/images";
+    Once ImportImage(ImportImageRequest) -> StartedJob | Empty, Write, [], image name => POST importImage "/images";
     /// Uploads and imports an image in parts without holes, for callers that cannot send a file descriptor. The last
     /// message is the same as for `WriteVolume`.
     Upgrade UploadImage(UploadImageRequest) -> Empty, Write, [], image name;
@@ -135,7 +135,7 @@ interface! {
     /// Opens an image for the CD drive of a system, for reading. The reply contains the file descriptor.
     Once OpenImage(ImageRequest) -> OpenVolumeReply, Internal, ["hypervisor"];
     /// Copies an image from a node that has it, or downloads it again from its source. Does nothing if this node has it.
-    Once FetchImage(FetchImageRequest) -> StartedJob, Write, ["hypervisor", "node"], image name => POST fetchImage "/images/{name}/fetch";
+    Once FetchImage(FetchImageRequest) -> StartedJob | Empty, Write, ["hypervisor", "node"], image name => POST fetchImage "/images/{name}/fetch";
     /// Sends this node's copy of an image to another node, in parts without holes. Fails with `ResourceExhausted` while
     /// others are served.
     Upgrade ReadImage(ReadImageRequest) -> Empty, Internal, ["storage", "node"];

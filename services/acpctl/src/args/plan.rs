@@ -8,7 +8,7 @@ const PLAN: &str = "plan_only";
 /// Commands with this option that are neither common to all kinds nor declared with their methods.
 const WRITTEN: [(&str, &[&str]); 6] = [
     ("backup", &["test"]),
-    ("image", &["publish"]),
+    ("image", &["import", "publish"]),
     ("node", &["undrain"]),
     ("system", &["clone", "move", "rebuild", "update"]),
     ("upgrade", &["abort", "pause", "resume", "rollback", "skip"]),

@@ -157,6 +157,10 @@ async fn only_a_newer_directory_replaces_the_current_one() {
     let newer = hub.directory();
     assert!(newer.revision < old.revision, "it counts anew");
     has(&n4, "the newer epoch", |members| members.revision == newer.revision).await;
+    // The node uses a directory before it has stored it, so that a full disk delays no revocation.
+    let file = n4.directory.path().join("state/agent/member.json");
+    let stored = async || seen(std::fs::read_to_string(&file).unwrap_or_default(), |text| text.contains("2-bbbb"));
+    wait_for_async("the newer epoch to be stored", LIMIT, stored).await.expect("it is");
     // Every hub returns the old directory, then an older revision of the current epoch. The node adopts neither.
     let mut behind = newer.clone();
     behind.nodes.retain(|member| member.name.as_str() != "n3");

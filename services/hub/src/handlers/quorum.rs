@@ -1,5 +1,7 @@
 //! Handlers for the voters: their list, their number, and the leader.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::plan::Plan;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Uid, sentence};
@@ -42,9 +44,16 @@ pub(super) async fn transfer(app: Arc<App>, call: Call<api::Transfer>) -> Result
     Ok(app.quorum())
 }
 
-pub(super) async fn set_voters(app: Arc<App>, call: Call<api::SetVoters>) -> Result<QuorumStatus, Failure> {
+pub(super) async fn set_voters(
+    app: Arc<App>,
+    call: Call<api::SetVoters>,
+) -> Result<PreparedCall<QuorumStatus>, Failure> {
     let command = Command::SetVoters { max_voters: call.request.voters };
-    app.command(command, &call.caller, &call.context).await.map(|_snapshot| app.quorum())
+    app.check_for_plan(&command, &call.context).await?;
+    let plan = Plan::effect(format!("the cluster has up to {} voters", call.request.voters));
+    Ok(PreparedCall::new(plan, async move {
+        app.command(command, &call.caller, &call.context).await.map(|_snapshot| app.quorum())
+    }))
 }
 
 impl App {

@@ -1,5 +1,6 @@
 //! Handlers for join requests without a token, and the answers of operators.
 
+use acp_io_daemon::PreparedCall;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Failure, Uid};
@@ -69,14 +70,14 @@ pub(super) async fn list(app: Arc<App>, _call: Call<api::ListRequests>) -> Resul
     Ok(api::ListRequestsReply { requests: snapshot.state.waiting(wall_now().0) })
 }
 
-pub(super) async fn approve(app: Arc<App>, call: Call<api::Approve>) -> Result<Empty, Failure> {
-    let command = Command::Approve { request: call.request.uid };
-    app.command(command, &call.caller, &call.context).await.map(|_snapshot| Empty {})
+pub(super) async fn approve(app: Arc<App>, call: Call<api::Approve>) -> Result<PreparedCall<Empty>, Failure> {
+    let request = call.request.uid;
+    app.prepare(Command::Approve { request }, format!("request {request} is approved"), call.caller, call.context).await
 }
 
-pub(super) async fn reject(app: Arc<App>, call: Call<api::Reject>) -> Result<Empty, Failure> {
-    let command = Command::Reject { request: call.request.uid };
-    app.command(command, &call.caller, &call.context).await.map(|_snapshot| Empty {})
+pub(super) async fn reject(app: Arc<App>, call: Call<api::Reject>) -> Result<PreparedCall<Empty>, Failure> {
+    let request = call.request.uid;
+    app.prepare(Command::Reject { request }, format!("request {request} is rejected"), call.caller, call.context).await
 }
 
 impl Applicant {

@@ -31,7 +31,7 @@ pub(super) fn with_elements(wall: WallTime, known: &RuleInput<'_>, mut found: Ve
             } else {
                 format!("; it serves {}", names(&spec.dependent_nodes))
             };
-            let text = format!("{}; its source is {}{served}", of_source.text, spec.source);
+            let text = format!("{}; reported by source {}{served}", of_source.text, spec.source);
             own.push(Finding {
                 kind: Kind::Element,
                 name: element.name.clone(),

@@ -68,7 +68,7 @@ const STORIES: &[(&str, Scenario, Alarm)] = &[
     (
         "the key of the server has expired",
         |world, _hour| backup(world, 2, "the server has refused the login"),
-        Some((51, "; the last attempt failed: the server has refused the login")),
+        Some((51, ": the last attempt failed: the server has refused the login")),
     ),
     (
         "a backup is still running",

@@ -29,7 +29,10 @@ fn an_element_is_suspected_when_all_its_nodes_are_offline_and_they_stay_listed()
 fn the_problem_of_its_source_is_reported_once_and_names_the_nodes() {
     let mut world = with_switch(json!({"type": "switch", "dependent_nodes": ["n2"], "source": "snmp@n1"}));
     world.put(Kind::Source, 51, "snmp@n1", Value::Null, "telemetry@n1", json!({"reason": "it is silent"}));
-    assert_eq!(world.says(15), "98\n-2 reason element | sw-1; source snmp@n1: it is silent; it serves n2; ; ");
+    assert_eq!(
+        world.says(15),
+        "98\n-2 reason element | sw-1; it is silent: reported by source snmp@n1; it serves n2; ; "
+    );
 }
 
 #[test]
