@@ -1,9 +1,13 @@
 //! Handlers that read and verify the log.
 
 use crate::history::Describer;
+use acp_base::Uid;
+use acp_core_cdb::Stall;
 use acp_core_cdb::{DescribedEntry, State};
 use acp_wire_api::cluster::{EventSummary, UndoCheck};
 use acp_wire_model::entry::Entry;
+use acp_wire_model::{entry::Action, resource::CONCEALED};
+use serde_json::Value;
 use std::sync::Arc;
 
 use acp_base::Failure;
@@ -73,7 +77,7 @@ pub(super) async fn verify(app: Arc<App>, _call: Call<VerifyLog>) -> Result<Veri
 impl App {
     /// Describes consecutive entries, and checks for each whether it can be undone now.
     async fn summaries(&self, describer: &Describer, rows: &[Row]) -> Result<Vec<EventSummary>, Failure> {
-        let rows: Vec<_> = rows.iter().map(|row| (row, decode(&row.bytes, row.index).ok())).collect();
+        let rows: Vec<_> = rows.iter().map(|row| (row, read_entry(row).ok())).collect();
         let described = describer.describe(&rows).await?;
         let all: Vec<_> = rows
             .into_iter()
@@ -124,8 +128,28 @@ fn cursor(text: &str) -> Result<(&str, u64), Failure> {
     })
 }
 
+/// Decodes an entry. A rejected one loses its values, because it may have been rejected for a secret in the wrong field.
+fn read_entry(row: &Row) -> Result<Entry, Stall> {
+    let mut entry = decode(&row.bytes, row.index)?;
+    if let (Action::Create { spec: value, .. } | Action::Update { patch: value, .. }, Some(_reason)) =
+        (&mut entry.action, &row.refused)
+    {
+        conceal_texts(value);
+    }
+    Ok(entry)
+}
+
+fn conceal_texts(value: &mut Value) {
+    match value {
+        Value::String(text) => CONCEALED.clone_into(text),
+        Value::Array(items) => items.iter_mut().for_each(conceal_texts),
+        Value::Object(fields) => fields.values_mut().for_each(conceal_texts),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
 fn log_entry(row: &Row, viewer: &Viewer) -> LogEntry {
-    let (entry, epoch) = match decode(&row.bytes, row.index) {
+    let (entry, epoch) = match read_entry(row) {
         Ok(mut entry) => {
             viewer.show_action(&mut entry.action);
             let epoch = entry.epoch.to_string();
@@ -154,10 +178,19 @@ fn summary(state: &State, is_refused: bool, described: Option<(Entry, DescribedE
         false => state.check_undo(&entry, &described).err().map(|refusal| refusal.message),
     };
     EventSummary {
-        text: described.text,
+        // These characters reverse the text that follows them.
+        text: described.text.replace(|c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'), ""),
         object: described.object,
-        // The calls of a job have its ID as their request ID.
-        job: entry.request.strip_prefix("job-").and_then(|job| job.parse().ok()),
+        job: job_of(&entry),
         undo: UndoCheck { possible: reason.is_none(), reason },
     }
+}
+
+fn job_of(entry: &Entry) -> Option<Uid> {
+    let delegated = match &entry.action {
+        Action::Membership { command } => command["delegation"]["job"].as_str().or(command["job"].as_str()),
+        _ => None,
+    };
+    // The calls of a job have its ID as their request ID.
+    delegated.or(entry.request.strip_prefix("job-"))?.parse().ok()
 }

@@ -125,3 +125,19 @@ async fn changes_and_plans_keep_a_secret_without_showing_it() {
     assert_eq!(refused.expect_err("only admins may").code, Code::PermissionDenied);
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_rejected_entry_does_not_publish_a_misplaced_password() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    let written = node.create(Kind::Registry, "own", json!({"host": "r.example"})).await.expect("valid");
+    let location = json!({"location": "rest:http://u:hush@127.0.0.1:9/x"});
+    node.create(Kind::Repository, "nas", location).await.expect_err("it contains a password");
+    let patch = json!({"host": "u:hush@r.example"});
+    let update = api::UpdateRequest { kind: Kind::Registry, uid: written.uid, patch, runtime: None, if_version: None };
+    node.service().call::<api::Update>(update).await.expect_err("it is no host");
+    let log = api::ReadLogRequest { from: written.index, follow: false, cursor: None, describe: true };
+    let answer = said::<api::ReadLog>(&mut acting(&node, Scope::Read).await, log).await;
+    assert!(answer.contains("host r.example -> ***") && !answer.contains("hush"), "{answer}");
+    node.stop().await;
+}

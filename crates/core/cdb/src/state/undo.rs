@@ -52,7 +52,7 @@ impl State {
                 )))
             }
             _ => Err(Refusal::precondition(format!(
-                "entry {} cannot be undone: it neither created nor changed an object",
+                "entry {} cannot be undone: it changed no declared object",
                 entry.index
             ))),
         }
