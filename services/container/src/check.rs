@@ -111,8 +111,14 @@ fn execute(words: &[String], timeout: Duration) -> io::Result<()> {
         0 => Ok(()),
         TIMED_OUT | KILLED => Err(io::Error::other(format!("no result within {} s", timeout.as_secs()))),
         _ if said.trim().is_empty() => Err(io::Error::other(format!("status {status}"))),
-        _ => Err(io::Error::other(format!("status {status}: {}", said.trim()))),
+        _ => Err(io::Error::other(format!("status {status}: {}", quoted(&said)))),
     }
+}
+
+/// Quotes the output of a guest. Reports separate their clauses with semicolons and end with their remedy, so it cannot
+/// add either.
+fn quoted(output: &str) -> String {
+    format!("\"{}\"", output.trim().replace(';', ",").replace(['"', '`'], "'"))
 }
 
 #[cfg(test)]

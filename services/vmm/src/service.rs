@@ -320,7 +320,8 @@ impl Monitor {
             Notice::Changed { problem } => {
                 if let Some(problem) = problem {
                     if !problem.is_empty() {
-                        warn!(problem, "QEMU reports a problem");
+                        // The status of the system shows it. A repeated warning would be a second problem.
+                        info!(problem, "the guest has a problem");
                     }
                     self.status.send_modify(|status| status.reason = problem);
                 }

@@ -229,6 +229,11 @@ pub(crate) fn allow_guests(node: &Name, command: &str) -> Remedy {
     Remedy::host("Open the host's firewall", Risk::Disruptive, Some(node), command)
 }
 
+/// Creates the directory of a pool, with the arguments that its storage service has reported. Only admins declare pools.
+pub(crate) fn create_directory(node: &Name, arguments: &str) -> Remedy {
+    Remedy::host("Create directory", Risk::Safe, Some(node), format!("install -d {arguments}"))
+}
+
 /// Corrects the clock with chrony or systemd-timesyncd. ACP does not set clocks itself.
 pub(crate) fn set_clock(node: &Name) -> Remedy {
     Remedy::host("Set clock", Risk::Safe, Some(node), "chronyc makestep || systemctl restart systemd-timesyncd")

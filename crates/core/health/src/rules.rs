@@ -407,6 +407,11 @@ fn mend(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> Vec<
         // Further reasons follow after a semicolon.
         return vec![remedy::allow_guests(&complaint.node, rest.split("; ").next().unwrap_or(rest))];
     }
+    if let Some((_problem, rest)) =
+        complaint.text.split_once("as root on this node: install -d ").filter(|_| subject.kind == Kind::Pool)
+    {
+        return vec![remedy::create_directory(&complaint.node, rest.split("; ").next().unwrap_or(rest))];
+    }
     match (subject.kind, complaint.mend) {
         (Kind::System, RemedyKind::Start) => subject.name.parse().iter().map(remedy::start_system).collect(),
         (Kind::Service, RemedyKind::Start) => vec![remedy::start_service(&complaint.node, &subject.name)],

@@ -63,3 +63,18 @@ fn a_remedy_names_the_fields_that_the_user_must_fill_in() {
     assert_eq!((first.method.as_deref(), first.path.as_deref()), (Some("PATCH"), Some("/v1/systems/web")));
     assert_eq!(first.inputs, ["memory_bytes"]);
 }
+
+#[test]
+fn a_title_is_a_whole_clause() {
+    for (reason, title) in [
+        ("disk root: there is no volume a/b: create it", "disk root: there is no volume a/b"),
+        (
+            "its program keeps ending (status 3; restarting in 2 s); try again",
+            "its program keeps ending (status 3; restarting in 2 s)",
+        ),
+    ] {
+        let mut world = World::new(1);
+        world.system(9, "web", "n1", "running", reason);
+        assert_eq!(only_problem(&mut world).title, title);
+    }
+}

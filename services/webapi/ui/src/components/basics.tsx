@@ -1,7 +1,6 @@
 //! Small parts: bars, times, headings, links, and placeholders for data that is loading or failed.
 
 import { Link } from "@tanstack/react-router";
-import { useState } from "react";
 import { inWords, statusOf } from "../api/problem";
 import { partsOf, span, splitAt, utc, when } from "../lib/format";
 import { useClock } from "../lib/hooks";
@@ -48,14 +47,10 @@ export function Time({ ms }: { ms: number }) {
   );
 }
 
-/** A text from the server. Its commands are shown as code, which can be copied. */
+/** A text from the server, with code between backticks. It can quote a guest, so only remedies offer commands. */
 export const Said = ({ text }: { text: string }) =>
   partsOf(text).map((part, at) =>
-    part.isCommand ? (
-      <span key={at}>
-        <code className="mono">{part.text}</code> <CopyButton text={part.text} />
-      </span>
-    ) : part.isCode ? (
+    part.isCode ? (
       <code key={at} className="mono">
         {part.text}
       </code>
@@ -67,21 +62,6 @@ export const Said = ({ text }: { text: string }) =>
 /** A text in which the words of a search are highlighted. */
 export const Marked = ({ text, words }: { text: string; words: string[] }) =>
   splitAt(text, words).map((piece, at) => (at % 2 ? <mark key={at}>{piece}</mark> : piece));
-
-function CopyButton({ text }: { text: string }) {
-  const [isCopied, setCopied] = useState(false);
-  const copy = (event: React.MouseEvent) => {
-    // The text may stand in a link.
-    event.preventDefault();
-    event.stopPropagation();
-    void navigator.clipboard?.writeText(text).then(() => setCopied(true));
-  };
-  return (
-    <button type="button" className="copy" aria-label={`Copy ${text}`} onClick={copy}>
-      {isCopied ? "Copied" : "Copy"}
-    </button>
-  );
-}
 
 /** How old something is; it goes on counting. */
 export function Age({ since, after = "" }: { since: number; after?: string }) {

@@ -182,6 +182,8 @@ function Remove({ name, remove }: { name: string; remove: () => void }) {
 interface Row {
   id: number;
   key: string;
+  /** The text in its field while another row has that name. */
+  typed?: string;
   value: unknown;
 }
 const KEY = toField("name", { type: "string" });
@@ -189,7 +191,7 @@ const rowsOf = (value: unknown): Row[] =>
   Object.entries(fieldsIn(value)).map(([key, one], id) => ({ id, key, value: one }));
 const partsOf = (rows: Row[]) => Object.fromEntries(rows.map(({ key, value }) => [key, value]));
 
-/** Parts with names, like the disks of a system. It keeps its own rows, so that two can have one name while it is typed. */
+/** Parts with names, like the disks of a system. A row keeps its name while the typed one belongs to another row. */
 function NamedParts(props: ControlProps<FieldOf<"map">>) {
   const { field, pointer, value, set } = props;
   const [own, setRows] = useState(() => rowsOf(value));
@@ -199,6 +201,8 @@ function NamedParts(props: ControlProps<FieldOf<"map">>) {
     set(partsOf(next));
   };
   const edit = (row: Row, part: Partial<Row>) => change(rows.map((one) => (one === row ? { ...row, ...part } : one)));
+  const rename = (row: Row, key: string) =>
+    edit(row, key && rows.some((one) => one !== row && one.key === key) ? { typed: key } : { key, typed: undefined });
   const id = Math.max(-1, ...rows.map((row) => row.id)) + 1;
   return (
     <Group {...props} add={() => change([...rows, { id, key: "", value: emptyOf(field.item) }])}>
@@ -211,8 +215,8 @@ function NamedParts(props: ControlProps<FieldOf<"map">>) {
           {controlFor({
             field: { ...KEY, ref: field.keyRef, title: field.keyRef ? `Name of the ${field.keyRef}` : KEY.title },
             pointer: `${below(pointer, row.key)}#name`,
-            value: row.key || undefined,
-            set: (key) => edit(row, { key: String(key ?? "") }),
+            value: (row.typed ?? row.key) || undefined,
+            set: (key) => rename(row, String(key ?? "")),
           })}
           <Part
             field={field.item}
@@ -221,8 +225,10 @@ function NamedParts(props: ControlProps<FieldOf<"map">>) {
             set={(next) => edit(row, { value: next })}
           />
           <Remove name={row.key || "new entry"} remove={() => change(rows.filter((one) => one !== row))} />
-          {rows.findLast((one) => one.key === row.key) !== row && (
-            <p className="warn small">An entry below has the same name, and replaces this one.</p>
+          {row.typed && (
+            <p className="warn small" role="alert">
+              Another entry has this name.{row.key && ` This one is still called ${row.key}.`}
+            </p>
           )}
         </fieldset>
       ))}

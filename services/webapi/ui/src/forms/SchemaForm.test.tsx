@@ -195,6 +195,17 @@ test("YAML and the form show the same input, and errors are marked at their line
   await expect.element(field("Size")).toHaveValue("2 KiB");
 });
 
+test("a key of YAML that the request would not contain is an error", async () => {
+  const server = new FakeServer("admin");
+  server.put("registry", "own", { host: "a" });
+  await open("registry", "own");
+  await view("YAML");
+  await page.getByRole("textbox", { name: "YAML" }).fill("{ spec: { host: b }, user: me }");
+  await button("Save").click();
+  await expect.element(page.getByRole("alert")).toHaveTextContent("user is no field at this level");
+  expect(bodies(server)).toEqual([]);
+});
+
 test("a reference searches all objects, and can create a new one", async () => {
   const server = new FakeServer("admin");
   for (let number = 1; number <= 1_001; number++) server.put("pool", `pool-${number}`, {});

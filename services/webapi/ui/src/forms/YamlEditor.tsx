@@ -59,14 +59,19 @@ function diagnostics(text: string, errors: FieldError[]): Diagnostic[] {
 }
 
 /** Reads the text. A broken one keeps the last value. */
-function read(text: string, source: Draft["value"]): Partial<Draft> {
+function read(root: Field, text: string, source: Draft["value"]): Partial<Draft> {
   const broken = (error: string) => ({ yaml: { text, source, error } });
   const document = parseDocument(text);
   const [error] = document.errors;
   if (error) return broken(`Invalid YAML: ${error.message.split(/:?\n/)[0]}.`);
   try {
     const value = revealed(document.toJS() ?? {}, source);
-    return isParts(value) ? { value, yaml: { text, source } } : broken("Write fields, like `name: web`.");
+    if (!isParts(value)) return broken("Write fields, like `name: web`.");
+    // The server checks what a request contains. A key outside of it would be dropped.
+    const known = root.type === "object" ? root.fields.map((field) => field.name) : Object.keys(value);
+    const unknown = Object.keys(value).find((key) => !known.includes(key));
+    if (unknown) return broken(`\`${unknown}\` is no field at this level. The fields are: ${known.join(", ")}.`);
+    return { value, yaml: { text, source } };
   } catch (error) {
     // For example an alias without its anchor.
     return broken(String(error));
@@ -84,7 +89,7 @@ export default function YamlEditor({ root, draft, errors, update }: Props) {
   const parent = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView>(undefined);
   const initial = useEffectEvent(() => draft.yaml?.text ?? toYaml(concealed(root, draft.value)));
-  const changed = useEffectEvent((text: string) => update(read(text, draft.yaml?.source ?? draft.value)));
+  const changed = useEffectEvent((text: string) => update(read(root, text, draft.yaml?.source ?? draft.value)));
   useEffect(() => {
     const editor = new EditorView({
       parent: parent.current!,

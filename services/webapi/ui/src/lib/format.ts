@@ -121,15 +121,7 @@ export interface TextPart {
   text: string;
   /** It stood between backticks. */
   isCode?: boolean;
-  /** A command, which can be copied. */
-  isCommand?: boolean;
 }
-/** Splits a message into text, code and commands: between backticks, or after a colon as in `to see why: acpctl system log web`. */
+/** Splits a message into text and code. */
 export const partsOf = (text: string): TextPart[] =>
-  text.split("`").flatMap((part, at): TextPart[] => {
-    if (at % 2) return [part.startsWith("acpctl ") ? { text: part, isCommand: true } : { text: part, isCode: true }];
-    return part
-      .split(/(?<=: )(acpctl [^;]*[^;.\s]|install -d (?:[^;:]|:(?! ))*[^;:.\s])/)
-      .map((text, odd) => (odd % 2 ? { text, isCommand: true } : { text }))
-      .filter((one) => one.text);
-  });
+  text.split("`").map((part, at) => (at % 2 ? { text: part, isCode: true } : { text: part }));
