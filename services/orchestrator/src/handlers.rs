@@ -36,12 +36,12 @@ pub(crate) fn router(service: &Service) -> Router {
     procedure::<Balance, _>(&mut router, service, balance::prepare);
     let mut routes = router.with(service);
     routes.planned::<StartImport, _>(|service, call| {
-        let (uploads, is_plan) = (service.uploads.clone(), call.context.is_plan);
-        prepare_job(service, call, move |acp, request| import::prepare_upload(acp, uploads, request, is_plan))
+        let (own, is_plan) = (service.clone(), call.context.is_plan);
+        prepare_job(service, call, move |acp, request| import::prepare_upload(acp, own, request, is_plan))
     });
     routes.planned::<ImportConverted, _>(|service, call| {
-        let (uploads, is_plan) = (service.uploads.clone(), call.context.is_plan);
-        prepare_job(service, call, move |acp, request| import::prepare_converted(acp, uploads, request, is_plan))
+        let (own, is_plan) = (service.clone(), call.context.is_plan);
+        prepare_job(service, call, move |acp, request| import::prepare_converted(acp, own, request, is_plan))
     });
     routes.upgrade::<UploadImportPart, _, _, _>(|service, call| ready(uploads::receive(service.uploads, call.request)));
     routes.once::<DiscardUpload, _>(|service, call| ready(uploads::remove(&service.uploads, &call.request.upload)));

@@ -55,7 +55,8 @@ pub(crate) async fn import(api: Api, call: Call<ImportImage>) -> Result<Prepared
     if detail.sha256.is_none() {
         api.jobs.admit(Kind::Image, detail.name.as_str())?;
     }
-    let plan = Plan::effect(format!("image {} is imported", detail.name)).without_checking("the content of its source");
+    let plan = Plan::effect(format!("image {} is imported", detail.name))
+        .without_checking("whether its source may be read, and its content");
     Ok(PreparedCall::new(plan, async move {
         stop_fetching_copy(&api, &detail).await?;
         jobs::start_import(&api, detail, call.fds)

@@ -116,7 +116,7 @@ impl ServiceClient {
     /// # Errors
     /// The error that the call would have.
     pub async fn plan<M: Method>(&self, request: M::Request) -> Result<Plan, Failure> {
-        self.plan_written(Verb::of::<M>(), M::write_request(&request)).await
+        self.plan_written(Verb::of::<M>(), M::write_request(&request), Vec::new()).await
     }
 
     /// Does the same, but also returns a plan that has obstacles.
@@ -124,11 +124,16 @@ impl ServiceClient {
         self.plan::<M>(request).await.or_else(|failure| Plan::in_failure(&failure).ok_or(failure))
     }
 
-    async fn plan_written(&self, verb: Verb, request: serde_json::Result<Box<RawValue>>) -> Result<Plan, Failure> {
+    async fn plan_written(
+        &self,
+        verb: Verb,
+        request: serde_json::Result<Box<RawValue>>,
+        fds: Vec<OwnedFd>,
+    ) -> Result<Plan, Failure> {
         if !verb.has_plan {
             return Err(verb.no_plan());
         }
-        let (reply, _fds) = self.call_written(verb.planned(), request, Vec::new()).await?;
+        let (reply, _fds) = self.call_written(verb.planned(), request, fds).await?;
         read(verb, &reply, |text| serde_json::from_str(text))
     }
 
@@ -173,7 +178,7 @@ impl ServiceClient {
     ) -> ReplyFuture<'_> {
         Box::pin(async move {
             if self.client.is_planning && verb.is_change && !verb.is_plan {
-                return Err(self.plan_written(verb, request).await?.into_interruption());
+                return Err(self.plan_written(verb, request, fds).await?.into_interruption());
             }
             if verb.is_change && self.route.lacks_handle() {
                 let route = Arc::new(Route { needs_handle: true, ..Route::clone(&self.route) });

@@ -36,6 +36,7 @@ pub(super) fn operations() -> Vec<Operation> {
             "Undoes an event that created, changed or deleted an object.",
             undo,
         )
+        .plans(None)
         .calls::<Undo>(),
     ];
     all.into_iter().map(Operation::of_node).collect()

@@ -96,7 +96,17 @@ impl App {
         let Some(preview) = self.database.look(move |state| state.preview(&action)).await?? else {
             return Ok(Plan::default());
         };
-        Ok(Plan { changes: vec![self.describe(preview).await?], ..Plan::default() })
+        let is_on_nodes = matches!(
+            preview.after.as_ref().map(|new| new.kind),
+            Some(Kind::System | Kind::Network | Kind::Pool | Kind::Repository)
+        );
+        let unchecked = is_on_nodes
+            .then(|| "whether its nodes have the volumes, interfaces and directories that it names".to_owned());
+        Ok(Plan {
+            changes: vec![self.describe(preview).await?],
+            unchecked: Vec::from_iter(unchecked),
+            ..Plan::default()
+        })
     }
 
     async fn runs(&self, before: Option<&Arc<Record>>) -> bool {

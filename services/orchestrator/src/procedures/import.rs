@@ -38,8 +38,9 @@ use super::{
 };
 use crate::{
     calls::{HYPERVISOR, STORAGE, StepCalls, System, optional},
+    service::Service,
     steps::Step,
-    uploads::{Upload, Uploads},
+    uploads::Upload,
 };
 
 /// Maximum length of the description of a system, in bytes.
@@ -54,17 +55,17 @@ const LOOK_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::
 /// Prepares the import of an upload. A plan only needs its first part.
 pub(crate) async fn prepare_upload(
     acp: Connection,
-    uploads: Uploads,
+    service: Service,
     request: ImportMachineRequest,
     is_plan: bool,
 ) -> Result<Procedure, Failure> {
-    let upload = Upload::open(&uploads, &request)?;
+    let upload = Upload::open(&service.uploads, &request)?;
     if !is_plan {
         upload.ensure_complete()?;
     }
     let prepared = async {
-        let survey = reader::survey(&uploads, &request, &upload).await?;
-        let import = Import::new(&acp, &uploads, new_uid(), &survey, &request.options).await?;
+        let survey = reader::survey(&service.uploads, &request, &upload).await?;
+        let import = Import::new(&acp, &service, new_uid(), &survey, &request.options).await?;
         let mut procedure = import.procedure(&acp, &request.file_name, &Conversion::default()).await?;
         procedure.plan.unchecked.extend((!upload.is_complete()).then(|| "the rest of the file".to_owned()));
         procedure.steps.push(Step::DeleteUpload(request.upload.clone()));
@@ -78,7 +79,7 @@ pub(crate) async fn prepare_upload(
 /// Prepares the import of disks that the client sends.
 pub(crate) async fn prepare_converted(
     acp: Connection,
-    uploads: Uploads,
+    service: Service,
     request: ImportConvertedRequest,
     is_plan: bool,
 ) -> Result<Procedure, Failure> {
@@ -88,7 +89,7 @@ pub(crate) async fn prepare_converted(
         None if is_plan => Conversion::default(),
         None => return Err(Failure::invalid("conversion: only a plan works without it")),
     };
-    let import = Import::new(&acp, &uploads, uid, &parse("survey", survey)?, &options).await?;
+    let import = Import::new(&acp, &service, uid, &parse("survey", survey)?, &options).await?;
     let mut procedure = import.procedure(&acp, &file_name, &conversion).await?;
     procedure.steps.insert(0, Step::ReceiveDisks(import));
     Ok(procedure)
@@ -113,12 +114,14 @@ pub(crate) struct Import {
 impl Import {
     async fn new(
         acp: &Connection,
-        uploads: &Uploads,
+        service: &Service,
         uid: Uid,
         survey: &Survey,
         options: &ImportOptions,
     ) -> Result<Self, Failure> {
-        let mut plan = acp_core_import::plan::plan(survey, options, uploads.context.node())?;
+        let mut plan = acp_core_import::plan::plan(survey, options, service.uploads.context.node())?;
+        // The volumes of a running import are no conflict that the user should remove.
+        service.jobs.admit(Kind::System, plan.name.as_str())?;
         conflicts::check(acp, &mut plan).await?;
         let shown = Some(plan.clone());
         Ok(Self { uid, macs: macs_for_guest(&mut plan, options, uid), plan, shown })
@@ -232,15 +235,17 @@ impl Import {
         self.delete_volumes(calls).await.map(|()| true)
     }
 
+    /// Deletes all volumes that it can, and returns the first failure.
     async fn delete_volumes(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
+        let mut result = Ok(());
         for volume in self.volumes() {
             if let Some(transfer) = self.transfer(calls, volume).await? {
                 calls.cancel(&calls.acp, &transfer).await?;
                 calls.follow(&calls.acp, STORAGE, transfer.id).await?;
             }
-            self.delete_volume(calls, volume, false).await?;
+            result = result.and(self.delete_volume(calls, volume, false).await.map(drop));
         }
-        Ok(())
+        result
     }
 
     /// Returns the job that is receiving a volume.
