@@ -176,7 +176,7 @@ fn rolling_reboot(cluster: &Cluster) -> Result<()> {
         reboot_host(cluster, node, || Ok(()))?;
     }
     wait_for("the end of the rolling reboot", BOOT_LIMIT, || {
-        let upgrade = shown(cluster, "upgrade", "cluster").map_err(|error| format!("{error:#}"))?["spec"].take();
+        let upgrade = cluster.json(NodeId::N1, &["upgrade", "show"]).map_err(|error| format!("{error:#}"))?;
         let is_done = upgrade["state"] == "done" && upgrade["nodes"]["n1"]["state"] == "skipped";
         if is_done { Ok(()) } else { Err(upgrade.to_string()) }
     })?;

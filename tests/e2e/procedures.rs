@@ -54,7 +54,7 @@ const COMMANDS: &[(&str, i32)] = &[
     ("image publish copy --from web", 0),
     ("image import new http://127.0.0.1:1/x --pool none", 2),
     ("image import new ftp://nowhere/x", 64),
-    ("node approve 01a00000-0000-7000-8000-000000000076", 2),
+    ("node approve 01a00000-0000-7000-8000-000000000076", 4),
     ("replica sync n9/web", 2),
     ("image delete demo", 4),
     ("image delete copy", 0),
@@ -190,11 +190,11 @@ fn rights(world: &World) -> Result<()> {
     run("system delete web twin").map(drop)
 }
 
-/// Calls a procedure, and returns its job.
-fn start_job(agent: &std::path::Path, method: &str, request: Value) -> Result<String> {
+/// Calls a procedure, and returns its job. Without a key, the job has rights only on its own node.
+fn start_job(agent: &std::path::Path, key: Option<&str>, method: &str, request: Value) -> Result<String> {
     let mut conversation = Conversation::open(agent)?;
     conversation
-        .send(&json!({ "method": "acp.agent.Open", "parameters": { "service": "orchestrator", "needs_handle": true }, "upgrade": true }))?;
+        .send(&json!({ "method": "acp.agent.Open", "parameters": { "service": "orchestrator", "needs_handle": true, "key": key }, "upgrade": true }))?;
     conversation.receive()?;
     let reply = conversation.call(&format!("acp.orchestrator.{method}"), request)?;
     Ok(reply["parameters"]["job"].as_str().with_context(|| reply.to_string())?.to_owned())

@@ -82,7 +82,7 @@ async fn listen(node: &Node) -> Result<(TcpListener, u16), Failure> {
 
 /// Returns the data that this node sends to a hub: its id (from its certificate if it is a member, otherwise from the
 /// cluster service), the systems that it would add to the cluster, and another name if one was requested.
-async fn newcomer(
+async fn joining_node(
     node: &Node,
     name: Option<Name>,
     address: SocketAddr,

@@ -19,15 +19,15 @@ pub(crate) struct VerifiedNewcomer {
 
 impl VerifiedNewcomer {
     /// Reads and verifies the data of a node.
-    pub(crate) fn read(newcomer: Newcomer) -> Result<Self, Failure> {
-        let request = signing_request(&newcomer.signing_request)?;
-        let address = newcomer.address.parse();
+    pub(crate) fn read(joining_node: Newcomer) -> Result<Self, Failure> {
+        let request = signing_request(&joining_node.signing_request)?;
+        let address = joining_node.address.parse();
         let address = address.map_err(|_no_address| {
-            Failure::invalid(format!("node.address: {:?} does not have the form IP:PORT", shown(&newcomer.address)))
+            Failure::invalid(format!("node.address: {:?} does not have the form IP:PORT", shown(&joining_node.address)))
         })?;
-        let root_key = newcomer.root_key_hash.as_deref().map(root_key).transpose()?;
+        let root_key = joining_node.root_key_hash.as_deref().map(root_key).transpose()?;
         let key = digest(request.key())?;
-        let Newcomer { uid, name, systems, .. } = newcomer;
+        let Newcomer { uid, name, systems, .. } = joining_node;
         Ok(Self { node: NewNode { uid, name, address, key, root_key, systems }, request })
     }
 }

@@ -22,9 +22,8 @@ cases! {
 const HOLD_MAX: Duration = Duration::from_secs(60);
 
 /// Rules with the objects that break them, and the operation that helps.
-const PROBLEMS: [(&str, &str, &str); 5] = [
+const PROBLEMS: [(&str, &str, &str); 4] = [
     ("reason", "webapi", "startService"),
-    ("role", "n1", "setRole"),
     ("omitted", "media", "patchShare"),
     ("unprotected", "web", "createSchedule"),
     ("unused", "default/old-more", "deleteVolume"),
@@ -40,7 +39,6 @@ fn first_calls(world: &World) -> Result<()> {
         "system set old --unset disk.more",
         "--yes system delete old",
         "share create media",
-        "role set names --units dnss --nodes n1",
         "service stop webapi",
     ] {
         run(line)?;

@@ -56,21 +56,23 @@ fn two_at_once(five: &Five) -> Result<()> {
 }
 
 fn cut_joins(five: &Five) -> Result<()> {
-    let newcomer = 5;
+    let joining_node = 5;
     for after in CUT_AFTER {
-        leave(five, newcomer)?;
+        leave(five, joining_node)?;
         let token = token(five, 1, 1)?;
-        let joining = join(five, newcomer, Some(&token), &["--timeout", "5s"])?;
+        let joining = join(five, joining_node, Some(&token), &["--timeout", "5s"])?;
         thread::park_timeout(after);
-        five.cut(&groups(&[&[newcomer], &others(&[newcomer])]))?;
+        five.cut(&groups(&[&[joining_node], &others(&[joining_node])]))?;
         let said = joining.wait_with_output()?;
         five.heal()?;
-        if !(said.status.success() && is_member(five, newcomer)?) {
+        if !(said.status.success() && is_member(five, joining_node)?) {
             // The same node with the same key is accepted again, regardless of the result of the first attempt.
             wait_for("the same token to bring it in", LIMIT, || {
-                let again = join(five, newcomer, Some(&token), &[]).and_then(|again| ended(again, true));
+                let again = join(five, joining_node, Some(&token), &[]).and_then(|again| ended(again, true));
                 again
-                    .or_else(|error| if is_member(five, newcomer).unwrap_or_default() { Ok(()) } else { Err(error) })
+                    .or_else(
+                        |error| if is_member(five, joining_node).unwrap_or_default() { Ok(()) } else { Err(error) },
+                    )
                     .map_err(|error| format!("{error:#}"))
             })
             .with_context(|| format!("cut after {after:?}"))?;
@@ -81,11 +83,11 @@ fn cut_joins(five: &Five) -> Result<()> {
 }
 
 fn requests(five: &Five) -> Result<()> {
-    let newcomer = 5;
-    leave(five, newcomer)?;
-    ended(join(five, newcomer, None, &["--wait", "2s"])?, false).context("a request without an answer")?;
-    ensure!(!is_member(five, newcomer)?, "the node became a member without approval");
-    let asking = join(five, newcomer, None, &["--wait", "40s"])?;
+    let joining_node = 5;
+    leave(five, joining_node)?;
+    ended(join(five, joining_node, None, &["--wait", "2s"])?, false).context("a request without an answer")?;
+    ensure!(!is_member(five, joining_node)?, "the node became a member without approval");
+    let asking = join(five, joining_node, None, &["--wait", "40s"])?;
     let id = wait_for("the request to be listed", LIMIT, || {
         let listed = five.json(1, &["node", "requests"]).map_err(|error| format!("{error:#}"))?;
         let found = listed.as_array().into_iter().flatten().find(|one| one.to_string().contains("\"n5\""));

@@ -36,7 +36,12 @@ fn attempt(cluster: &Cluster, points: &Failpoints, faults: &[(&str, Mode, usize)
     }
     ["node set n2 slot=no", "node set n3 slot=yes"].into_iter().try_for_each(|line| run(line).map(drop))?;
     faults.iter().try_for_each(|(point, mode, pass)| points.arm(point, *mode, *pass))?;
-    let id = super::start_job(&cluster.layout(NodeId::N1).run().join("agent.sock"), "Balance", json!({}))?;
+    let id = super::start_job(
+        &cluster.layout(NodeId::N1).run().join("agent.sock"),
+        Some(&cluster.root_key(NodeId::N1)?),
+        "Balance",
+        json!({}),
+    )?;
     let mut end = "succeeded";
     for (point, mode, _pass) in faults {
         wait_for(point, BOOT_LIMIT, || if points.has_fired(point) { Ok(()) } else { Err("it was not reached") })?;

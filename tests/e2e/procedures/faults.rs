@@ -238,7 +238,7 @@ fn starts(world: &World) -> Result<()> {
         world,
         &Case {
             command: "stack shop",
-            start: Some(&|| start_job(&world.node.socket("agent"), "StartStack", json!({ "name": "shop" }))),
+            start: Some(&|| start_job(&world.node.socket("agent"), None, "StartStack", json!({ "name": "shop" }))),
             reset: &reset,
             check: &|_is_done| world.wait_state("db", "running", LIMIT).map(drop),
         },
@@ -252,8 +252,10 @@ fn starts(world: &World) -> Result<()> {
 }
 
 fn import(world: &World) -> Result<()> {
-    let file = world.scratch("faults")?.join("box.raw");
-    std::fs::write(&file, vec![0; 2 << 20])?;
+    let file = world.scratch("faults")?.join("box.qcow2");
+    let created =
+        std::process::Command::new("qemu-img").args(["create", "-q", "-f", "qcow2"]).arg(&file).arg("2M").status()?;
+    ensure!(created.success(), "qemu-img has failed");
     let upload = Upload::new(world, &file)?;
     let reset = || {
         delete_all(world, "system", "boxed")?;
@@ -286,7 +288,7 @@ fn abandoned_import(world: &World) -> Result<()> {
     let conversion = json!({ "sizes_bytes": {}, "interfaces": {} });
     let request =
         json!({ "uid": uid, "file_name": "half.ova", "survey": survey, "options": {}, "conversion": conversion });
-    let id = start_job(&world.node.socket("agent"), "ImportConverted", request)?;
+    let id = start_job(&world.node.socket("agent"), None, "ImportConverted", request)?;
     run(world, "volume create default/half-root --size 1MiB")?;
     let job = wait_for_job(world, &id, "failed", LIMIT + Duration::from_secs(60))?;
     ensure!(job.to_string().contains("has not sent volume default/half-root"), "{job}");

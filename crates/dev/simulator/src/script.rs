@@ -26,7 +26,7 @@ pub(crate) fn system(number: u64) -> Uid {
     Uid::from_u128(1_000 + u128::from(number))
 }
 
-fn newcomer(node: usize) -> NewNode {
+fn joining_node(node: usize) -> NewNode {
     let port = 9_000 + u16::try_from(node).unwrap_or_default();
     NewNode {
         uid: uid_of(node),
@@ -52,7 +52,7 @@ pub(crate) fn beginning() -> Vec<Action> {
         cluster,
         name: "simulated".parse().expect("a name"),
         authority: "30".to_owned(),
-        node: newcomer(0),
+        node: joining_node(0),
     };
     let token = NewToken {
         uid: Uid::from_u128(2 << 64),
@@ -62,7 +62,7 @@ pub(crate) fn beginning() -> Vec<Action> {
         no_root_key: false,
     };
     actions.extend([membership(&init), membership(&Command::CreateToken(token))]);
-    let joins = (1..NODES).map(|node| Command::Join { token: Digest::of(TOKEN), node: newcomer(node) });
+    let joins = (1..NODES).map(|node| Command::Join { token: Digest::of(TOKEN), node: joining_node(node) });
     actions.extend(joins.map(|join| membership(&join)));
     actions.extend((0..SYSTEMS).map(|number| Action::Create {
         kind: Kind::System,

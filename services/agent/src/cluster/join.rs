@@ -16,7 +16,7 @@ use acp_wire_api::{
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use super::{JoinTerms, check_hash, finish, init::with_port, listen, must_be_alone, newcomer, settle};
+use super::{JoinTerms, check_hash, finish, init::with_port, joining_node, listen, must_be_alone, settle};
 use crate::{config::PORT_DEFAULT, context::Context, dial, limits::HUB_LIMIT, local_call::LocalCall, node::Node};
 
 /// A join token: `acpt.<fingerprint of the authority>.<secret>`.
@@ -48,7 +48,7 @@ pub(crate) async fn plan(node: &Arc<Node>, request: &JoinClusterRequest) -> Resu
         must_be_alone(node).await?;
     }
     let mut asking = ask(node, &token, request, port(node)).await?;
-    let request = JoinRequest { token: token.secret, node: asking.newcomer };
+    let request = JoinRequest { token: token.secret, node: asking.joining_node };
     let found = asking.hub.call::<PlanJoin>(&request, "plan-join", HUB_LIMIT).await?;
     let code = found.code.as_deref().and_then(Code::from_name).unwrap_or(Code::FailedPrecondition);
     let plan = Plan::effect(format!("this node joins cluster {} of {} nodes", found.cluster.name, found.nodes));
@@ -79,11 +79,11 @@ pub(super) async fn admit(
     token: Token,
     root_key_hash: Option<String>,
 ) -> Result<(AdmissionReply, JoinTerms), Failure> {
-    let join = JoinRequest { token: token.secret, node: asking.newcomer.clone() };
+    let join = JoinRequest { token: token.secret, node: asking.joining_node.clone() };
     let admitted = asking.hub.call::<Join>(&join, "join", HUB_LIMIT).await?;
     point("agent.join.admitted")?;
     is_of(&admitted, token.authority)?;
-    let (me, address) = (asking.newcomer.uid, asking.address);
+    let (me, address) = (asking.joining_node.uid, asking.address);
     Ok((admitted, JoinTerms { me, address, root_key_hash, token: Some(token.hash), has_entered: false }))
 }
 
@@ -107,7 +107,7 @@ pub(super) const fn port(node: &Node) -> u16 {
 /// A connection to the hub, and the data that this node sends.
 pub(super) struct JoinAttempt {
     pub(super) hub: LocalCall,
-    pub(super) newcomer: Newcomer,
+    pub(super) joining_node: Newcomer,
     pub(super) address: SocketAddr,
 }
 
@@ -122,8 +122,8 @@ pub(super) async fn ask(
     let stream = dial_to_join(member, token.authority).await.map_err(|error| error.failure(&at(member)))?;
     let address = own_address(node, &stream, request.address.as_deref(), port)?;
     let hub = converse(node, stream, member).await?;
-    let newcomer = newcomer(node, request.name.clone(), address, request.root_key_hash.clone()).await?;
-    Ok(JoinAttempt { hub, newcomer, address })
+    let joining_node = joining_node(node, request.name.clone(), address, request.root_key_hash.clone()).await?;
+    Ok(JoinAttempt { hub, joining_node, address })
 }
 
 /// Describes a member that is only known by its address, for messages.

@@ -20,7 +20,7 @@ use tokio_rustls::client::TlsStream;
 use super::{
     JoinTerms, check_hash,
     join::{at, converse, is_of, own_address, port},
-    must_be_alone, newcomer, settle, whole,
+    joining_node, must_be_alone, settle, whole,
 };
 use crate::{
     dial,
@@ -72,7 +72,7 @@ struct PendingJoin {
     authority: Fingerprint,
     /// The connection from which the authority is known. It is used for the first attempt.
     first: Option<TlsStream<TcpStream>>,
-    newcomer: Newcomer,
+    joining_node: Newcomer,
     address: SocketAddr,
     until: Instant,
 }
@@ -90,8 +90,8 @@ impl PendingJoin {
         };
         let (stream, authority) = dialled.map_err(|error| error.failure(&at(member)))?;
         let address = own_address(node, &stream, request.address.as_deref(), port(node))?;
-        let newcomer = newcomer(node, request.name.clone(), address, request.root_key_hash.clone()).await?;
-        Ok(Self { member, authority, first: Some(stream), newcomer, address, until })
+        let joining_node = joining_node(node, request.name.clone(), address, request.root_key_hash.clone()).await?;
+        Ok(Self { member, authority, first: Some(stream), joining_node, address, until })
     }
 
     /// Sends the request on one connection, and forwards preliminary answers to the caller until the final one.
@@ -106,7 +106,7 @@ impl PendingJoin {
         let mut hub = converse(node, stream, self.member).await?;
         let left = self.until.saturating_duration_since(Instant::now());
         let request = hub::RequestJoinRequest {
-            node: self.newcomer.clone(),
+            node: self.joining_node.clone(),
             wait_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
         };
         hub.ask::<hub::RequestJoin>(&request).await?;
@@ -155,7 +155,7 @@ impl PendingJoin {
         is_of(&admitted, self.authority)?;
         let _changing = node.changing.lock().await;
         must_be_alone(&node).await?;
-        let (me, address) = (self.newcomer.uid, self.address);
+        let (me, address) = (self.joining_node.uid, self.address);
         let terms = JoinTerms { me, address, root_key_hash, token: None, has_entered: false };
         let joined = settle(&node, admitted, None, terms).await?;
         Ok(RequestJoinReply { joined: Some(joined), ..reply })

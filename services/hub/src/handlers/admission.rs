@@ -13,9 +13,9 @@ use rustls::pki_types::UnixTime;
 use super::App;
 use crate::{
     error::{rejected, unusable},
+    joining_node::{VerifiedNewcomer, digest, signing_request},
     local_voter::{blocking, no_log},
     metrics,
-    newcomer::{VerifiedNewcomer, digest, signing_request},
     snapshot::Snapshot,
 };
 

@@ -18,8 +18,8 @@ use super::{App, membership};
 use crate::{
     error::{pki_failure, rejected},
     founding::{BACKUP_VERSION, read_image},
+    joining_node::VerifiedNewcomer,
     local_voter::{blocking, no_log},
-    newcomer::VerifiedNewcomer,
     orders::Draft,
 };
 
@@ -164,15 +164,15 @@ impl App {
     /// contains another node with the same name, this node would take the objects of that one. Returns the new name of
     /// the other node, if there was one.
     async fn take_in(&self, backup: &mut State, introduce: IntroduceRequest) -> Result<Option<Name>, Failure> {
-        let newcomer = self.founding.introduced(introduce).await?;
-        if let Some(first) = newcomer.systems.first() {
+        let joining_node = self.founding.introduced(introduce).await?;
+        if let Some(first) = joining_node.systems.first() {
             let text = format!(
                 "this node is not in the backup and has its own systems, for example {first}, which the cluster would \
                  lose; restore the backup on a node without systems"
             );
             return Err(Failure::precondition(text));
         }
-        let VerifiedNewcomer { node, .. } = VerifiedNewcomer::read(newcomer)?;
+        let VerifiedNewcomer { node, .. } = VerifiedNewcomer::read(joining_node)?;
         let mut lost = None;
         for command in backup.members().admit_for_restore(node, new_uid()).map_err(|rejection| rejected(&rejection))? {
             decide(backup, &command)?;

@@ -14,7 +14,7 @@ use acp_wire_api::{
 use tokio::time::{Instant, timeout_at};
 
 use super::App;
-use crate::{newcomer::VerifiedNewcomer, snapshot::Snapshot};
+use crate::{joining_node::VerifiedNewcomer, snapshot::Snapshot};
 
 /// A node that requests to join.
 struct Applicant {

@@ -12,7 +12,7 @@ use acp_wire_api::{
 
 use crate::{
     node::{LIMIT, Node, directory, secret, valid},
-    peer::{Peer, certificate, newcomer, request},
+    peer::{Peer, certificate, joining_node, request},
 };
 
 #[tokio::test]
@@ -91,7 +91,7 @@ async fn single_use_token_admits_one_node_and_allows_retries() {
 
 async fn plan(node: &Node, token: &str, peer: &Peer) -> JoinPlan {
     let request = JoinRequest { token: token.to_owned(), node: peer.presents() };
-    node.acting(newcomer()).await.call::<api::PlanJoin>(request).await.expect("the token is good")
+    node.acting(joining_node()).await.call::<api::PlanJoin>(request).await.expect("the token is good")
 }
 
 #[tokio::test]
@@ -129,7 +129,7 @@ async fn an_invalid_token_is_rejected_without_details() {
     let token = secret(&node.call::<api::CreateToken>(short).await.expect("a token").secret);
     let expired = wait_for_async("the token's end", LIMIT, async || {
         let request = JoinRequest { token: token.clone(), node: second.presents() };
-        let planned = node.acting(newcomer()).await.call::<api::PlanJoin>(request).await;
+        let planned = node.acting(joining_node()).await.call::<api::PlanJoin>(request).await;
         seen(planned, Result::is_err)
     });
     let planned = expired.await.expect("a millisecond passes").expect_err("it has expired");
@@ -163,12 +163,12 @@ async fn the_data_of_a_new_node_is_validated_first() {
     ];
     for (newcomer_says, told) in cases {
         let request = JoinRequest { token: token.clone(), node: newcomer_says };
-        let failure = node.acting(newcomer()).await.call::<api::Join>(request).await.expect_err("it is wrong");
+        let failure = node.acting(joining_node()).await.call::<api::Join>(request).await.expect_err("it is wrong");
         assert_eq!(failure.code, Code::InvalidArgument, "{failure}");
         assert!(failure.message.starts_with(told), "{failure}");
     }
     let request = JoinRequest { token, node: good };
-    node.acting(newcomer()).await.call::<api::Join>(request).await.expect("the token was not used up");
+    node.acting(joining_node()).await.call::<api::Join>(request).await.expect("the token was not used up");
     node.stop().await;
 }
 

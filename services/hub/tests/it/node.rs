@@ -19,7 +19,7 @@ use acp_wire_api::{
 };
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::peer::{Peer, newcomer};
+use crate::peer::{Peer, joining_node};
 
 /// Time limit for every step of these tests.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
@@ -112,7 +112,7 @@ impl Node {
     /// Joins without a certificate, as a new node does.
     pub(crate) async fn join(&self, token: &str, peer: &Peer) -> Result<AdmissionReply, Failure> {
         let request = api::JoinRequest { token: token.to_owned(), node: peer.presents() };
-        self.acting(newcomer()).await.call::<api::Join>(request).await
+        self.acting(joining_node()).await.call::<api::Join>(request).await
     }
 
     /// Creates a cluster of n1. The other nodes join in order.

@@ -10,7 +10,7 @@ use acp_wire_api::{
 
 use crate::{
     node::{LIMIT, Node, directory, valid},
-    peer::{Peer, key, newcomer},
+    peer::{Peer, joining_node, key},
 };
 
 /// Returns which nodes are online, sorted by name.
@@ -100,7 +100,7 @@ async fn removing_nodes_and_managing_tokens_require_an_admin() {
     let token = || api::CreateTokenRequest { lifetime_ms: None, uses: None, no_root_key: false };
     let writer = key("ci", Scope::Write);
     for principal in
-        [second.principal(PrincipalKind::Node), second.principal(PrincipalKind::Renewal), newcomer(), writer]
+        [second.principal(PrincipalKind::Node), second.principal(PrincipalKind::Renewal), joining_node(), writer]
     {
         let mut acting = node.acting(principal.clone()).await;
         let refused = [

@@ -71,7 +71,7 @@ pub(crate) fn certificate(hex: &str) -> Certificate {
 }
 
 /// Returns the principal of a connection without a certificate.
-pub(crate) fn newcomer() -> Principal {
+pub(crate) fn joining_node() -> Principal {
     let kind = PrincipalKind::JoiningNode;
     Principal {
         kind,

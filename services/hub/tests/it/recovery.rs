@@ -36,7 +36,7 @@ async fn key(node: &Node, name: &str) {
 struct Agent {
     context: Context,
     cluster: watch::Sender<Option<api::Cluster>>,
-    newcomer: watch::Sender<Option<api::Newcomer>>,
+    joining_node: watch::Sender<Option<api::Newcomer>>,
     members: watch::Sender<Vec<api::Member>>,
 }
 
@@ -51,10 +51,10 @@ impl Agent {
             let cluster = told.borrow().clone();
             std::future::ready(Ok(agent_status(Uid::from_u128(1), "n1", cluster)))
         });
-        let (newcomer, presented) = watch::channel(None);
+        let (joining_node, presented) = watch::channel(None);
         router.once::<Introduce, _, _>(move |_call| {
-            let newcomer = presented.borrow().clone();
-            std::future::ready(newcomer.ok_or_else(|| Failure::unavailable("nobody is here")))
+            let joining_node = presented.borrow().clone();
+            std::future::ready(joining_node.ok_or_else(|| Failure::unavailable("nobody is here")))
         });
         let (members, listed) = watch::channel(Vec::new());
         router.once::<ListMembers, _, _>(move |_call| {
@@ -63,7 +63,7 @@ impl Agent {
         });
         context.serve(router).expect("it serves");
         context.ready();
-        Self { context, cluster, newcomer, members }
+        Self { context, cluster, joining_node, members }
     }
 
     async fn stop(self) {
@@ -190,12 +190,12 @@ async fn a_node_missing_in_the_backup_can_restore_the_cluster() {
     let (node, agent) = (Node::start(new.path()), Agent::start(new.path(), None));
     node.found(&machine).await.expect("a log");
     let own = api::Newcomer { systems: vec![valid("own")], ..machine.presents() };
-    agent.newcomer.send_replace(Some(own));
+    agent.joining_node.send_replace(Some(own));
     let guests = refused(&node, &backup).await;
     assert!(guests.code == Code::FailedPrecondition && guests.message.contains("has its own systems"), "{guests}");
     assert!(!new.path().join("state/hub/authority.key").exists(), "nothing was changed");
 
-    agent.newcomer.send_replace(Some(machine.presents()));
+    agent.joining_node.send_replace(Some(machine.presents()));
     let said = restore(&node, &backup, true).await.expect("a plan").degraded;
     assert!(said.contains("with the same name is renamed to n1-lost"), "{said}");
     let status = restore(&node, &backup, false).await.expect("restored");

@@ -10,12 +10,12 @@ use acp_wire_api::{
 
 use crate::{
     node::{LIMIT, Node, PrincipalClient, directory},
-    peer::{Peer, newcomer},
+    peer::{Peer, joining_node},
 };
 
 async fn ask(node: &Node, peer: &Peer, wait_ms: u64) -> PrincipalClient {
     let request = RequestJoinRequest { node: peer.presents(), wait_ms };
-    node.acting(newcomer()).await.stream::<RequestJoin>(&request).await
+    node.acting(joining_node()).await.stream::<RequestJoin>(&request).await
 }
 
 async fn answer(asking: &mut PrincipalClient) -> JoinAnswer {

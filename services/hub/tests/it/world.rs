@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     node::{LIMIT, PrincipalClient, secret, valid},
-    peer::{Peer, newcomer},
+    peer::{Peer, joining_node},
 };
 
 pub(crate) const NODES: usize = 3;
@@ -110,7 +110,7 @@ impl World {
     pub(crate) async fn admit(&self, number: usize) {
         let token = self.token(0).await;
         let request = api::JoinRequest { token: secret(&token), node: self.peer(number).presents() };
-        let mut acting = PrincipalClient::at(&self.socket(0), newcomer()).await.expect("it listens");
+        let mut acting = PrincipalClient::at(&self.socket(0), joining_node()).await.expect("it listens");
         acting.call::<api::Join>(request).await.expect("it joins");
     }
 

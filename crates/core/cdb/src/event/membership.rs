@@ -7,13 +7,13 @@ use serde_json::Value;
 /// `node_named`. An unknown command is described by its type.
 pub(super) fn in_words(command: &Value) -> String {
     let at = |pointer: &str| command.pointer(pointer).map_or_else(|| "?".to_owned(), plain);
-    let newcomer = || format!("node {} at {}", at("/node/name"), at("/node/address"));
+    let joining_node = || format!("node {} at {}", at("/node/name"), at("/node/address"));
     let node = || format!("node {}", at("/node"));
     match command["type"].as_str().unwrap_or_default() {
-        "init" => format!("created cluster {} with {}", at("/name"), newcomer()),
-        "join" => format!("admitted {} by token", newcomer()),
-        "rejoin" => format!("readmitted {}", newcomer()),
-        "ask" => format!("received request {}: {} asks to join", at("/request"), newcomer()),
+        "init" => format!("created cluster {} with {}", at("/name"), joining_node()),
+        "join" => format!("admitted {} by token", joining_node()),
+        "rejoin" => format!("readmitted {}", joining_node()),
+        "ask" => format!("received request {}: {} asks to join", at("/request"), joining_node()),
         "approve" => format!("approved request {}", at("/request")),
         "reject" => format!("rejected request {}", at("/request")),
         "rename" => format!("renamed {} to {}", node(), at("/to")),

@@ -18,7 +18,7 @@ const LATER_WATCH: Duration = Duration::from_secs(60);
 
 /// Time after which the upgrade pauses if a node with a turn is offline, or a new error has not ended. Large servers
 /// test their memory for several minutes.
-const TROUBLE_LIMIT: Duration = Duration::from_secs(15 * 60);
+const PROBLEM_LIMIT: Duration = Duration::from_secs(15 * 60);
 
 /// Time after which nodes that could not begin are skipped, in milliseconds.
 const WAITING_MS_MAX: u64 = 30 * 86_400_000;
@@ -119,10 +119,10 @@ impl Coordinator {
         }
         let is_online = is_online(facts.view, name);
         let (lasted, _watched) = self.observe(node, is_online, facts.instant);
-        if is_online || lasted < TROUBLE_LIMIT {
+        if is_online || lasted < PROBLEM_LIMIT {
             return upgrade;
         }
-        let minutes = TROUBLE_LIMIT.as_secs() / 60;
+        let minutes = PROBLEM_LIMIT.as_secs() / 60;
         paused(upgrade, format!("{name} has been offline for {minutes} minutes in its turn; look at its console"))
     }
 
@@ -139,7 +139,7 @@ impl Coordinator {
             None if lasted >= time => UpgradeSpec { reason: None, ..set(upgrade, name, UpgradeNodeState::Done) },
             None => UpgradeSpec { reason: None, ..upgrade },
             // An error that comes and goes must not keep the upgrade waiting forever.
-            Some(reason) if lasted >= TROUBLE_LIMIT || watched >= TROUBLE_LIMIT + time => paused(upgrade, reason),
+            Some(reason) if lasted >= PROBLEM_LIMIT || watched >= PROBLEM_LIMIT + time => paused(upgrade, reason),
             // The first text is kept, because figures in it change all the time.
             Some(reason) => UpgradeSpec { reason: upgrade.reason.clone().or(Some(reason)), ..upgrade },
         }

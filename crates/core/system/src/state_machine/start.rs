@@ -63,7 +63,7 @@ impl System {
         self.durable.exit.take_if(|exit| *exit == ExitReason::Preempted);
         self.enter(Phase::Spawning);
         self.deadline = Some(now + policy::SPAWN_MAX);
-        out.push(Effect::Progress("starting QEMU"));
+        out.push(Effect::Progress("starting the guest"));
         self.perform(Step::SpawnQemu, out);
         self.perform(Step::SpawnVmm, out);
         out.push(Effect::WatchMachine);

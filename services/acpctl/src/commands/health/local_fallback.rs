@@ -21,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 const SILENT_MS: u64 = 15_000;
 
 /// Maximum number of problems in the output. Further ones are usually consequences of the first ones.
-const TROUBLES_MAX: usize = 20;
+const PROBLEMS_MAX: usize = 20;
 
 /// Problems known to this node, the most severe first.
 #[derive(Debug)]
@@ -76,8 +76,8 @@ impl LocalProblems {
         } else {
             text.push_str(&format!("What {} knows locally:\n", self.node));
         }
-        self.problems.iter().take(TROUBLES_MAX).for_each(|problem| text.push_str(&format!("     x {problem}\n")));
-        let more = self.problems.len().saturating_sub(TROUBLES_MAX);
+        self.problems.iter().take(PROBLEMS_MAX).for_each(|problem| text.push_str(&format!("     x {problem}\n")));
+        let more = self.problems.len().saturating_sub(PROBLEMS_MAX);
         if more > 0 {
             text.push_str(&format!("       and {more} more\n"));
         }
