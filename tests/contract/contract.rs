@@ -3,12 +3,12 @@
 //! For an intended change, `ACP_BLESS=1 cargo test -p acp-contract` (or `cargo xtask fix`) writes the files again, so
 //! the difference is part of the change under review.
 
-use acp_wire_api::delegation::{DELEGABLE_KINDS, DELEGABLE_METHODS};
 use std::{collections::BTreeSet, fmt::Write as _, fs, path::PathBuf};
 
 use acp_wire_api::{
     Flavor, Interface, MethodDescription, Scope, Target,
     daemons::{DAEMONS, Daemon},
+    delegation::{DELEGABLE_KINDS, DELEGABLE_METHODS},
 };
 
 /// Files that list the daemons by hand: the released program, which needs their types, and a lab's machine, whose

@@ -1,9 +1,10 @@
 //! Common error type of all operations.
 
-use crate::Remedy;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+use crate::Remedy;
 
 /// Error code. The set is fixed and the same for all services, interfaces and exit codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -3,7 +3,6 @@
 //! **Invariant**: no entry is skipped silently. A node refuses a cursor whose entry is not in its log, because the log
 //! was trimmed or because the cluster continued without the entry in another epoch. A gap in the stream is an error.
 
-use acp_wire_api::cluster::EventSummary;
 use std::{str::FromStr, time::Duration};
 
 use acp_base::Failure;
@@ -11,8 +10,8 @@ use acp_io_rpc::Replies;
 use acp_wire_api::{
     Empty,
     cluster::{
-        GetStatus, LogEntry, ReadLog, ReadLogReply, ReadLogRequest, Undo, UndoRequest, VerifyLog, VerifyLogReply,
-        WriteReply,
+        EventSummary, GetStatus, LogEntry, ReadLog, ReadLogReply, ReadLogRequest, Undo, UndoRequest, VerifyLog,
+        VerifyLogReply, WriteReply,
     },
 };
 use acp_wire_model::entry::Entry;

@@ -18,13 +18,12 @@ use acp_wire_api::{
     agent::JoinReply,
     hub::{AdmissionReply, Newcomer},
 };
-use tokio::{net::TcpListener, sync::oneshot};
-
 pub(crate) use init::{init, introduce, with_port};
 pub(crate) use join::{join, plan};
 pub(crate) use leave::leave;
 pub(crate) use rejoin::rejoin;
 pub(crate) use request::request;
+use tokio::{net::TcpListener, sync::oneshot};
 
 use crate::{
     database, listener,

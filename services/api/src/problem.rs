@@ -1,8 +1,6 @@
 //! Error responses in the format `application/problem+json` (RFC 9457).
 
-use crate::operation::{Operation, Verb};
-use acp_base::Remedy;
-use acp_base::{Change, Code, Failure, Party, Retry};
+use acp_base::{Change, Code, Failure, Party, Remedy, Retry};
 use acp_wire_api::plan::Plan;
 use acp_wire_model::{Kind, field_pointer::field_pointer, resource::KindInfo};
 use axum::{
@@ -12,6 +10,8 @@ use axum::{
 use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
+
+use crate::operation::{Operation, Verb};
 
 /// Media type of all errors.
 pub(crate) const MEDIA_TYPE: &str = "application/problem+json";

@@ -1,12 +1,9 @@
 //! Methods of `acp.backup`, and resumed jobs.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::plan::Plan;
-use acp_wire_model::Kind;
 use std::sync::atomic::Ordering;
 
 use acp_base::Failure;
-use acp_io_daemon::{Call, Router, wall_now};
+use acp_io_daemon::{Call, PreparedCall, Router, wall_now};
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
     Access, Empty, Method as _, Scope,
@@ -15,8 +12,9 @@ use acp_wire_api::{
         FetchBackup, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, ReadFiles, RestoreBackup, SyncReplica,
     },
     jobs::StartedJob,
+    plan::Plan,
 };
-use acp_wire_model::system::SystemSpec;
+use acp_wire_model::{Kind, system::SystemSpec};
 use serde_json::Value;
 
 use crate::{

@@ -32,11 +32,9 @@ use std::os::unix::fs::DirBuilderExt as _;
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_io_jobs::Jobs;
 use acp_wire_api::Interface;
-use tokio::sync::watch;
-
-pub use config::Config;
-
 use api::Api;
+pub use config::Config;
+use tokio::sync::watch;
 
 /// The backup service as a daemon.
 #[derive(Clone, Copy, Debug)]

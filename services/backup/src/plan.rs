@@ -1,10 +1,9 @@
 //! Shows what a restore would do with each disk.
 
 use acp_base::{ByteSize, Failure, Name, WallTime};
-use acp_wire_api::backup::RestoreBackup;
-use acp_wire_api::plan::Plan;
 use acp_wire_api::{
-    backup::{DiskAction, PlannedDisk, RestoreBackupRequest, RestorePlan},
+    backup::{DiskAction, PlannedDisk, RestoreBackup, RestoreBackupRequest, RestorePlan},
+    plan::Plan,
     storage::{ListLayers, ListLayersRequest},
 };
 

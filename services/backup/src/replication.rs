@@ -5,11 +5,10 @@
 mod round;
 pub(crate) mod schedules;
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::plan::Plan;
 use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{ByteSize, Code, Failure, Mutex, Name, Uid};
+use acp_io_daemon::PreparedCall;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
     Empty,
@@ -17,6 +16,7 @@ use acp_wire_api::{
     cluster::{Get, GetRequest},
     hypervisor::{RecordReplica, RecordReplicaRequest},
     jobs::StartedJob,
+    plan::Plan,
     storage::{SetBase, SetBaseRequest, TrimReplica, TrimReplicaRequest},
 };
 use acp_wire_model::{

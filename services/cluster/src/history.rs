@@ -10,14 +10,13 @@ use acp_base::{Code, Failure, WallTime};
 use acp_core_cdb::{Database, Outcome, Selector, State, View};
 use acp_io_log_store::{Anchor, Row, Store, StoreError};
 use acp_wire_model::Kind;
+pub(crate) use replay::Describer;
 use tokio::sync::Semaphore;
 
 use crate::{
     error::{read_failure, sentence},
     handlers::secrets::Viewer,
 };
-
-pub(crate) use replay::Describer;
 
 /// Maximum number of states that are rebuilt at the same time. Each one needs as much memory as a replica.
 const MAKING_MAX: usize = 1;

@@ -21,23 +21,19 @@ mod upgrade;
 mod verdicts;
 mod watch;
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::Empty;
-use acp_wire_api::plan::Plan;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Uid, WallTime};
 use acp_core_membership::{Command, Outcome};
-use acp_io_daemon::{CallContext, Caller, Context, Refusals, Router, Tasks, wall_now};
+use acp_io_daemon::{CallContext, Caller, Context, PreparedCall, Refusals, Router, Tasks, wall_now};
 use acp_io_pki::{Request, Validity};
-use acp_wire_api::hub as api;
+use acp_wire_api::{Empty, hub as api, plan::Plan};
 use acp_wire_model::entry::Action;
+pub(crate) use keys::{Keyring, keep as keep_keys};
 use rustls::pki_types::UnixTime;
+pub(crate) use session::{Leases, expire};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-pub(crate) use keys::{Keyring, keep as keep_keys};
-pub(crate) use session::{Leases, expire};
 pub(crate) use verdicts::{VerdictTracker, judge};
 
 use crate::{

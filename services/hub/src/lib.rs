@@ -31,10 +31,9 @@ use acp_core_membership::State;
 use acp_io_daemon::{Context, Daemon, Fatal, Pace, Refusals};
 use acp_io_pki::{Authority, CheckpointKey};
 use acp_wire_api::Interface;
+pub use config::Config;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-
-pub use config::Config;
 
 use crate::{
     clocks::Clocks,

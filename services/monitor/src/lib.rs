@@ -22,9 +22,8 @@ use acp_wire_api::{
     monitor::{self, GetCpuAverages, GetScore, GetSeries, Score},
 };
 use acp_wire_model::Kind;
-use tokio::sync::{mpsc, watch};
-
 pub use config::Config;
+use tokio::sync::{mpsc, watch};
 
 use crate::{
     history::History,

@@ -1,26 +1,26 @@
 //! Methods of `acp.orchestrator` and `acp.jobs`.
 
-use crate::{procedures::import, uploads};
+use std::future::ready;
+
 use acp_base::{Failure, Uid};
 use acp_client::Connection;
 use acp_io_daemon::{Call, PreparedCall, Router, new_uid};
 use acp_io_jobs::steps::Command;
-use acp_wire_api::orchestrator::{DiscardUpload, ImportConverted, StartImport, UploadImportPart};
 use acp_wire_api::{
     Access, Method, Scope,
     hub::Delegate,
     jobs::{Cancel, JobReply, StartedJob},
     orchestrator::{
-        AbandonJob, Balance, CloneSystem, LaunchSystem, PublishSystem, RebuildSystem, ResumeJob, StartStack,
-        TestBackup, UpdateSystem,
+        AbandonJob, Balance, CloneSystem, DiscardUpload, ImportConverted, LaunchSystem, PublishSystem, RebuildSystem,
+        ResumeJob, StartImport, StartStack, TestBackup, UpdateSystem, UploadImportPart,
     },
 };
 use acp_wire_model::job::JobState;
-use std::future::ready;
 
 use crate::{
-    procedures::{Procedure, backup_test, balance, copy, launch, rebuild, stack, update},
+    procedures::{Procedure, backup_test, balance, copy, import, launch, rebuild, stack, update},
     service::Service,
+    uploads,
 };
 
 pub(crate) fn router(service: &Service) -> Router {

@@ -12,9 +12,7 @@ mod uploads;
 use acp_io_daemon::{Context, Daemon, Fatal};
 use acp_io_jobs::Jobs;
 use acp_wire_api::{Interface, orchestrator::ORCHESTRATOR};
-
 pub use config::Config;
-
 use service::Service;
 
 /// The orchestrator as a daemon.

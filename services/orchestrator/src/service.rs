@@ -2,8 +2,6 @@
 //!
 //! **Invariant**: a job has its delegation before it has its file. A delegation without a running job is ended.
 
-use crate::uploads::Uploads;
-use acp_wire_api::cluster::GetStatus;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Mutex, Name, Uid};
@@ -17,6 +15,7 @@ use acp_io_rpc::{Backoff, Client};
 use acp_wire_api::{
     Empty,
     agent::{CheckDelegation, ListDelegations},
+    cluster::GetStatus,
     delegation::{DelegateRequest, Delegation, JobAccess},
     hub::{Delegate, EndDelegation},
     jobs::{JobRequest, StartedJob},
@@ -24,7 +23,7 @@ use acp_wire_api::{
 use acp_wire_model::job::Job;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{calls::StepCalls, procedures::Procedure, steps::Step};
+use crate::{calls::StepCalls, procedures::Procedure, steps::Step, uploads::Uploads};
 
 /// Time limit of a call. Snapshots and reverts reply when they are done.
 const CALL_LIMIT: Duration = Duration::from_secs(180);

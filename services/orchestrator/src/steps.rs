@@ -1,12 +1,10 @@
 //! All steps, as the files of jobs store them.
 
-use crate::{procedures::import::Import, uploads};
-use acp_base::Name;
-use acp_wire_api::orchestrator::import::ImportMachineRequest;
 use std::fmt;
 
-use acp_base::Failure;
+use acp_base::{Failure, Name};
 use acp_io_jobs::steps::Flow;
+use acp_wire_api::orchestrator::import::ImportMachineRequest;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -15,11 +13,13 @@ use crate::{
         backup_test::BackupTest,
         balance::Migration,
         copy::{NewImage, TemporarySnapshot},
+        import::Import,
         launch::{Fetch, FirstStart, NewSystem},
         rebuild::Rebuild,
         stack::Stack,
         update::Update,
     },
+    uploads,
 };
 
 /// A step with its parameters.

@@ -3,19 +3,18 @@
 //! **Invariants**: a part is on disk when it is confirmed, and never changes afterwards. An upload leaves [`RESERVE`] free, because
 //! the cluster log is usually on the same file system.
 
-use acp_io_daemon::Context;
-use std::sync::Arc;
 use std::{
     fs::{self, File, Permissions},
     io::{self, Read as _},
     os::unix::fs::{FileExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     pin::Pin,
+    sync::Arc,
     time::Duration,
 };
 
 use acp_base::{ByteSize, Code, Failure, Name};
-use acp_io_daemon::Pace;
+use acp_io_daemon::{Context, Pace};
 use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Empty,

@@ -1,18 +1,17 @@
 //! Handlers for images: import, open, delete.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::plan::Plan;
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name, Uid};
 use acp_core_storage::{Algorithm, Checksum, Source};
-use acp_io_daemon::{Call, new_uid};
+use acp_io_daemon::{Call, PreparedCall, new_uid};
 use acp_io_failpoint::point;
 use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Access, Empty, Scope,
     cluster::{Delete, DeleteRequest, ListRequest},
     jobs::StartedJob,
+    plan::Plan,
     storage::{
         DeleteImage, FetchImage, FetchImageRequest, ImportImage, ImportImageRequest, OpenImage, OpenVolumeReply,
         UploadImage, UploadImageRequest,

@@ -1,15 +1,14 @@
 //! Handlers for volumes: create, clone, copy, expand, delete, open.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::plan::Plan;
 use std::os::fd::OwnedFd;
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_io_daemon::{Call, Caller, Sink};
+use acp_io_daemon::{Call, Caller, PreparedCall, Sink};
 use acp_wire_api::{
     Empty,
     cluster::ListRequest,
     jobs::StartedJob,
+    plan::Plan,
     storage::{
         CloneVolume, CopyLayers, CopyLayersRequest, CopyVolume, CopyVolumeRequest, CreateVolume, CreateVolumeRequest,
         DeleteVolume, ExpandVolume, OpenVolume, OpenVolumeReply, OpenVolumeRequest, PACK_MAX, ReadFirmwareRequest,

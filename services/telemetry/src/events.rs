@@ -6,7 +6,6 @@
 //! **Invariant**: the cursor passes an entry only after the receiver has answered. If entries are no longer in the log, the
 //! receiver gets a message with the verb `begin` in their place.
 
-use acp_wire_api::cluster::EventObject;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
@@ -15,7 +14,7 @@ use acp_io_daemon::wall_now;
 use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
-    cluster::{Get, GetRequest, GetStatus},
+    cluster::{EventObject, Get, GetRequest, GetStatus},
 };
 use acp_wire_model::{
     Kind,

@@ -1,12 +1,11 @@
 //! Turns problems into alarms: creates, updates, ends and deletes them, and composes the notifications.
 
-use acp_base::Remedy;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use acp_base::{BootInstant, Name, Uid, WallTime, fnv1a};
+use acp_base::{BootInstant, Name, Remedy, Uid, WallTime, fnv1a};
 use acp_wire_api::monitor::{AffectedObjects, Problem, ProblemGroup, Score, Severity};
 use acp_wire_model::{
     Kind,

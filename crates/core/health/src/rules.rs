@@ -15,11 +15,9 @@ mod silent;
 mod unapplied;
 mod unused;
 
-use crate::wording::take_remedies;
-use acp_base::Remedy;
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
-use acp_base::{BootInstant, Name, Uid, WallTime};
+use acp_base::{BootInstant, Name, Remedy, Uid, WallTime};
 use acp_wire_api::hub::{MemberLiveness, NodePresence};
 use acp_wire_model::{
     Kind,
@@ -40,6 +38,7 @@ use crate::{
     Measurements, Subject, remedy,
     root_cause::names,
     subject::{Complaint, RemedyKind},
+    wording::take_remedies,
 };
 
 /// Data that the rules evaluate.

@@ -1,12 +1,12 @@
 //! Subjects: the part of each object that the rules need. It is small, because a monitor keeps one for every object.
 
-use acp_wire_model::job::Job;
 use std::collections::BTreeMap;
 
 use acp_base::{Name, Uid};
 use acp_wire_model::{
     Kind, Object,
     element::ElementSpec,
+    job::Job,
     maintenance::MaintenanceState,
     notes::Notes,
     object::{Facet, Slot},

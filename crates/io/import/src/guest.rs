@@ -17,7 +17,6 @@ use acp_core_import::{
     guest_network::{GuestInterface, PATTERNS, RULE_PATH, assign, rule},
     reader::GuestOrder,
 };
-
 use acp_io_rpc::until;
 use tokio::time::Instant;
 

@@ -3,11 +3,11 @@
 //! The unit has a user of its own, and no access to the cluster. It reads a [`ReaderOrder`] from standard input, and writes
 //! [`ReaderMessage`]s to standard output.
 
-use std::process::ExitCode;
 use std::{
     fs::File,
     io::{self, Write as _},
     path::{Path, PathBuf},
+    process::ExitCode,
 };
 
 use acp_base::Failure;

@@ -1,6 +1,5 @@
 //! Calls to one service.
 
-use acp_wire_api::plan::Plan;
 use std::{os::fd::OwnedFd, path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 
 use acp_base::{Change, Code, Failure};
@@ -8,6 +7,7 @@ use acp_io_varlink::{CallContext, IncomingReply, UpgradedStream};
 use acp_wire_api::{
     Method, MethodDescription, Scope,
     cluster::{List, ListRequest},
+    plan::Plan,
 };
 use acp_wire_model::Object;
 use serde_json::{

@@ -15,12 +15,6 @@ mod watch;
 
 use acp_base::{Name, Uid};
 use acp_wire_model::{Kind, Object, object::Facet, runtime::Power};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use zlink::introspect::Type;
-
-use crate::{Empty, daemons::OWNERS, framework::HostPackages, hypervisor::MoveSystemRequest};
-
 pub use balance::{BALANCE_REASON, BalanceMove, BalancePlan, FindMigrationsRequest, NodeLoad};
 pub use domain::{
     AskRelayRequest, DatagramRoute, Domain, DomainLink, DomainPeer, RejectedDatagrams, RelayPosition, RelayReply,
@@ -45,11 +39,16 @@ pub use replica::{
     SnapshotPiece,
 };
 pub use runtime::{ForgetStaleCopyRequest, ReportPowerRequest, RequestPowerRequest};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 pub use upgrade::{
     PACKAGE_PART_BYTES_MAX, PackagePart, PlannedUpgrade, PrepareUpgradeRequest, ReadPackageRequest,
     SkipUpgradeNodeRequest, UpgradeReply, UpgradeRequest, UploadPackageRequest,
 };
 pub use watch::{WatchChange, WatchEvent, WatchReply, WatchRequest};
+use zlink::introspect::Type;
+
+use crate::{Empty, daemons::OWNERS, framework::HostPackages, hypervisor::MoveSystemRequest};
 
 interface! {
     /// Cluster database: declared objects from the cluster log, and slots with the status that services report.

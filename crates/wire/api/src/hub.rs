@@ -9,20 +9,11 @@ mod quorum;
 mod rings;
 mod session;
 
-use crate::{
-    delegation::{DelegateRequest, Delegation, JobAccess},
-    jobs::JobRequest,
-};
-use acp_base::{Name, Uid};
-use serde::{Deserialize, Serialize};
-use zlink::introspect::Type;
-
-use crate::{Empty, principal::SessionClaims};
-
 pub use accounts::{
     AccessList, ChangeAccountRequest, ListAccountsReply, ListAccountsRequest, Permission, SecretReply, UserAccess,
     UserAccount, Users,
 };
+use acp_base::{Name, Uid};
 pub use datagrams::{SyncKey, SyncKeysReply, SyncKeysRequest};
 pub use keys::{CreateKeyReply, CreateKeyRequest, Key, KeyRequest, ListKeysReply};
 pub use node_watch::{NodeChange, NodeEvent, NodeFilter, NodePresence, WatchNodesReply};
@@ -36,7 +27,16 @@ pub use quorum::{
     RestoreRequest, TransferRequest, UpgradePlan, VoterStatus, VotersRequest,
 };
 pub use rings::{Liveness, MemberLiveness, ReportRingRequest, RingState, RingStateKind};
+use serde::{Deserialize, Serialize};
 pub use session::{HeldLease, LeaseAnswer, RenewSessionReply, RenewSessionRequest};
+use zlink::introspect::Type;
+
+use crate::{
+    Empty,
+    delegation::{DelegateRequest, Delegation, JobAccess},
+    jobs::JobRequest,
+    principal::SessionClaims,
+};
 
 interface! {
     /// Control plane: the cluster log, members and permissions. It runs on the controllers. Calls from any node are

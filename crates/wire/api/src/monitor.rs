@@ -2,10 +2,9 @@
 
 use acp_base::{Name, Remedy, Uid};
 use acp_wire_model::Kind;
+pub use acp_wire_model::alarm::Severity;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
-
-pub use acp_wire_model::alarm::Severity;
 
 interface! {
     /// Health of the cluster. This service runs on the controllers, and all of them give the same result.

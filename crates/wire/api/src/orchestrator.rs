@@ -3,6 +3,7 @@
 pub mod import;
 
 use acp_base::Name;
+use import::{ImportConvertedRequest, ImportMachineRequest, ImportPartRequest, ImportPlan, UploadRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use zlink::introspect::Type;
@@ -12,8 +13,6 @@ use crate::{
     cluster::BalancePlan,
     jobs::{JobReply, JobRequest, StartedJob},
 };
-
-use import::{ImportConvertedRequest, ImportMachineRequest, ImportPartRequest, ImportPlan, UploadRequest};
 
 /// Noun of the daemon.
 pub const ORCHESTRATOR: &str = "orchestrator";

@@ -13,15 +13,6 @@ use acp_wire_model::{
     snapshot::{FrozenVolume, Label},
     system::VolumeOwner,
 };
-use serde::{Deserialize, Serialize};
-use zlink::introspect::Type;
-
-use crate::{
-    Empty,
-    jobs::StartedJob,
-    worker::{CopyReply, ReadReply},
-};
-
 pub use firmware::{
     FIRMWARE_FILE_BYTES_MAX, FirmwareContent, FirmwareFile, OpenFirmwareRequest, ReadFirmwareReply,
     ReadFirmwareRequest, WriteFirmwareRequest,
@@ -34,6 +25,14 @@ pub use layer::{
     CompleteReplicaRequest, CopyLayersRequest, FrozenLayer, LeaveReplicaRequest, ListLayersReply, ListLayersRequest,
     NameSnapshotReply, NameSnapshotRequest, OPEN_LAYER_MAX, OpenLayerReply, OpenLayerRequest, SetBaseRequest,
     TrimReplicaRequest, WriteLayerRequest,
+};
+use serde::{Deserialize, Serialize};
+use zlink::introspect::Type;
+
+use crate::{
+    Empty,
+    jobs::StartedJob,
+    worker::{CopyReply, ReadReply},
 };
 
 /// Time limit for combining a volume and the files that it depends on, such as an image, into one file before it is

@@ -3,6 +3,7 @@
 mod location;
 
 use acp_base::{ByteSize, Name, Uid};
+pub use location::{Location, S3Location, SftpLocation};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -10,8 +11,6 @@ use crate::{
     Kind,
     resource::{Home, Resource, Secret},
 };
-
-pub use location::{Location, S3Location, SftpLocation};
 
 /// Tag of a repository with the day on which somebody has last saved the cluster's configuration, like `2026-12-20`.
 pub const CONFIGURATION_SAVED: &str = "config-saved";

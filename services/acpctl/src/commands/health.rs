@@ -2,10 +2,9 @@
 
 mod local_fallback;
 
-use acp_base::Remedy;
 use std::{collections::BTreeSet, time::Duration};
 
-use acp_base::{Code, Failure, by_reason, listed};
+use acp_base::{Code, Failure, Remedy, by_reason, listed};
 use acp_wire_api::monitor::{AffectedObjects, GetScore, Problem, ProblemGroup, Score, ScoreRequest, Severity};
 
 use crate::{

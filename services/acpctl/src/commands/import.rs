@@ -13,6 +13,7 @@ use acp_core_import::{
     plan::{macs_for_guest, spec},
     reader::{Conversion, GuestOrder},
 };
+use acp_io_import::{OpenMachine, Scratch};
 use acp_wire_api::{
     Empty,
     hypervisor::GetNode,
@@ -28,7 +29,6 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::procedure;
 use crate::{args::ImportArgs, output::to_value, progress::Progress, session::Session};
-use acp_io_import::{OpenMachine, Scratch};
 
 pub(super) async fn run(session: &mut Session, args: ImportArgs) -> Result<u8, Failure> {
     import(session, &args).await.map_err(|failure| failure.context(format!("cannot import {}", args.file.display())))

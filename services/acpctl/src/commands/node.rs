@@ -9,11 +9,11 @@ mod reboot;
 mod watch;
 
 use acp_base::{Code, Failure, Name, listed};
-use acp_wire_api::plan::Plan;
 use acp_wire_api::{
     Empty,
     agent::{GetStatus, ListMembers},
     hub::{NodeFilter, NodeRequest, Park, RemoveNode},
+    plan::Plan,
 };
 use acp_wire_model::{Kind, maintenance::MaintenanceAction, merge, notes::NOTES};
 use serde_json::{Value, json};

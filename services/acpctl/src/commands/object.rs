@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use acp_base::{Failure, Uid, WallTime};
 use acp_client::{ObjectNews, view};
 use acp_wire_api::cluster::{GetAtReply, ListAtReply, PastObject, Selector, WatchChange, WatchEvent};
-use acp_wire_model::Kind;
-use acp_wire_model::diff::diff;
+use acp_wire_model::{Kind, diff::diff};
 use serde_json::{Value, json};
 
 use super::{conditions_on, fields, in_turn, print as print_object, rows, show};

@@ -1,6 +1,5 @@
 //! `event`, `object get|list --at`, `object diff`, `lease list`.
 
-use acp_wire_api::cluster::{EventSummary, UndoCheck};
 use std::sync::{Arc, Mutex};
 
 use acp_base::{Failure, Uid};
@@ -8,8 +7,9 @@ use acp_io_daemon::Router;
 use acp_wire_api::{
     Method,
     cluster::{
-        self, Get, GetAt, GetAtReply, GetReply, GetStatus, Lease, ListAt, ListAtReply, ListLeases, ListLeasesReply,
-        LogEntry, PastObject, ReadLog, ReadLogReply, ReadLogRequest, Undo, VerifyLog, VerifyLogReply, WriteReply,
+        self, EventSummary, Get, GetAt, GetAtReply, GetReply, GetStatus, Lease, ListAt, ListAtReply, ListLeases,
+        ListLeasesReply, LogEntry, PastObject, ReadLog, ReadLogReply, ReadLogRequest, Undo, UndoCheck, VerifyLog,
+        VerifyLogReply, WriteReply,
     },
 };
 use acp_wire_model::Kind;

@@ -1,17 +1,15 @@
 //! Joins a cluster through any of its members.
 
-use acp_base::Code;
-use acp_wire_api::agent::JoinCluster;
-use acp_wire_api::plan::Plan;
 use std::{net::SocketAddr, sync::Arc};
 
-use acp_base::Failure;
+use acp_base::{Code, Failure};
 use acp_io_failpoint::point;
 use acp_io_node_link::{Class, Link, dial_to_join};
 use acp_io_pki::Fingerprint;
 use acp_wire_api::{
-    agent::{JoinClusterRequest, JoinReply},
+    agent::{JoinCluster, JoinClusterRequest, JoinReply},
     hub::{AdmissionReply, Join, JoinRequest, Newcomer, PlanJoin},
+    plan::Plan,
 };
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;

@@ -2,10 +2,12 @@
 
 use acp_base::{Change, Failure, Uid};
 use acp_client::Event;
-use acp_wire_api::cluster::{EventObject, EventSummary, UndoCheck};
 use acp_wire_api::{
     Empty,
-    cluster::{GetStatus, LogEntry, ReadLog, ReadLogReply, ReadLogRequest, Undo, WriteReply},
+    cluster::{
+        EventObject, EventSummary, GetStatus, LogEntry, ReadLog, ReadLogReply, ReadLogRequest, Undo, UndoCheck,
+        WriteReply,
+    },
 };
 use acp_wire_model::entry::Action;
 use serde::Serialize;

@@ -1,11 +1,10 @@
 //! Handlers for earlier versions of specs, and for `Undo`.
 
-use acp_io_daemon::PreparedCall;
 use std::sync::Arc;
 
 use acp_base::{Code, Failure};
 use acp_core_cdb::{Database, Selector, State, View, decode};
-use acp_io_daemon::{Call, Sink};
+use acp_io_daemon::{Call, PreparedCall, Sink};
 use acp_wire_api::cluster::{
     GetAt, GetAtReply, GetAtRequest, ListAt, ListAtReply, ListAtRequest, PastObject, Undo, WriteReply,
 };

@@ -1,24 +1,20 @@
 //! Handlers that read and verify the log.
 
-use crate::history::Describer;
-use acp_base::Uid;
-use acp_core_cdb::Stall;
-use acp_core_cdb::{DescribedEntry, State};
-use acp_wire_api::cluster::{EventSummary, UndoCheck};
-use acp_wire_model::entry::Entry;
-use acp_wire_model::{entry::Action, resource::CONCEALED};
-use serde_json::Value;
 use std::sync::Arc;
 
-use acp_base::Failure;
-use acp_core_cdb::{Hash, decode};
+use acp_base::{Failure, Uid};
+use acp_core_cdb::{DescribedEntry, Hash, Stall, State, decode};
 use acp_io_daemon::{Call, Sink};
 use acp_io_log_store::{Row, StoreError};
-use acp_wire_api::cluster::{LogEntry, ReadLog, ReadLogReply, VerifyLog, VerifyLogReply};
-use serde_json::json;
+use acp_wire_api::cluster::{EventSummary, LogEntry, ReadLog, ReadLogReply, UndoCheck, VerifyLog, VerifyLogReply};
+use acp_wire_model::{
+    entry::{Action, Entry},
+    resource::CONCEALED,
+};
+use serde_json::{Value, json};
 
 use super::{App, secrets::Viewer};
-use crate::{epoch::Epoch, error::read_failure};
+use crate::{epoch::Epoch, error::read_failure, history::Describer};
 
 /// Maximum number of entries in one reply. With the largest possible specs, this is a few megabytes.
 const ENTRIES_MAX: usize = 64;

@@ -1,20 +1,18 @@
 //! Handlers that begin, end and show the maintenance of nodes.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::cluster::CheckRebootRequest;
-use acp_wire_api::plan::Plan;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
 use acp_core_maintenance::{begin, end, upgrade::may_maintain};
-use acp_io_daemon::{Call, wall_now};
+use acp_io_daemon::{Call, PreparedCall, wall_now};
 use acp_io_rpc::until;
 use acp_wire_api::{
     Empty,
     cluster::{
-        CheckReboot, Drain, DrainNode, GetDrain, MaintenanceReply, RebootNode, RebootNodeRequest, RebootPlan,
-        RestoreSystem, ShutdownNode, UndrainNode,
+        CheckReboot, CheckRebootRequest, Drain, DrainNode, GetDrain, MaintenanceReply, RebootNode, RebootNodeRequest,
+        RebootPlan, RestoreSystem, ShutdownNode, UndrainNode,
     },
+    plan::Plan,
 };
 use acp_wire_model::maintenance::{Maintenance, MaintenanceAction, MaintenanceState};
 use serde_json::Value;

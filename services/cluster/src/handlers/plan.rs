@@ -1,17 +1,18 @@
 //! Plans of changes of declared objects: of one call, and of a list whose changes depend on each other.
 
-use super::objects::WriteOutcome;
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::{Method, cluster, plan::Plan};
 use std::sync::Arc;
 
 use acp_base::{Failure, listed};
 use acp_core_cdb::{Key, Preview, Record, Spec, State, check_spec_keys};
-use acp_io_daemon::{Call, Caller};
-use acp_wire_api::cluster::{ObjectPlan, PlanAction, PlanReply, PlanStep, PlannedChange};
-use acp_wire_model::diff::{FieldChange, diff};
+use acp_io_daemon::{Call, Caller, PreparedCall};
+use acp_wire_api::{
+    Method, cluster,
+    cluster::{ObjectPlan, PlanAction, PlanReply, PlanStep, PlannedChange},
+    plan::Plan,
+};
 use acp_wire_model::{
     Kind,
+    diff::{FieldChange, diff},
     entry::Action,
     resource::{CONCEALED, KindInfo, conceal},
     system::SystemSpec,
@@ -21,7 +22,7 @@ use serde_json::{Value, json};
 use super::{
     App,
     conditions::check_conditions,
-    objects::{check_first_boot, check_size, check_time_zone, is_running, random_key},
+    objects::{WriteOutcome, check_first_boot, check_size, check_time_zone, is_running, random_key},
     secrets::{check_declares, is_writer, keeps_nodes},
     writers::is_limited,
 };

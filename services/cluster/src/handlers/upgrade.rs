@@ -1,12 +1,10 @@
 //! Handlers that plan, start and change rolling upgrades, and that transfer their packages.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::plan::Plan;
 use std::sync::Arc;
 
 use acp_base::{Code, Failure};
 use acp_core_maintenance::upgrade::{self, may_start};
-use acp_io_daemon::{Call, wall_now};
+use acp_io_daemon::{Call, PreparedCall, wall_now};
 use acp_wire_api::{
     Empty, Method,
     cluster::{
@@ -14,6 +12,7 @@ use acp_wire_api::{
         RollBackUpgrade, SkipUpgradeNode, StartUpgrade, UpgradeReply, UploadPackage, UploadPackageRequest,
     },
     framework::HostPackages,
+    plan::Plan,
 };
 use acp_wire_model::upgrade::{UpgradeNodeState, UpgradeSpec};
 

@@ -1,14 +1,12 @@
 //! Handlers for the status of the hub, and for nodes that leave or are removed.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::plan::Plan;
 use std::sync::Arc;
 
 use acp_base::{Failure, Name, listed};
 use acp_core_cdb::{Spec, State};
 use acp_core_membership::Command;
-use acp_io_daemon::Call;
-use acp_wire_api::{Empty, hub as api};
+use acp_io_daemon::{Call, PreparedCall};
+use acp_wire_api::{Empty, hub as api, plan::Plan};
 use acp_wire_model::{Kind, entry::NodeVerdict};
 
 use super::{App, node_list::LIST_LIMIT};

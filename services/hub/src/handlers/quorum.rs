@@ -1,14 +1,15 @@
 //! Handlers for the voters: their list, their number, and the leader.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::plan::Plan;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Uid, sentence};
 use acp_core_membership::Command;
-use acp_io_daemon::Call;
+use acp_io_daemon::{Call, PreparedCall};
 use acp_io_raft::{Status, TransferError};
-use acp_wire_api::hub::{self as api, QuorumStatus, VoterStatus};
+use acp_wire_api::{
+    hub::{self as api, QuorumStatus, VoterStatus},
+    plan::Plan,
+};
 use tokio::time::timeout;
 
 use super::App;

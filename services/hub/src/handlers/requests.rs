@@ -1,11 +1,10 @@
 //! Handlers for join requests without a token, and the answers of operators.
 
-use acp_io_daemon::PreparedCall;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Failure, Uid};
 use acp_core_membership::{Command, Digest};
-use acp_io_daemon::{Call, Sink, new_uid, wall_now};
+use acp_io_daemon::{Call, PreparedCall, Sink, new_uid, wall_now};
 use acp_io_pki::Request;
 use acp_wire_api::{
     Empty,

@@ -7,13 +7,11 @@
 //! they can read it. A parked member with older programs stalls when it returns, reports this, and continues after an
 //! upgrade.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::plan::Plan;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Failure, Name, Uid};
-use acp_io_daemon::{Call, CallContext};
-use acp_wire_api::{Empty, daemon::GetHealth, hub as api};
+use acp_io_daemon::{Call, CallContext, PreparedCall};
+use acp_wire_api::{Empty, daemon::GetHealth, hub as api, plan::Plan};
 use acp_wire_model::entry::{Action, FEATURE_LEVEL};
 use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
 

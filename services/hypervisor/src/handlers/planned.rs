@@ -1,10 +1,9 @@
 //! Handlers of the methods that have a plan. The owner task repeats their checks when it begins the operation.
 
-use acp_core_system::work::Work;
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_system::Task;
+use acp_core_system::{Task, work::Work};
 use acp_io_daemon::{Call, CallContext, Caller, PreparedCall, Router};
 use acp_wire_api::{
     Empty, Method,

@@ -4,10 +4,10 @@
 
 use acp_base::{Code, Failure, Name, Retry, Uid};
 use acp_client::Connection;
-use acp_wire_api::remedy::stop_system;
 use acp_wire_api::{
     cluster::{Update, UpdateRequest},
     orchestrator::RebuildSystemRequest,
+    remedy::stop_system,
     storage::{DeleteVolume, DeleteVolumeRequest},
 };
 use acp_wire_model::{Kind, image::ImageSpec, system::SystemState};

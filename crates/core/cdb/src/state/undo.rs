@@ -3,7 +3,6 @@
 //! **Invariant**: undoing an entry restores exactly the fields that the entry changed. It is rejected if any of them
 //! was changed later, so an undo never reverts a later change.
 
-use crate::DescribedEntry;
 use acp_base::{Code, Name, Uid};
 use acp_wire_model::{
     Kind,
@@ -14,7 +13,7 @@ use acp_wire_model::{
 use serde_json::{Map, Value};
 
 use super::State;
-use crate::refusal::Refusal;
+use crate::{DescribedEntry, refusal::Refusal};
 
 impl State {
     /// Returns the action that undoes an entry. `described` comes from [`Self::replay`]; `self` is the current state.

@@ -1,9 +1,8 @@
 //! Alarms: orders of the primary while problems come and go.
 
-use acp_base::{Remedy, Risk};
 use std::{collections::BTreeMap, time::Duration};
 
-use acp_base::{BootInstant, Name, Uid, WallTime};
+use acp_base::{BootInstant, Name, Remedy, Risk, Uid, WallTime};
 use acp_core_health::{Alarm, Alarms, Order, is_muted, is_outdated, message};
 use acp_wire_api::monitor::{AffectedObjects, Problem, ProblemGroup, Score, Severity};
 use acp_wire_model::{Kind, alarm::MuteSpec, merge};

@@ -1,7 +1,6 @@
 //! Import of virtual machines from other platforms.
 
-use acp_base::Uid;
-use acp_base::{ByteSize, Name};
+use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{
     job::JobError,
     system::{Clock, Firmware},

@@ -1,9 +1,6 @@
 //! `acpctl node reboot` and `shutdown`. The nodes do the work. Several reboots are an upgrade without packages,
 //! which continues without this command. Shutdowns are started on one node after the other.
 
-use acp_wire_api::cluster::{StartUpgrade, UpgradeRequest};
-use acp_wire_api::plan::Plan;
-use acp_wire_model::upgrade::RebootPolicy;
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, listed};
@@ -12,12 +9,17 @@ use acp_io_rpc::until;
 use acp_wire_api::{
     Empty,
     agent::GetStatus,
-    cluster::{GetDrain, GetDrainRequest, RebootNode, RebootNodeRequest, RebootPlan, ShutdownNode},
+    cluster::{
+        GetDrain, GetDrainRequest, RebootNode, RebootNodeRequest, RebootPlan, ShutdownNode, StartUpgrade,
+        UpgradeRequest,
+    },
     hub::NodeFilter,
+    plan::Plan,
 };
 use acp_wire_model::{
     Kind,
     maintenance::{MaintenanceAction, MaintenanceState, MaintenanceStep},
+    upgrade::RebootPolicy,
 };
 use serde_json::json;
 use tokio::time::Instant;

@@ -1,7 +1,5 @@
 //! Node with a simulated agent and hub that record their requests.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::plan::Plan;
 use std::{
     path::{Path, PathBuf},
     process::Stdio,
@@ -9,8 +7,8 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Uid};
-use acp_io_daemon::Router;
-use acp_wire_api::{Empty, Method, Scope, agent, hub};
+use acp_io_daemon::{PreparedCall, Router};
+use acp_wire_api::{Empty, Method, Scope, agent, hub, plan::Plan};
 use serde_json::Value;
 use tokio::{io::AsyncWriteExt, time::timeout};
 
