@@ -1,18 +1,20 @@
 //! Shared state of the request handlers.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, path::PathBuf};
 
 use acp_io_daemon::{Context, NodeFile, Quota, Tasks};
 use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_model::user::AUTH;
 use tokio_util::sync::CancellationToken;
 
-use crate::{assets::Assets, devices::Devices, session::Sessions, upstream::Upstream};
+use crate::{Config, assets::Assets, devices::Devices, session::Sessions, upstream::Upstream};
 
 /// Shared state of the request handlers.
 #[derive(Debug)]
 pub(crate) struct App {
     pub(crate) assets: Assets,
+    /// Directory of the manual.
+    pub(crate) docs_dir: PathBuf,
     pub(crate) sessions: Sessions,
     pub(crate) devices: Devices,
     /// Connections of `acpctl` by their addresses.
@@ -27,13 +29,14 @@ pub(crate) struct App {
 }
 
 impl App {
-    pub(crate) fn new(context: &Context, assets: Assets, trusted_proxies: Vec<IpAddr>) -> Self {
+    pub(crate) fn new(context: &Context, assets: Assets, config: &Config) -> Self {
         Self {
             assets,
+            docs_dir: config.docs_dir.clone(),
             sessions: Sessions::default(),
             devices: Devices::default(),
             remotes: Quota::default(),
-            trusted_proxies,
+            trusted_proxies: config.trusted_proxies.clone(),
             node_file: context.node_file.clone(),
             upstream: Upstream::new(&context.paths.run, context.tasks.clone()),
             client: context.client.clone(),

@@ -76,12 +76,14 @@ fn nothing() -> Response<Body> {
     response
 }
 
-fn media_type(name: &str) -> &'static str {
+/// Returns the media type for the extension of a file name.
+pub(crate) fn media_type(name: &str) -> &'static str {
     match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         Some("svg") => "image/svg+xml",
+        Some("png") => "image/png",
         Some("woff2") => "font/woff2",
         Some("json" | "webmanifest") => "application/json",
         _other => "application/octet-stream",

@@ -21,6 +21,8 @@ pub struct Config {
     /// Addresses of reverse proxies whose header `X-Forwarded-For` names the client. The address of the client is in the
     /// audit log, and limits its attempts to sign in. Default: none.
     pub trusted_proxies: Vec<IpAddr>,
+    /// Directory with the manual, which everybody can read at `/docs/`. Default: `/usr/share/doc/acp/html`.
+    pub docs_dir: PathBuf,
 }
 
 impl Default for Config {
@@ -30,6 +32,7 @@ impl Default for Config {
             certificate: None,
             key: None,
             trusted_proxies: Vec::new(),
+            docs_dir: PathBuf::from("/usr/share/doc/acp/html"),
         }
     }
 }

@@ -9,6 +9,7 @@ mod devices;
 mod draining_body;
 mod events;
 mod limits;
+mod manual;
 mod messages;
 mod remote;
 mod rest;
@@ -67,7 +68,7 @@ impl Daemon for Webapi {
 pub async fn start(config: &Config, context: &Context) -> Result<SocketAddr, Fatal> {
     let assets = Assets::embedded().map_err(Fatal::internal)?;
     let certificate = certificate::open(config, &context.paths.state, context.node().as_str())?;
-    let app = Arc::new(App::new(context, assets, config.trusted_proxies.clone()));
+    let app = Arc::new(App::new(context, assets, config));
     let bound = serve::start(config.listen, certificate.server, &app).await?;
     let (links, port, fingerprint) = (Arc::clone(&app), bound.port(), certificate.fingerprint);
     let mut router = Router::new();

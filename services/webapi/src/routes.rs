@@ -1,4 +1,4 @@
-//! Routes of the server: files of the web interface, sessions, WebSockets, and the REST API.
+//! Routes of the server: files of the web interface and the manual, sessions, WebSockets, and the REST API.
 
 use std::{
     convert::Infallible,
@@ -20,7 +20,7 @@ use crate::{
     app::App,
     console, draining_body,
     limits::{FRAME_BYTES_MAX, PART_BYTES_MAX},
-    messages, remote, rest,
+    manual, messages, remote, rest,
     session::Key,
     sign_in, socket,
     upstream::{FORWARDED_FOR, problem, problem_with},
@@ -105,6 +105,7 @@ async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
                 None => rest::forward(app, &parts, body).await,
             }
         }
+        (&Method::GET | &Method::HEAD, path) if manual::is_manual(path) => manual::answer(&app.docs_dir, path).await,
         (&Method::GET | &Method::HEAD, path) => app.assets.answer(path),
         _other => refuse(StatusCode::METHOD_NOT_ALLOWED, "there is nothing to do this with"),
     }

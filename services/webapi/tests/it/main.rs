@@ -53,7 +53,7 @@ fn play_api(run: &Path) {
 }
 
 struct World {
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
     context: Context,
     port: u16,
     connector: TlsConnector,
@@ -66,13 +66,14 @@ impl World {
         let context = Context::for_test("webapi", folder.path(), vec![webapi::interface()]);
         std::fs::create_dir_all(&context.paths.state).expect("made");
         play_api(folder.path());
-        let config = Config { listen: "127.0.0.1:0".parse().expect("an address"), ..Config::default() };
+        let listen = "127.0.0.1:0".parse().expect("an address");
+        let config = Config { listen, docs_dir: folder.path().join("book"), ..Config::default() };
         let port = start(&config, &context).await.expect("it starts").port();
         let mut roots = RootCertStore::empty();
         let made = CertificateDer::from_pem_file(context.paths.state.join("certificate.pem")).expect("it was made");
         roots.add(made).expect("it vouches for itself");
         let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-        Self { _folder: folder, context, port, connector: TlsConnector::from(Arc::new(client)) }
+        Self { folder, context, port, connector: TlsConnector::from(Arc::new(client)) }
     }
 
     async fn connect(&self) -> TlsStream<TcpStream> {
@@ -251,4 +252,34 @@ async fn another_site_can_neither_use_a_session_nor_frame_a_page() {
         page.lines().next().unwrap_or_default()
     );
     assert!(!page.contains("script-src 'self' 'unsafe-inline'"));
+}
+
+#[tokio::test]
+async fn the_manual_needs_no_session_and_serves_only_its_own_files() {
+    let world = World::start().await;
+    let get = async |path: &str| world.ask("GET", path, OWN, "", "").await;
+    let missing = get("/docs/").await;
+    assert!(missing.starts_with("HTTP/1.1 404") && missing.contains("cargo xtask docs"), "{missing}");
+
+    let (book, secret) = (world.folder.path().join("book"), world.folder.path().join("secret.html"));
+    std::fs::create_dir_all(book.join("how-to")).expect("created");
+    std::fs::write(book.join("index.html"), "first page").expect("written");
+    std::fs::write(book.join("how-to/search.js"), "a script").expect("written");
+    std::fs::write(&secret, "private").expect("written");
+
+    let page = get("/docs/?search=pool").await;
+    assert!(page.starts_with("HTTP/1.1 200") && page.ends_with("first page"), "{page}");
+    assert!(page.contains("text/html") && page.contains("script-src 'self';"), "{page}");
+    assert!(!page.contains("connect-src"), "a page of the manual cannot call the API");
+    let script = get("/docs/how-to/search.js").await;
+    assert!(script.contains("text/javascript") && script.ends_with("a script"), "{script}");
+    assert!(get("/docs").await.contains("location: /docs/\r\n"));
+
+    let absolute = secret.display().to_string();
+    let outside =
+        ["../secret.html", "how-to/../../secret.html", "%2e%2e/secret.html", "..%2fsecret.html", absolute.as_str()];
+    for path in outside.into_iter().chain(["how-to", "how-to/", "none.html"]) {
+        let answer = get(&format!("/docs/{path}")).await;
+        assert!(answer.starts_with("HTTP/1.1 404") && answer.contains("no such page"), "{path}: {answer}");
+    }
 }
