@@ -5,6 +5,7 @@
 
 use std::{
     fs,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
 };
@@ -66,6 +67,11 @@ fn configure(layout: &Layout, options: &Options) -> Result<()> {
     let text =
         format!("# Written anew whenever the node is started.\nnode_name = \"{node}\"\ncgroup_root = \"{root}\"\n");
     fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+    let path = layout.etc().join("webapi.toml");
+    if let Some(book) = book(layout).filter(|_book| !path.exists()) {
+        fs::write(&path, format!("docs_dir = {book:?}\n"))
+            .with_context(|| format!("cannot write {}", path.display()))?;
+    }
     let path = layout.etc().join("hypervisor.toml");
     if options.host_network || path.exists() {
         return Ok(());
@@ -74,9 +80,20 @@ fn configure(layout: &Layout, options: &Options) -> Result<()> {
     fs::write(&path, "shutdown_ms = 0\n").with_context(|| format!("cannot write {}", path.display()))
 }
 
+/// Returns the directory in which `cargo xtask docs` builds the manual. It is created empty, so that a node also sees a
+/// later build. Only the programs of this checkout get it: those of earlier versions reject the setting.
+fn book(layout: &Layout) -> Option<PathBuf> {
+    let target = fs::canonicalize(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target")).ok()?;
+    let is_own = fs::canonicalize(layout.bin()).ok()?.parent() == Some(target.as_path());
+    let book = target.join("book");
+    (is_own && fs::create_dir_all(&book).is_ok()).then_some(book)
+}
+
 fn spawn(layout: &Layout, options: &Options) -> Result<Identity> {
     let start = || {
-        view::open_for_all(&[layout.dir(), layout.bin()])?;
+        let book = book(layout);
+        let paths: Vec<&Path> = [layout.dir(), layout.bin()].into_iter().chain(book.as_deref()).collect();
+        view::open_for_all(&paths)?;
         let mut command = command(layout, options)?;
         let child = command.spawn().context("cannot start the guard")?;
         let pid = i32::try_from(child.id()).context("a process id fits")?;
