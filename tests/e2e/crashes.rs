@@ -1,4 +1,4 @@
-//! Robustness of a single node. The numbers refer to the scenarios in docs/operations/drills.md.
+//! Robustness of a single node. The numbers refer to the scenarios in docs/internals/drills.md.
 
 mod faults;
 mod frozen;

@@ -1,4 +1,4 @@
-//! Connections between nodes. The numbers refer to the scenarios in docs/operations/drills.md.
+//! Connections between nodes. The numbers refer to the scenarios in docs/internals/drills.md.
 
 mod agents;
 mod bulk;

@@ -1,4 +1,4 @@
-//! Tests of the quorum with five nodes. S1 to S7 are the scenarios for the control plane in docs/operations/drills.md.
+//! Tests of the quorum with five nodes. S1 to S7 are the scenarios for the control plane in docs/internals/drills.md.
 //!
 //! **Invariant**: after each case, the five nodes are one cluster with the same log, whose hash chain is valid on every
 //! node.

@@ -1,5 +1,5 @@
 //! Distribution of node states: each node knows the state of all others, even if datagrams are lost. The numbers refer
-//! to docs/operations/drills.md.
+//! to docs/internals/drills.md.
 
 mod flood;
 mod foreign;

@@ -85,7 +85,7 @@ fn mark_all(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Installs the programs and restarts everything, as described in docs/operations/upgrade.md.
+/// Installs the programs and restarts everything, as described in docs/how-to/upgrade.md.
 fn exchange(world: &World, guest: &Guest, build: &Path, is_marked: bool) -> Result<()> {
     node::install(build, &world.bin)?;
     let outdated = world.node.json(&["service", "outdated"])?;

@@ -136,6 +136,6 @@ fn is_zero(bytes: &[u8]) -> bool {
 
 fn damaged() -> io::Error {
     let text =
-        "the catalog of the pool is damaged, or from a newer version; to rescue its disks, see docs/operations/san.md";
+        "the catalog of the pool is damaged, or from a newer version; to rescue its disks, see docs/how-to/san.md";
     io::Error::new(io::ErrorKind::InvalidData, text)
 }

@@ -174,7 +174,7 @@ async fn verify(session: &mut Session) -> Result<u8, Failure> {
         ),
         Some(at) => (
             format!(
-                "THE LOG DOES NOT VERIFY: entry {at} differs from the committed one; the disk is damaged, or the entry was modified. See docs/operations/failures.md"
+                "THE LOG DOES NOT VERIFY: entry {at} differs from the committed one; the disk is damaged, or the entry was modified. See docs/how-to/troubleshooting.md"
             ),
             BROKEN,
         ),
