@@ -17,7 +17,7 @@ use clap::Args;
 
 use crate::{
     command::{command, output, run, workspace},
-    out, packages,
+    docs, out, packages,
     programs::{self, BACKUP_WORKER, Build, EVERYTHING},
 };
 
@@ -66,6 +66,9 @@ const FILES: [(&str, &str); 15] = [
     ("deploy/debian/conffiles", "DEBIAN/conffiles"),
 ];
 
+/// Directory of the manual, which `webapi` serves by default.
+const MANUAL: &str = "usr/share/doc/acp/html";
+
 /// Maintainer scripts, which run when the package is installed or removed.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
@@ -91,7 +94,8 @@ pub(crate) fn dist(options: &Dist) -> Result<()> {
     let own_keys = || Some(std::env::home_dir()?.join(".config/acp/signing"));
     let keys = options.keys.clone().or_else(own_keys).context("there is no home directory; use --keys")?;
     let (keys, version) = (std::path::absolute(keys)?, options.version.clone().unwrap_or(version));
-    let package = out::step("package", |_note| pack(&programs, &version, &keys))?;
+    let book = docs::build(&programs)?;
+    let package = out::step("package", |_note| pack(&programs, Some(book.as_path()), &version, &keys))?;
     out::line(format_args!("keep {}: upgrades accept only packages that are signed with its keys", keys.display()));
     if let Some(repository) = &options.repository {
         out::step("repository", |_note| publish(&package, repository, &keys))?;
@@ -117,7 +121,8 @@ pub(crate) fn publish(package: &Path, repository: &Path, keys: &Path) -> Result<
 }
 
 /// Creates a package of this version with the programs in a directory, signed with the key in `keys`. Returns its path.
-pub(crate) fn pack(programs: &Path, version: &str, keys: &Path) -> Result<PathBuf> {
+/// The packages of tests have no `book`, so that tests need no mdBook.
+pub(crate) fn pack(programs: &Path, book: Option<&Path>, version: &str, keys: &Path) -> Result<PathBuf> {
     packages::ensure(&["openssl"])?;
     let key = keys.join("package.key");
     let dir = workspace().join("target/dist");
@@ -132,6 +137,9 @@ pub(crate) fn pack(programs: &Path, version: &str, keys: &Path) -> Result<PathBu
     output(Command::new(tree.join("usr/lib/acp/acp")).arg("link"))?;
     for (from, to) in FILES {
         fs::copy(workspace().join(from), made(&tree, to)?).with_context(|| format!("cannot copy {from}"))?;
+    }
+    if let Some(book) = book {
+        output(command("cp", &["--recursive"]).arg(book).arg(made(&tree, MANUAL)?))?;
     }
     fs::write(made(&tree, "usr/lib/acp/package-keys")?, signing::public_key(&key)? + "\n")?;
     secure_boot_variables(&made(&tree, "usr/share/acp/secure-boot.fd")?)?;

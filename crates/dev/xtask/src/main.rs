@@ -8,6 +8,7 @@
 mod bench;
 mod check;
 mod dist;
+mod docs;
 mod journey;
 mod lab;
 mod layers;
@@ -57,6 +58,10 @@ enum Action {
     Build,
     /// Builds the Debian package target/dist/acp_VERSION_amd64.deb.
     Dist(dist::Dist),
+    /// Builds the manual in target/book, and checks its links.
+    ///
+    /// Installs mdBook and lychee below target/tools, unless they are in the search path.
+    Docs,
     /// Runs the checks and tests that every change must pass, or with --all every test of the project.
     ///
     /// Needs root and Debian, and installs missing packages. Nodes run in network namespaces, which are removed
@@ -123,6 +128,7 @@ fn dispatch(action: Action) -> Result<ExitCode> {
         Action::Web(options) => web::web(&options),
         Action::Build => programs::release().map(drop),
         Action::Dist(options) => dist::dist(&options),
+        Action::Docs => docs::docs(),
         Action::Test(options) => test::test(&options),
         Action::Check => check::check(),
         Action::Fix => check::fix(),

@@ -28,8 +28,11 @@ const PLACES: [(&str, &str, &str); 6] = [
     ("services/acp/Cargo.toml", "acp-vmm.workspace", "acp-@noun@.workspace = true\n"),
     ("Cargo.toml", "acp-vmm = {", "acp-@noun@ = { path = \"services/@noun@\" }\n"),
     ("crates/dev/lab/src/node_vm.rs", "\"webapi\"", "\"@noun@\", "),
-    ("docs/SUMMARY.md", "- [acpctl]", "- [@noun@](../services/@noun@/README.md)\n"),
+    ("docs/SUMMARY.md", "  - [orchestrator]", "  - [@noun@](internals/services/@noun@.md)\n"),
 ];
+
+/// Page of the manual that includes the README of the service.
+const PAGE: &str = "{{#include ../../../services/@noun@/README.md}}\n";
 
 /// The list of daemons.
 const TABLE: &str = "crates/wire/api/src/daemons.rs";
@@ -50,6 +53,8 @@ pub(crate) fn make(noun: &str) -> Result<()> {
         fs::create_dir_all(path.parent().expect("a file has a parent directory"))?;
         fs::write(&path, fill(template, noun)).with_context(|| format!("cannot write {}", path.display()))?;
     }
+    let page = workspace().join(format!("docs/internals/services/{noun}.md"));
+    fs::write(&page, fill(PAGE, noun)).with_context(|| format!("cannot write {}", page.display()))?;
     let user = next_user(&fs::read_to_string(workspace().join(TABLE))?).to_string();
     for (path, before, line) in PLACES {
         let path = workspace().join(path);

@@ -130,7 +130,7 @@ fn find_tool(program: &str) -> Option<PathBuf> {
 }
 
 /// Returns the program of a crate, and installs it first if it is missing.
-fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
+pub(crate) fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
     if let Some(program) = find_tool(name) {
         return Ok(program);
     }

@@ -10,7 +10,7 @@ mod words;
 
 use anyhow::{Result, bail};
 
-pub(crate) use self::files::File;
+pub(crate) use self::{docs::resolve, files::File};
 use crate::{command::workspace, mutants, promises};
 
 /// Maximum number of findings to print.

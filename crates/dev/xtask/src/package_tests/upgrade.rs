@@ -74,7 +74,7 @@ pub(super) fn pack(programs: &Path, shim: &Path, version: &str) -> Result<PathBu
         fs::copy(from.join(program), dir.join(program))?;
     }
     fs::copy(shim, dir.join(SHIM))?;
-    dist::pack(&dir, version, &keys())
+    dist::pack(&dir, None, version, &keys())
 }
 
 fn story(machine: &Machine) -> Result<()> {

@@ -46,7 +46,7 @@ fn links(file: &File, known: &BTreeSet<&str>) -> Vec<String> {
 }
 
 /// Resolves a path relative to a file.
-fn resolve(from: &str, target: &str) -> String {
+pub(crate) fn resolve(from: &str, target: &str) -> String {
     let mut parts: Vec<&str> = Path::new(from).parent().and_then(Path::to_str).unwrap_or_default().split('/').collect();
     parts.retain(|part| !part.is_empty());
     for part in target.split('/') {
