@@ -200,7 +200,7 @@ fn whole_life(world: &World) -> Result<()> {
     let plan = world.node.json(&["backup", "restore", "nas/safe", "--plan"])?;
     let reason = plan[1]["reason"].as_str().unwrap_or_default();
     ensure!(plan[1]["action"] == "skip" && reason.contains("volume=safe-data"), "{plan}");
-    world.node.run(&["--yes", "volume", "delete", "default/safe-data"])?;
+    world.node.run(&["--yes", "volume", "delete", "--purge", "default/safe-data"])?;
     world.node.run(&["--yes", "backup", "restore", "nas/safe", "--disk", "data"])?;
     let restored = nas.present("safe")?;
     ensure!(restored["root"] == then["safe-root"] && restored["data"] == now["safe-data"], "the deleted disk differs");

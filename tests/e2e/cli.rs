@@ -73,7 +73,7 @@ fn exit_codes(world: &World) -> Result<()> {
 fn destructive_commands_ask(world: &World) -> Result<()> {
     world.node.run(&["volume", "create", "default/asked", "--size", "1MiB"])?;
     let before = world.specs()?;
-    let said = world.node.acpctl(&["volume", "delete", "default/asked"])?;
+    let said = world.node.acpctl(&["volume", "delete", "--purge", "default/asked"])?;
     ensure!(said.status == 8 || said.status == 64, "the object was deleted without confirmation: {said:?}");
     let left = world.node.json(&["volume", "list"])?;
     ensure!(left.to_string().contains("asked"), "it was deleted without an answer: {left}");
@@ -83,7 +83,7 @@ fn destructive_commands_ask(world: &World) -> Result<()> {
     let said = world.refused(&["--yes", "schedule", "delete", "slip", "before"], 2)?;
     ensure!(said.contains("nothing was changed"), "unexpected output: {said:?}");
     world.node.run(&["--yes", "schedule", "delete", "slip"])?;
-    world.node.run(&["--yes", "volume", "delete", "default/asked"]).map(drop)
+    world.node.run(&["--yes", "volume", "delete", "--purge", "default/asked"]).map(drop)
 }
 
 /// API keys and REST on a node that is in no cluster.

@@ -93,7 +93,7 @@ fn protected(world: &World) -> Result<()> {
     world.stop_system("scribe")?;
     run(&["system", "move-disk", "scribe", "a", "shelf"])?;
     world.start_system("scribe")?;
-    run(&["--yes", "system", "revert", "scribe", "first", "--restart"])?;
+    run(&["--yes", "system", "revert", "scribe", "first"])?;
     ensure!(inside("scribe", state)?.starts_with("first\n33:44"), "the snapshot differs");
     run(&["--yes", "backup", "restore", "boxes/scribe", "--start"])?;
     ensure!(inside("scribe", state)?.starts_with("second\n33:44"), "the backup differs");
@@ -101,7 +101,7 @@ fn protected(world: &World) -> Result<()> {
     world.start_system("twin")?;
     ensure!(inside("twin", state)?.starts_with("first\n33:44"), "the clone differs");
     nas.restic(&["check", "--read-data"])?;
-    run(&["--yes", "system", "delete", "--force", "twin", "scribe", "copy"])?;
+    run(&["--yes", "system", "delete", "--purge", "--force", "twin", "scribe", "copy"])?;
     run(&["--yes", "pool", "delete", "shelf"])?;
     run(&["--yes", "image", "delete", "writer"])?;
     run(&["--yes", "repository", "delete", "boxes"]).map(drop)

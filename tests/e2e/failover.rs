@@ -88,7 +88,7 @@ fn runs_elsewhere(cluster: &Cluster, has_unfinished_system: bool) -> Result<()> 
 }
 
 fn clean_up(cluster: &Cluster) -> Result<()> {
-    cluster.run(NodeId::N2, &["--yes", "system", "delete", "--force", NAME])?;
+    cluster.run(NodeId::N2, &["--yes", "system", "delete", "--purge", "--force", NAME])?;
     cluster.run(NodeId::N1, &["--yes", "image", "delete", "demo-nas"]).map(drop)
 }
 
@@ -143,7 +143,7 @@ fn moves_at_once(cluster: &Cluster) -> Result<()> {
 }
 
 fn restart_pinned(cluster: &Cluster) -> Result<()> {
-    cluster.run(NodeId::N1, &["--yes", "system", "stop", NAME])?;
+    cluster.run(NodeId::N1, &["--yes", "system", "stop", "--force", NAME])?;
     wait_for("its lease to be released", LIMIT, || {
         cluster.run(NodeId::N1, &["system", "set", NAME, "--unset", "floating"]).map_err(|error| format!("{error:#}"))
     })?;
@@ -177,7 +177,7 @@ fn is_finished_elsewhere(cluster: &Cluster) -> Result<()> {
     })?;
     let kept = cluster.scratch(POOL)?.join("volumes").join(format!("{BEGUN}-root.uefi"));
     ensure!(kept.exists(), "the firmware's settings stay behind at the next failover");
-    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--force", BEGUN]).map(drop)
+    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--purge", "--force", BEGUN]).map(drop)
 }
 
 /// Creates a system whose disks are in a shared pool.

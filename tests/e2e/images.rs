@@ -109,6 +109,6 @@ fn in_parts(world: &World) -> Result<()> {
     }
     let volume = world.node.json(&["volume", "show", "default/sent"])?;
     ensure!(volume["status"]["size_bytes"] == disc.len(), "{volume}");
-    world.node.run(&["--yes", "volume", "delete", "default/sent"])?;
+    world.node.run(&["--yes", "volume", "delete", "--purge", "default/sent"])?;
     world.node.run(&["--yes", "key", "revoke", "sender"]).map(drop)
 }

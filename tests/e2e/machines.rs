@@ -70,7 +70,7 @@ fn reverted_tpm(cluster: &Cluster) -> Result<()> {
     store(cluster, "pc", 1)?;
     run(cluster, "system snapshot pc one --memory")?;
     store(cluster, "pc", 2)?;
-    run(cluster, "system revert pc one --restart")?;
+    run(cluster, "system revert pc one")?;
     has(cluster, "pc", 1)
 }
 
@@ -85,13 +85,13 @@ fn snapshots(cluster: &Cluster) -> Result<()> {
     store(cluster, "pc", 2)?;
     run(cluster, "system snapshot pc two --memory")?;
     store(cluster, "pc", 3)?;
-    run(cluster, "system revert pc two --restart")?;
+    run(cluster, "system revert pc two")?;
     has(cluster, "pc", 2)?;
     eventually(cluster, "event list", "snapshot one taken")?;
     eventually(cluster, "event list", "reverted to snapshot two")?;
 
     // A system does not start with a disk and a TPM of different times.
-    run(cluster, "system stop pc")?;
+    run(cluster, "system stop --force pc")?;
     let points = Failpoints::open(cluster.layout(NodeId::N1))?;
     points.arm("storage-worker.freeze.disk-reverted", Mode::Kill, 1)?;
     ensure!(run(cluster, "system revert pc before-revert").is_err(), "the revert was to be interrupted");
@@ -103,12 +103,12 @@ fn snapshots(cluster: &Cluster) -> Result<()> {
     let uid = cluster.json(NodeId::N1, &["system", "show", "pc"])?["uid"].to_string().replace(['-', '"'], "");
     cluster.unit(NodeId::N1, &format!("tpm@{uid}"))?.signal(Signal::KILL)?;
     eventually(cluster, "system show pc", "its TPM has failed")?;
-    run(cluster, "system stop pc; system clone pc copy; system start copy")?;
+    run(cluster, "system stop --force pc; system clone pc copy; system start copy")?;
     has(cluster, "copy", 3)?;
     says(cluster, "--yes volume reset-tpm default/copy-root", "in use")?;
-    run(cluster, "system stop copy; volume reset-tpm default/copy-root; system start copy")?;
+    run(cluster, "system stop --force copy; volume reset-tpm default/copy-root; system start copy")?;
     answers(cluster, "copy", &format!("{TPM}; t {READ} | cut -c13-20"), NO_SUCH_INDEX)?;
-    run(cluster, "system stop copy; system delete copy")
+    run(cluster, "system stop --force copy; system delete --purge copy")
 }
 
 fn other_places(cluster: &Cluster) -> Result<()> {
@@ -122,7 +122,7 @@ fn other_places(cluster: &Cluster) -> Result<()> {
     )?;
     has(cluster, "moved", 3)?;
     answers(cluster, "fresh", &format!("{TPM}; t {READ} | cut -c13-20"), NO_SUCH_INDEX)?;
-    run(cluster, "system delete --force moved fresh")
+    run(cluster, "system delete --purge --force moved fresh")
 }
 
 /// The loader of the host's glibc runs in the guest, and lists the levels that it accepts.
@@ -160,12 +160,8 @@ fn adapts(cluster: &Cluster) -> Result<()> {
     run(cluster, "system move old n1")?;
     run(cluster, "system snapshot old sata --memory")?;
     eventually(cluster, "system adapt old", "acpctl system set old --disk data,bus=sata")?;
-    says(
-        cluster,
-        "--yes system revert old sata --restart",
-        "error: the memory in old/sata is from a different machine",
-    )?;
-    says(cluster, "--yes system revert old sata --restart --disk typo", "error: snapshot old/sata has no disk typo")?;
+    says(cluster, "--yes system revert old sata", "error: the memory in old/sata is from a different machine")?;
+    says(cluster, "--yes system revert old sata --disk typo", "error: snapshot old/sata has no disk typo")?;
     says(cluster, "system adapt old", "has no SATA disks")?;
     run(cluster, "system restart old")?;
     answers(cluster, "old", "cat /sys/block/vdb/serial", "data")
@@ -187,9 +183,12 @@ fn migrations(cluster: &Cluster) -> Result<()> {
     has(cluster, "pc", 4)?;
     store(cluster, "pc", 5)?;
     // A TPM that is switched off keeps its keys.
-    run(cluster, "system stop pc; system set pc --tpm=no; system move pc n3; system set pc --tpm; system start pc")?;
+    run(
+        cluster,
+        "system stop --force pc; system set pc --tpm=no; system move pc n3; system set pc --tpm; system start pc",
+    )?;
     has(cluster, "pc", 5)?;
-    run(cluster, "system revert pc one --restart")?;
+    run(cluster, "system revert pc one")?;
     has(cluster, "pc", 1)
 }
 
@@ -201,7 +200,7 @@ fn backups(cluster: &Cluster) -> Result<()> {
     for restore in ["backup restore nas/pc --as copy --start", "backup restore nas/pc --as copy; system start copy"] {
         run(cluster, restore)?;
         has(cluster, "copy", 6)?;
-        run(cluster, "system stop copy; system delete copy")?;
+        run(cluster, "system stop --force copy; system delete --purge copy")?;
     }
     run(cluster, "backup restore nas/pc --restart")?;
     has(cluster, "pc", 6)
@@ -214,7 +213,7 @@ fn replicas(cluster: &Cluster) -> Result<()> {
     cluster.kill(NodeId::N3)?;
     eventually(cluster, "replica promote n2/pc", "")?;
     has(cluster, "pc", 8)?;
-    run(cluster, "system stop pc; --node n2 volume copy default/pc-root default/kept --to n1")?;
+    run(cluster, "system stop --force pc; --node n2 volume copy default/pc-root default/kept --to n1")?;
     run(cluster, "system create heir --on n1 --disk root,volume=kept --tpm --start")?;
     has(cluster, "heir", 8)
 }
@@ -234,12 +233,12 @@ fn floating(cluster: &Cluster) -> Result<()> {
     answers(cluster, "pc", &format!("{VARIABLE}; strings $v"), "fr-FR")?;
 
     // Nobody has signed the shell that boots this guest.
-    run(cluster, "system stop pc; system set pc --secure-boot; system start pc")?;
+    run(cluster, "system stop --force pc; system set pc --secure-boot; system start pc")?;
     eventually(cluster, "system log pc", "Security Violation")?;
-    run(cluster, "system stop pc")?;
+    run(cluster, "system stop --force pc")?;
     fs::write(cluster.scratch("nas")?.join("volumes/pc-root.tpm"), [7; 2_000])?;
     says(cluster, "system start pc", "is damaged")?;
-    run(cluster, "system stop pc; system delete pc")?;
+    run(cluster, "system stop --force pc; system delete --purge pc")?;
     let left: Vec<_> = fs::read_dir(cluster.scratch("nas")?.join("volumes"))?.collect();
     ensure!(left.is_empty(), "a deleted system has left {left:?}");
     Ok(())
@@ -270,7 +269,7 @@ fn grows(cluster: &Cluster) -> Result<()> {
     has_size("2 896")?;
     ensure!(points.has_fired("vmm.apply.stepped"), "the monitor was not killed");
     eventually(cluster, "system move db n2", "")?;
-    run(cluster, "system set db --memory 1GiB; system snapshot db large --memory; system revert db large --restart")?;
+    run(cluster, "system set db --memory 1GiB; system snapshot db large --memory; system revert db large")?;
     answers(cluster, "db", &format!("cat /mark; {size}"), "online 2 1024")?;
     says(
         cluster,
@@ -331,7 +330,7 @@ fn numa_and_queues(cluster: &Cluster) -> Result<()> {
     points.disarm("vmm.apply.stepped")?;
     says(cluster, "system set db --nic-queues 9", "the maximum is 16")?;
     eventually(cluster, "system move db n2", "")?;
-    run(cluster, "system snapshot db warm --memory; system revert db warm --restart")?;
+    run(cluster, "system snapshot db warm --memory; system revert db warm")?;
     answers(cluster, "db", &format!("test -e /p && {script}"), "0 1 4")?;
     says(cluster, "system set db --unset numa-nodes,nic-queues,nic.second", "numa-nodes, nic-queues")?;
     run(cluster, "system restart db")?;
@@ -353,7 +352,7 @@ fn huge_pages(cluster: &Cluster) -> Result<()> {
     run(cluster, "system create db --on n1 --image demo --hugepages --hotplug")?;
     says(cluster, "system start db", &format!("echo 128 >{HUGE_PAGES}"))?;
     fs::write(HUGE_PAGES, "128")?;
-    run(cluster, "system start db; system stop db; system start db")?;
+    run(cluster, "system start db; system stop --force db; system start db")?;
     // The guest must not return the pages that it has freed.
     let frees = "insmod /lib/modules/virtio_balloon.ko 2>&-; head -c 50000000 /dev/zero >/tmp/x; rm /tmp/x; sleep 5";
     let mark = "echo online | tee /sys/devices/system/memory/auto_online_blocks /mark";
@@ -365,7 +364,7 @@ fn huge_pages(cluster: &Cluster) -> Result<()> {
     run(cluster, "system set db --memory 384MiB")?;
     available(384)?;
     eventually(cluster, "system move db n2", "")?;
-    run(cluster, "system snapshot db warm --memory; system revert db warm --restart")?;
+    run(cluster, "system snapshot db warm --memory; system revert db warm")?;
     answers(cluster, "db", "cat /mark", "online")?;
     says(cluster, "system set db --hugepages=no", "with its next start or reboot: hugepages")?;
     run(cluster, "system restart db")?;

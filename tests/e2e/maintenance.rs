@@ -114,14 +114,14 @@ fn reboots(cluster: &Cluster) -> Result<()> {
     })?;
 
     stays_drained(cluster)?;
-    cluster.run(NodeId::N1, &[&["--yes", "system", "delete", "--force"], &GUESTS[..]].concat())?;
+    cluster.run(NodeId::N1, &[&["--yes", "system", "delete", "--purge", "--force"], &GUESTS[..]].concat())?;
     cluster.run(NodeId::N1, &["--yes", "pool", "delete", POOL])?;
     Ok(fs::remove_file(program)?)
 }
 
 /// A drained node stays drained through a reboot, and its guests stay off, even with autostart.
 fn stays_drained(cluster: &Cluster) -> Result<()> {
-    cluster.run(NodeId::N1, &["--yes", "system", "stop", "bound"])?;
+    cluster.run(NodeId::N1, &["--yes", "system", "stop", "--force", "bound"])?;
     cluster.run(NodeId::N1, &["system", "set", "bound", "--autostart"])?;
     cluster.run(NodeId::N1, &["node", "drain", "n3", "--stop"])?;
     let said = rebooted(cluster, &[], || Ok(()))?;

@@ -158,11 +158,11 @@ fn bring_guest(cluster: &Cluster) -> Result<()> {
     })?;
     cluster.run(NodeId::N3, &["system", "set", GUEST, "--disk", "more,size=8MiB,pool=spare-n3"])?;
     ensure!(guest.is_alive(), "its guest was ended");
-    for words in [["--yes", "system", "stop", GUEST], ["--yes", "system", "start", GUEST]] {
+    for words in [["system", "stop", "--force", GUEST], ["--yes", "system", "start", GUEST]] {
         cluster.run(NodeId::N3, &words)?;
     }
-    cluster.run(NodeId::N3, &["--yes", "system", "stop", GUEST])?;
-    cluster.run(NodeId::N3, &["--yes", "system", "delete", GUEST])?;
+    cluster.run(NodeId::N3, &["--yes", "system", "stop", "--force", GUEST])?;
+    cluster.run(NodeId::N3, &["--yes", "system", "delete", "--purge", GUEST])?;
     for pool in [POOL, "spare-n3"] {
         cluster.run(NodeId::N1, &["--yes", "pool", "delete", pool])?;
     }

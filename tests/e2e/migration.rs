@@ -73,7 +73,7 @@ fn goes_on(cluster: &Cluster) -> Result<()> {
     ensure!(shown["spec"]["node"] == "n2" && shown["status"]["state"] == "running", "it is {shown}");
     ensure!(volume(cluster, NodeId::N1, data)?.is_none(), "its disk is still on n1");
 
-    cluster.run(NodeId::N2, &["--yes", "system", "stop", name])?;
+    cluster.run(NodeId::N2, &["--yes", "system", "stop", "--force", name])?;
     let planned = cluster.run(NodeId::N2, &["node", "drain", "n2", "--plan"])?;
     ensure!(planned.contains("system nomad can go to n"), "unexpected plan: {planned:?}");
     cluster.run(NodeId::N3, &["node", "drain", "n2"])?;
@@ -88,7 +88,7 @@ fn goes_on(cluster: &Cluster) -> Result<()> {
         (early..=before + 1).contains(&kept),
         "its snapshot has {kept}, and was taken between {early} and {before}"
     );
-    cluster.run(NodeId::N1, &["--yes", "system", "delete", name]).map(drop)
+    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--purge", name]).map(drop)
 }
 
 /// Migrates a system from n1 to n2, and runs this while a hypervisor is stopped at a step. Returns the output of the
@@ -209,10 +209,10 @@ fn one_goes_on(cluster: &Cluster) -> Result<()> {
         })?;
     }
     let last = last_tick(cluster, home, name)?;
-    cluster.run(home, &["--yes", "system", "stop", name])?;
+    cluster.run(home, &["--yes", "system", "stop", "--force", name])?;
     let kept = first_line(&volume(cluster, home, data)?.context("its disk is there")?)?;
     ensure!(kept.parse::<u64>()? >= last, "the disk has {kept:?}, and the guest had counted to {last}");
-    cluster.run(home, &["--yes", "system", "delete", name]).map(drop)
+    cluster.run(home, &["--yes", "system", "delete", "--purge", name]).map(drop)
 }
 
 /// Failure during the migration of a guest from n1 to n2.
@@ -302,7 +302,7 @@ fn stays(cluster: &Cluster) -> Result<()> {
         wait_online(cluster, &["n1", "n2", "n3"])?;
     }
     undecided(cluster, name, counts_on)?;
-    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--force", name]).map(drop)
+    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--purge", "--force", name]).map(drop)
 }
 
 /// A guest can be powered off while its disks and memory are copied, regardless of how long that takes.
@@ -310,7 +310,7 @@ fn stop_cancels(cluster: &Cluster) -> Result<()> {
     let (name, data) = ("hasty", "hasty-data");
     begin_to_count(cluster, name)?;
     let said = while_it_moves(cluster, name, (NodeId::N2, "hypervisor.receive.ready"), || {
-        cluster.run(NodeId::N1, &["--yes", "system", "stop", name]).map(drop)
+        cluster.run(NodeId::N1, &["--yes", "system", "stop", "--force", name]).map(drop)
     })?;
     ensure!(said.status != 0 && said.stderr.contains("cancelled"), "{said:?}");
     let home = wait_for("nothing of it to be left on n2", LIMIT, || {
@@ -323,7 +323,7 @@ fn stop_cancels(cluster: &Cluster) -> Result<()> {
     let (said, stopped) = thread::scope(|scope| {
         let mut stopping = None;
         let said = while_it_moves(cluster, name, (NodeId::N1, "hypervisor.move.kept"), || {
-            stopping = Some(scope.spawn(|| cluster.run(NodeId::N1, &["--yes", "system", "stop", name])));
+            stopping = Some(scope.spawn(|| cluster.run(NodeId::N1, &["--yes", "system", "stop", "--force", name])));
             Ok(())
         });
         (said, stopping.map(|stopping| stopping.join().expect("no thread panics")))
@@ -334,7 +334,7 @@ fn stop_cancels(cluster: &Cluster) -> Result<()> {
         settled(cluster, name, data, "stopped").map_err(|error| format!("{error:#}"))
     })?;
     ensure!(home == NodeId::N2, "it is on {}", home.name());
-    cluster.run(NodeId::N1, &["--yes", "system", "delete", name]).map(drop)
+    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--purge", name]).map(drop)
 }
 
 /// The log assigns a system to another node for one version of its spec. If the spec changes at the last moment, the
@@ -355,7 +355,7 @@ fn changed(cluster: &Cluster) -> Result<()> {
     let shown = cluster.json(NodeId::N2, &["system", "show", name])?;
     let pending = &shown["status"]["pending"];
     ensure!(shown["spec"]["cpus"] == 2 && *pending == json!(["cpus"]), "it is {shown}");
-    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--force", name]).map(drop)
+    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--purge", "--force", name]).map(drop)
 }
 
 /// Most voters are frozen after everything was copied to n2. Only the log can decide which node has the guest, so it is
@@ -390,7 +390,7 @@ fn one_has_it(cluster: &Cluster) -> Result<()> {
         })?;
         let file = volume(cluster, home, data)?.context("its disk is there")?;
         mark(&file, &["read", "-P", MARK]).with_context(|| format!("after {death:?}"))?;
-        cluster.run(home, &["--yes", "system", "delete", name])?;
+        cluster.run(home, &["--yes", "system", "delete", "--purge", name])?;
     }
     Ok(())
 }
@@ -418,7 +418,7 @@ fn inherits(cluster: &Cluster) -> Result<()> {
         cluster.run(NodeId::N1, &create).map(drop).map_err(|error| format!("{error:#}"))
     })?;
     mark(&volume(cluster, NodeId::N2, data)?.context("its disk is on n2")?, &["read", "-P", MARK])?;
-    cluster.run(NodeId::N1, &["--yes", "system", "delete", name])?;
+    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--purge", name])?;
     cluster.turn_on(NodeId::N3)?;
     rejoin(cluster, NodeId::N3)
 }

@@ -177,7 +177,7 @@ fn device(world: &World) -> Result<()> {
     ensure!(grown.stderr.contains("the limit is 1000%"), "it says {:?}", grown.stderr);
     world.stop_system("swift")?;
     world.delete("swift")?;
-    world.node.run(&["--yes", "volume", "delete", "fast/disk"])?;
+    world.node.run(&["--yes", "volume", "delete", "--purge", "fast/disk"])?;
     world.node.run(&["--yes", "pool", "delete", "fast"]).map(drop)
 }
 
@@ -197,13 +197,13 @@ fn shared(cluster: &Cluster) -> Result<()> {
     cluster.run(NodeId::N1, &["system", "start", "one"])?;
     let used = cluster.acpctl(NodeId::N2, &["volume", "expand", "common/one-root", "--size", "32MiB"])?;
     ensure!(used.status != 0 && used.stderr.contains("is in use"), "n2 says {:?}", used.stderr);
-    let named = cluster.acpctl(NodeId::N2, &["--yes", "volume", "delete", "common/one-root"])?;
+    let named = cluster.acpctl(NodeId::N2, &["--yes", "volume", "delete", "--purge", "common/one-root"])?;
     ensure!(named.status != 0 && named.stderr.contains("is a disk of system one"), "n2 says {:?}", named.stderr);
     cluster.run(NodeId::N2, &["volume", "expand", "common/first", "--size", "16MiB"])?;
-    cluster.run(NodeId::N2, &["--yes", "volume", "delete", "common/first"])?;
+    cluster.run(NodeId::N2, &["--yes", "volume", "delete", "--purge", "common/first"])?;
 
-    cluster.run(NodeId::N1, &["--yes", "system", "stop", "one"])?;
-    cluster.run(NodeId::N1, &["--yes", "system", "delete", "one"])?;
+    cluster.run(NodeId::N1, &["--yes", "system", "stop", "--force", "one"])?;
+    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--purge", "one"])?;
     cluster.run(NodeId::N1, &["--yes", "pool", "delete", "common"])?;
     // The workers of the other nodes write to the directory until they learn of the deletion.
     wait_for("the shared directory to be removed", LOOK_LIMIT, || {

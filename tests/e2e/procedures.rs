@@ -60,15 +60,15 @@ const COMMANDS: &[(&str, i32)] = &[
     ("image delete copy", 0),
     ("system start twin", 0),
     ("system rebuild twin", 4),
-    ("system delete twin", 4),
-    ("system delete twin --force", 0),
+    ("system delete --purge twin", 4),
+    ("system delete --purge twin --force", 0),
     ("system rebuild web", 0),
-    ("volume delete default/web-root-2", 4),
+    ("volume delete --purge default/web-root-2", 4),
     ("snapshot delete web/none", 2),
     ("pool delete default", 4),
     ("key revoke none", 2),
     ("upgrade pause", 2),
-    ("system delete web", 0),
+    ("system delete --purge web", 0),
 ];
 
 fn words(line: &str) -> Vec<&str> {
@@ -187,7 +187,7 @@ fn rights(world: &World) -> Result<()> {
         error_of(world, ORCHESTRATOR, &job, change.0, &change.1)? == "PermissionDenied",
         "a finished job still has rights"
     );
-    run("system delete web twin").map(drop)
+    run("system delete --purge web twin").map(drop)
 }
 
 /// Calls a procedure, and returns its job. Without a key, the job has rights only on its own node.

@@ -76,7 +76,7 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
     ensure!(first_line(&file(cluster, NodeId::N2, "probe-data")?)?.parse::<u64>()? >= early, "the clone lacks data");
     run(&["replica", "sync", "n2/twin"])?;
     ensure!(contents(cluster, [file(cluster, NodeId::N2, "probe-data")?])? == cloned, "the clone has changed");
-    run(&["--yes", "system", "delete", "probe"])?;
+    run(&["--yes", "system", "delete", "--purge", "probe"])?;
 
     // A planned failover keeps the files of the replica, and only the snapshots that still exist.
     run(&["--yes", "snapshot", "delete", "twin/deleted"])?;
@@ -120,7 +120,7 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
         cluster.names(NodeId::N2, "volume")?.into_iter().filter(|name| name.contains("superseded")).collect();
     ensure!(superseded.len() == 2 && volume(cluster, NodeId::N2, data)?.is_none(), "{superseded:?}");
     run(&["--yes", "schedule", "delete", "dr"])?;
-    run(&["--yes", "system", "stop", name])?;
+    run(&["--yes", "system", "stop", "--force", name])?;
     run(&["system", "move", name, "n2"])?;
     wait_for_snapshots(cluster, name, &["early"])?;
     run(&["--yes", "system", "revert", name, "early"])?;
@@ -129,8 +129,8 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
 
     superseded
         .iter()
-        .try_for_each(|volume| cluster.run(NodeId::N2, &["--yes", "volume", "delete", volume]).map(drop))?;
-    run(&["--yes", "system", "delete", name])?;
+        .try_for_each(|volume| cluster.run(NodeId::N2, &["--yes", "volume", "delete", "--purge", volume]).map(drop))?;
+    run(&["--yes", "system", "delete", "--purge", name])?;
     wait_for_replica(cluster, "n1/twin", |replica| replica["status"]["reason"] == "its system was deleted")?;
     run(&["--yes", "replica", "delete", "n1/twin"])?;
     wait_until_gone(cluster, "twin-")
@@ -154,7 +154,7 @@ fn never_twice(cluster: &Cluster) -> Result<()> {
     let promote = ["--yes", "replica", "promote", "n1/once"];
     let refused = cluster.acpctl(NodeId::N1, &promote)?;
     ensure!(refused.stderr.contains("n1 has another volume default/once-root"), "{refused:?}");
-    run(&["--yes", "volume", "delete", "default/once-root"])?;
+    run(&["--yes", "volume", "delete", "--purge", "default/once-root"])?;
     wait_for("the replica to be promoted", BOOT_LIMIT, || run(&promote).map_err(|error| format!("{error:#}")))?;
     let points = Failpoints::open(cluster.layout(NodeId::N2))?;
     points.arm(SPAWNED, Mode::Error, 1)?;
@@ -175,8 +175,8 @@ fn never_twice(cluster: &Cluster) -> Result<()> {
     })?;
     ensure!(!points.has_fired(SPAWNED), "the old node has started a second guest");
     drop(points);
-    cluster.run(NodeId::N2, &["--yes", "volume", "delete", &superseded])?;
-    run(&["--yes", "system", "delete", "--force", "once"])?;
+    cluster.run(NodeId::N2, &["--yes", "volume", "delete", "--purge", &superseded])?;
+    run(&["--yes", "system", "delete", "--purge", "--force", "once"])?;
     wait_until_gone(cluster, "once-")
 }
 
@@ -257,7 +257,7 @@ fn at_random(cluster: &Cluster) -> Result<()> {
         previous = Some(now);
     }
     patiently(&["--yes", "replica", "delete", &format!("{}/{name}", other.name())])?;
-    patiently(&["--yes", "system", "delete", name])?;
+    patiently(&["--yes", "system", "delete", "--purge", name])?;
     wait_until_gone(cluster, "dice-")
 }
 

@@ -70,7 +70,7 @@ fn create(five: &Five, name: &str) -> Result<()> {
 }
 
 fn delete(five: &Five, name: &str) -> Result<()> {
-    five.run(HOST, &["--yes", "system", "delete", name])?;
+    five.run(HOST, &["--yes", "system", "delete", "--purge", name])?;
     for node in NODES {
         wait_for(&format!("{name} to be deleted on n{node}"), LIMIT, || match seen(five, node, name) {
             Ok(None) => Ok(()),
@@ -107,7 +107,7 @@ fn known_everywhere(five: &Five) -> Result<()> {
     five.run(HOST, &["system", "start", "told"])?;
     wait_state(five, &NODES, "told", "running", LIMIT)?;
     wait_measured(five)?;
-    five.run(HOST, &["--yes", "system", "stop", "told"])?;
+    five.run(HOST, &["--yes", "system", "stop", "--force", "told"])?;
     wait_state(five, &NODES, "told", "stopped", LIMIT)?;
     delete(five, "told")
 }
@@ -122,7 +122,7 @@ fn killed(five: &Five) -> Result<()> {
     }
     five.run(HOST, &["system", "start", "kept"])?;
     wait_state(five, &NODES, "kept", "running", LIMIT)?;
-    five.run(HOST, &["--yes", "system", "stop", "kept"])?;
+    five.run(HOST, &["--yes", "system", "stop", "--force", "kept"])?;
     delete(five, "kept")
 }
 
@@ -191,7 +191,7 @@ fn bursts(five: &Five) -> Result<()> {
     }
     let concluded = DetectionCounts::so_far(five)?.since(before);
     ensure!(concluded.down == 0.0 || longest > TOLERATED, "silences of at most {longest:?}, and {concluded:?}");
-    five.run(HOST, &["--yes", "system", "stop", "burst"])?;
+    five.run(HOST, &["--yes", "system", "stop", "--force", "burst"])?;
     delete(five, "burst")
 }
 
@@ -209,7 +209,7 @@ fn halves(five: &Five) -> Result<()> {
     })?;
     five.heal()?;
     wait_state(five, &NODES, "halved", "running", IN_STEP_MAX + GRACE)?;
-    five.run(HOST, &["--yes", "system", "stop", "halved"])?;
+    five.run(HOST, &["--yes", "system", "stop", "--force", "halved"])?;
     delete(five, "halved")
 }
 

@@ -33,10 +33,10 @@ fn whole_life(world: &World) -> Result<()> {
     world.node.run(&["volume", "clone", "default/first", "default/linked", "--linked"])?;
     let linked = volume(world, "default/linked")?.unwrap_or_default();
     ensure!(linked["backing"]["name"] == "first", "a linked clone must be based on its source: {linked}");
-    let said = world.refused(&["--yes", "volume", "delete", "default/first"], 4)?;
+    let said = world.refused(&["--yes", "volume", "delete", "--purge", "default/first"], 4)?;
     ensure!(said.contains("linked"), "the error does not name the dependent object: {said:?}");
     for name in ["default/linked", "default/copy", "default/first"] {
-        world.node.run(&["--yes", "volume", "delete", name])?;
+        world.node.run(&["--yes", "volume", "delete", "--purge", name])?;
         ensure!(volume(world, name)?.is_none(), "{name} is still there");
     }
     Ok(())

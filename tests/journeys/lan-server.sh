@@ -32,7 +32,7 @@ run prints "^default via $router " ssh -n "$web" ip route
 step "Write a file, and take a snapshot"
 head --bytes 4M /dev/urandom >report
 run ssh "$web" 'cat >report && sync' <report
-run acpctl system snapshot web first
+run acpctl snapshot create web first
 
 step "Migrate the server while an SSH session is open"
 mkfifo keyboard

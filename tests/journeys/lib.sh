@@ -170,7 +170,7 @@ keep_logs() {
         limit_s=30 run acpctl $query
     done
     for system in $(limit_s=30 acpctl system list | awk 'NR > 1 { print $1 }'); do
-        limit_s=30 acpctl system log "$system" >"system-$system.log" 2>&1
+        limit_s=30 acpctl logs "$system" >"system-$system.log" 2>&1
     done
     cp -r --parents ./*.log lab/n*/log "$logs"
     echo "The logs are in $logs"

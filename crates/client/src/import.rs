@@ -30,6 +30,7 @@ pub async fn send_disks(
         let file = Arc::new(files.next().ok_or_else(|| Failure::internal("a disk was not converted"))?);
         let total = file.metadata().map_err(|error| Failure::internal(format!("{step}: {error}")))?.len();
         let request = WriteVolumeRequest {
+            has_files: false,
             firmware: Vec::new(),
             pool: plan.pool.clone(),
             volume: disk.volume.clone(),

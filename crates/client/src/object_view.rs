@@ -55,7 +55,7 @@ pub fn view(object: &Object) -> Value {
         "reporter": status.or(newest).map(|slot| slot.reporter.clone()),
         "age_ms": age_ms,
     });
-    if matches!(object.kind, Kind::System | Kind::Node) {
+    if matches!(object.kind, Kind::System | Kind::Node) || !object.runtime.is_empty() {
         view["runtime"] = json!(object.runtime);
     }
     if object.kind.is_per_node() {

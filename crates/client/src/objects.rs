@@ -110,19 +110,30 @@ impl<'a> Objects<'a> {
     /// Creates a declared object. The reply contains the values that the cluster has chosen, like addresses. A system
     /// without a node in its spec gets the node that is selected for this connection. If none is selected, the cluster
     /// chooses one.
-    pub async fn create(self, kind: Kind, name: Name, mut spec: Value) -> Result<WriteReply, Failure> {
+    pub async fn create(self, kind: Kind, name: Name, spec: Value) -> Result<WriteReply, Failure> {
+        self.create_new(kind, name, spec, false).await
+    }
+
+    /// Does the same. With `defaults`, a system gets a network and a size that suits its image, and a network gets a subnet.
+    pub async fn create_new(
+        self,
+        kind: Kind,
+        name: Name,
+        mut spec: Value,
+        defaults: bool,
+    ) -> Result<WriteReply, Failure> {
         if kind == Kind::System
             && spec["node"].is_null()
             && let Some(node) = self.connection.node()
         {
             spec["node"] = node.as_str().into();
         }
-        self.order::<Create>(CreateRequest { kind, name, uid: None, spec }).await
+        self.order::<Create>(CreateRequest { defaults, ..CreateRequest::new(kind, name, None, spec) }).await
     }
 
     /// Creates a declared object with an ID that the caller has generated, so that it can record the ID first.
     pub async fn create_as(self, kind: Kind, name: Name, uid: Uid, spec: Value) -> Result<WriteReply, Failure> {
-        self.order::<Create>(CreateRequest { kind, name, uid: Some(uid), spec }).await
+        self.order::<Create>(CreateRequest::new(kind, name, Some(uid), spec)).await
     }
 
     /// Deletes a declared object to which no other object refers. Returns the index of the log entry.

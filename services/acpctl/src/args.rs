@@ -5,11 +5,13 @@ mod aliases;
 mod apply;
 mod backup;
 mod cluster;
+pub(crate) mod daily;
 mod declared;
 mod domain;
 mod duration;
 mod event;
 mod health;
+pub(crate) mod help;
 mod hub;
 mod import;
 mod limits;
@@ -40,6 +42,10 @@ pub use self::{
         TestArgs,
     },
     cluster::ClusterVerb,
+    daily::{
+        ExportArgs, ProtectArgs, SnapshotCreateArgs, SnapshotName, SnapshotRestoreArgs, SnapshotVerb, SshArgs,
+        StopArgs, TrashVerb, UndeleteArgs,
+    },
     domain::{DomainVerb, TopArgs},
     duration::Span,
     event::{EventVerb, StartArg},
@@ -54,9 +60,13 @@ pub use self::{
     storage::{DiskFormatArg, ImageVerb, SystemAtSnapshot, VolumeName, VolumeVerb},
     system::{SystemVerb, UpdateArgs},
     upgrade::{UpgradeArgs, UpgradeVerb},
-    verbs::{KindCommand, Verb},
+    verbs::{KindCommand, RunCommand, Verb},
 };
-pub(crate) use self::{aliases::instead_of, method::has_ids, short::lines as key_lines};
+pub(crate) use self::{
+    aliases::{instead_of, is_destructive},
+    method::has_ids,
+    short::{FIRST, lines as key_lines, quoted},
+};
 
 /// Manage virtual machines, containers, networks and storage on ACP nodes
 #[derive(Clone, Debug, Parser)]
@@ -78,6 +88,9 @@ impl Cli {
             Some(command) => Command::Kind(command),
             None => match method::read(matches)? {
                 Some(calls) => Command::Method(calls),
+                None if matches.subcommand_name().is_some_and(daily::is_daily) => {
+                    Command::System(SystemVerb::from_arg_matches(matches)?)
+                }
                 None => Command::from_arg_matches_mut(&mut matches.clone())?,
             },
         };
@@ -91,7 +104,9 @@ type Selection<'a> = &'a dyn Fn(&str) -> bool;
 /// Returns a parser without aliases that may lack the commands that are not selected. If it accepts a command line,
 /// then [`command`], which takes much longer to build, gives the same result.
 pub(crate) fn only(is_selected: Selection<'_>) -> clap::Command {
-    plan::add(method::add(verbs::add(Cli::command(), is_selected), is_selected))
+    let has_daily = daily::DAILY.into_iter().any(is_selected);
+    let with_system = |word: &str| is_selected(word) || (has_daily && word == "system");
+    daily::mount(plan::add(method::add(verbs::add(Cli::command(), &with_system), &with_system)), is_selected)
 }
 
 /// Returns the default directory of the sockets. The environment variable is read here, because clap would print its
@@ -240,6 +255,18 @@ pub enum Command {
     /// Manage virtual machines and containers
     #[command(subcommand)]
     System(SystemVerb),
+    /// Save the state of systems, and return to it
+    #[command(subcommand)]
+    Snapshot(SnapshotVerb),
+    /// Prevent the deletion of systems, volumes and other objects
+    Protect(ProtectArgs),
+    /// Allow their deletion again
+    Unprotect(ProtectArgs),
+    /// Take a system or a volume out of the recycle bin
+    Undelete(UndeleteArgs),
+    /// Manage the recycle bin
+    #[command(subcommand)]
+    Trash(TrashVerb),
     /// Manage pipelines: programs and webhooks that send or receive messages
     #[command(subcommand)]
     Pipeline(PipelineVerb),

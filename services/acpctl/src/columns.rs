@@ -120,7 +120,7 @@ const LISTS: [(&str, Columns); 11] = [
         "backup restore",
         &[("DISK", "/disk"), ("ACTION", "/action"), ("FETCHED", "/fetched_bytes"), ("REASON", "/reason")],
     ),
-    ("image catalogue", &[("NAME", "/name"), ("DESCRIPTION", "/description")]),
+    ("image search", &[("NAME", "/name"), ("DESCRIPTION", "/description")]),
     (
         "key list",
         &[

@@ -2,6 +2,7 @@
 
 mod alarm;
 mod apply;
+mod archive;
 mod backup;
 mod cluster;
 mod container;
@@ -9,6 +10,7 @@ mod declare;
 mod doctor;
 mod domain;
 mod event;
+mod guest;
 mod guest_login;
 mod ha;
 mod health;
@@ -27,13 +29,16 @@ mod per_node;
 mod pipeline;
 mod procedure;
 mod replica;
+mod run;
 mod service;
 mod short_id;
 mod snapshot;
 mod source;
 mod status;
+mod summary;
 mod system;
 mod top;
+mod trash;
 mod upgrade;
 mod user;
 mod volume;
@@ -105,16 +110,20 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Method(calls) => method::run(session, calls).await,
         Command::Why(systems) => in_turn(session, Kind::System, &systems.names, why::run).await,
         Command::WhatIf { change } => why::what_if(session, change.join(" ")).await,
-        Command::Completion { shell } => complete(session, shell),
+        Command::Snapshot(verb) => snapshot::run(session, verb).await,
+        Command::Protect(args) => {
+            trash::protect::<acp_wire_api::cluster::Protect>(session, args, "is protected against deletion").await
+        }
+        Command::Unprotect(args) => {
+            trash::protect::<acp_wire_api::cluster::Unprotect>(session, args, "can be deleted again").await
+        }
+        Command::Undelete(args) => trash::undelete(session, args).await,
+        Command::Trash(verb) => trash::run(session, verb).await,
+        Command::Completion { shell } => {
+            session.out.writer().bytes(&crate::completion::script(&shell.to_string())?).map(|()| crate::DONE)
+        }
         Command::Manual { directory } => manual(&directory),
     }
-}
-
-fn complete(session: &mut Session, shell: clap_complete::Shell) -> Result<u8, Failure> {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut args::command(), "acpctl", &mut script);
-    session.out.writer().bytes(&script)?;
-    Ok(crate::DONE)
 }
 
 fn manual(directory: &Path) -> Result<u8, Failure> {

@@ -93,9 +93,32 @@ impl Contexts {
     }
 }
 
-fn path() -> Option<PathBuf> {
+/// Returns the directory with the contexts, the SSH key and the known hosts of this user.
+pub(crate) fn directory() -> Option<PathBuf> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    Some(variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?.join("acp/contexts.toml"))
+    Some(variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?.join("acp"))
+}
+
+fn path() -> Option<PathBuf> {
+    Some(directory()?.join("contexts.toml"))
+}
+
+/// Returns the options that select the same cluster, also after the current context has changed.
+pub(crate) fn options(global: &Global) -> Result<Vec<String>, Failure> {
+    let absolute =
+        |path: &Path| std::path::absolute(path).unwrap_or_else(|_error| path.to_owned()).display().to_string();
+    let is_usual = global.run_dir == Path::new(RUN_DIR);
+    let context = match &global.context {
+        None if env::var_os("ACP_URL").is_some_and(|url| !url.is_empty()) => None,
+        None if is_usual => Some(Contexts::read()?.current.unwrap_or_else(|| LOCAL.to_owned())),
+        given => given.clone(),
+    };
+    let all = [
+        ("--context", context),
+        ("--run-dir", (!is_usual).then(|| absolute(&global.run_dir))),
+        ("--key-file", global.key_file.as_deref().map(absolute)),
+    ];
+    Ok(all.into_iter().filter_map(|(option, value)| Some([option.to_owned(), value?])).flatten().collect())
 }
 
 /// Returns the cluster that the options select, or `None` for the sockets of this node. In order: `--context`,

@@ -28,10 +28,21 @@ pub(crate) fn usage(mut error: clap::Error, is_json: bool) -> ExitCode {
     }
     // Remove clap's suggestion: where names may follow, clap regards every unknown option as a name.
     error.remove(ContextKind::Suggested);
-    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
-        && error.get(ContextKind::SuggestedSubcommand).is_none()
-        && let Some(instead) = instead_of(word)
-    {
+    let mut guesses = match error.remove(ContextKind::SuggestedSubcommand) {
+        Some(ContextValue::Strings(guesses)) => guesses,
+        Some(ContextValue::String(guess)) => vec![guess],
+        _ => Vec::new(),
+    };
+    guesses.retain(|guess| !crate::args::is_destructive(guess));
+    // A command of exactly this name in another group is a better guess than a similar word, but only at the top level.
+    let is_top =
+        error.get(ContextKind::Usage).is_some_and(|usage| usage.to_string().contains("acpctl [OPTIONS] <COMMAND>"));
+    let instead =
+        error.get(ContextKind::InvalidSubcommand).filter(|_| is_top).and_then(|word| instead_of(&word.to_string()));
+    if instead.is_none() && !guesses.is_empty() {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(guesses));
+    }
+    if let Some(instead) = instead {
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![format!("use {instead}").into()]));
     }
     say(&error.to_string());

@@ -4,6 +4,7 @@ mod absence;
 pub mod args;
 mod columns;
 mod commands;
+mod completion;
 mod confirm;
 mod console;
 mod contexts;
@@ -38,9 +39,14 @@ const DONE: u8 = 0;
 
 /// Runs the program.
 pub fn main() -> ExitCode {
+    if completion::answer() {
+        return ExitCode::SUCCESS;
+    }
     let cli = match read() {
         Ok(cli) => cli,
-        Err(error) => return error::usage(error, error::wants_json(std::env::args_os())),
+        Err(error) => {
+            return help(&error).unwrap_or_else(|| error::usage(error, error::wants_json(std::env::args_os())));
+        }
     };
     let is_json = cli.global.output == Format::Json;
     match start(cli) {
@@ -60,6 +66,34 @@ fn read() -> Result<Cli, clap::Error> {
     let width = terminal::size().map_or(HELP_WIDTH_MAX, |(_lines, columns)| usize::from(columns).min(HELP_WIDTH_MAX));
     let mut matches = args::command().term_width(width).try_get_matches()?;
     Cli::read(&mut matches)
+}
+
+/// Prints the help screens that are not clap's, if the command line asks for one.
+fn help(error: &clap::Error) -> Option<ExitCode> {
+    use args::help;
+    use clap::error::ErrorKind;
+    let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    let is_bare = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
+    if !is_bare && error.kind() != ErrorKind::DisplayHelp && words.first().is_none_or(|word| word != "help") {
+        return None;
+    }
+    let root = args::command();
+    let (command, path) = help::find(&root, &words);
+    let text = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["help", "all"] => help::all(&root),
+        ["help", "markdown"] => help::markdown(&root),
+        _ if !is_bare && error.kind() != ErrorKind::DisplayHelp => return None,
+        ref words if is_bare || path.is_empty() || words.contains(&"-h") => help::short(command, &path),
+        _ => format!("{}\nExamples:\n  {}\n", error.render(), help::examples(command, &path).join("\n  ")),
+    };
+    if is_bare {
+        error::say(&text);
+        return Some(ExitCode::from(acp_base::Code::InvalidArgument.exit_status()));
+    }
+    Some(match Writer::stdout().text(&text) {
+        Err(failure) if !Writer::is_closed_early(&failure) => error::report(&failure, false),
+        Ok(()) | Err(_) => ExitCode::SUCCESS,
+    })
 }
 
 fn start(cli: Cli) -> Result<u8, Failure> {

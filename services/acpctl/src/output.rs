@@ -7,7 +7,7 @@ mod cell;
 mod sections;
 mod table;
 mod writer;
-mod yaml;
+pub(crate) mod yaml;
 
 use std::io::IsTerminal;
 

@@ -33,6 +33,7 @@ pub(crate) struct Session {
     is_agreed: bool,
     is_plan: bool,
     timeout: Option<Duration>,
+    options: Vec<String>,
     pub(crate) out: Output,
 }
 
@@ -61,6 +62,7 @@ impl Session {
             is_agreed: global.yes || global.is_plan,
             is_plan: global.is_plan,
             timeout,
+            options: contexts::options(global)?,
             out,
         };
         if let Some(node) = &global.node {
@@ -143,6 +145,16 @@ impl Session {
     /// Returns the address of the node through which a program outside the cluster calls.
     pub(crate) fn server(&self) -> Option<String> {
         self.servers.as_ref()?.address()
+    }
+
+    /// Returns whether the operator has agreed in advance.
+    pub(crate) const fn is_agreed(&self) -> bool {
+        self.is_agreed
+    }
+
+    /// Returns the options with which another run of this program reaches the same cluster.
+    pub(crate) fn options(&self) -> &[String] {
+        &self.options
     }
 
     /// Returns whether the command ends with the plan of its first change.

@@ -221,7 +221,7 @@ async fn create_user(app: &App, provider: &Name, claims: &Claims) -> Result<User
         login: Some(claims.subject.clone()),
         ..UserSpec::default()
     };
-    let request = CreateRequest { kind: Kind::User, name, uid: None, spec: json!(spec) };
+    let request = CreateRequest::new(Kind::User, name, None, json!(spec));
     app.user(app.context.client.own("cluster").call::<Create>(request).await?.uid).await
 }
 

@@ -145,7 +145,7 @@ async fn declare(
     spec[NOTES] = object.spec[NOTES].clone();
     point("backup.restore.declare")?;
     job.step("declaring the system", None);
-    let request = CreateRequest { kind: Kind::System, name: new.name.clone(), uid: Some(new.uid), spec };
+    let request = CreateRequest::new(Kind::System, new.name.clone(), Some(new.uid), spec);
     api.service("cluster").by(&order.by).call::<Create>(request).await.map(|reply| reply.index)
 }
 
@@ -188,11 +188,18 @@ pub(crate) async fn place(api: &Api, system: &Name, name: &Name, disk: &mut Disk
     let pool = disk.pool.clone().ok_or_else(|| Failure::internal(format!("disk {name} has no pool")))?;
     let missing = || Failure::precondition(format!("disk {name} was in pool {pool}, which is not on this node"));
     let found = api.find(Kind::Pool, pool.as_str()).await?.ok_or_else(missing)?;
-    let volume = match &disk.volume {
+    let usual: Name = match &disk.volume {
         Some(volume) => volume.clone(),
         None => format!("{system}-{name}").parse().map_err(|error| invalid(&error))?,
     };
-    if api.find(Kind::Volume, &format!("{pool}/{volume}")).await?.is_some() {
+    let (mut volume, mut number) = (usual.clone(), 1);
+    while let Some(existing) = api.find(Kind::Volume, &format!("{pool}/{volume}")).await? {
+        // A deleted system keeps the names of its volumes while it is in the recycle bin.
+        if existing.status().is_some_and(|status| status.data["is_deleted"] == true) {
+            number += 1;
+            volume = format!("{usual}-{number}").parse().map_err(|error| invalid(&error))?;
+            continue;
+        }
         let text = format!("volume {pool}/{volume} exists already, and is not overwritten");
         return Err(Failure::new(Code::AlreadyExists, text));
     }

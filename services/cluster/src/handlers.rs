@@ -2,8 +2,10 @@
 
 mod balance;
 mod conditions;
+mod defaults;
 mod domain;
 mod failover;
+mod fields;
 mod follow;
 mod history;
 mod host;
@@ -25,10 +27,12 @@ mod shares;
 mod status;
 mod switch;
 mod takeover;
+mod trash;
 mod upgrade;
 mod watch;
 mod writers;
 
+use acp_wire_model::deletion::DeletionChange;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
@@ -124,6 +128,15 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::Plan, _>(plan::plan);
     routes.planned::<api::Rename, _>(objects::rename);
     routes.planned::<api::Delete, _>(objects::delete);
+    routes.planned::<api::Protect, _>(|app, call| trash::protect(app, call, DeletionChange::Protect));
+    routes.planned::<api::Unprotect, _>(|app, call| trash::protect(app, call, DeletionChange::Unprotect));
+    routes.planned::<api::Trash, _>(trash::trash);
+    routes.once::<api::ForgetVolume, _>(trash::forget_volume);
+    routes.once::<api::ListTrash, _>(trash::list);
+    routes.planned::<api::Undelete, _>(trash::undelete);
+    routes.planned::<api::PurgeTrash, _>(trash::purge);
+    routes.once::<api::GetRetention, _>(trash::get_retention);
+    routes.planned::<api::SetRetention, _>(trash::set_retention);
     routes.once::<api::Note, _>(objects::note);
     routes.once::<api::AssignSystem, _>(objects::assign_system);
     routes.planned::<api::RequestPower, _>(runtime::request_power);

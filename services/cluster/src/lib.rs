@@ -23,6 +23,7 @@ mod peers;
 mod persist;
 mod placing;
 mod proposer;
+mod purger;
 mod replica;
 mod service;
 mod source;
@@ -217,6 +218,7 @@ fn start(
     let maintainer = Maintainer::new(context.client.clone(), specs, placer.clone(), packages, peers.clone());
     let upgrader = Upgrader { node: maintainer.clone() };
     tasks.spawn("windows", WindowRunner::new(upgrader.clone()).run(drain.clone()));
+    tasks.spawn("recycle bin", purger::run(upgrader.clone(), drain.clone()));
     tasks.spawn("upgrades", upgrader.run(drain.clone()));
     tasks.spawn("maintenance", maintainer.clone().run(drain.clone()));
     let app = App {

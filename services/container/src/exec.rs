@@ -39,7 +39,7 @@ pub(crate) const CHUNK_BYTES: usize = 8192;
 const NOT_STARTED: u8 = 127;
 
 /// Reason why no program can be run.
-const NOT_UP: &str = "the container's main program is not running; to see its output: acpctl system log NAME; to start \
+const NOT_UP: &str = "the container's main program is not running; to see its output: acpctl logs NAME; to start \
      the container without it: acpctl system start NAME --hold";
 
 /// A container whose program runs.

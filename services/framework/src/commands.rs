@@ -6,7 +6,7 @@ use acp_base::{Code, Failure, sentence};
 use acp_core_supervisor::{Input, Machine, UnitHistory};
 use acp_io_daemon::Caller;
 use acp_io_linux::cgroup::Limits;
-use acp_wire_api::framework::{CpuLimits, RaiseMemoryLimitRequest, SpawnUnitRequest};
+use acp_wire_api::framework::{CpuLimits, SetMemoryLimitRequest, SpawnUnitRequest};
 use acp_wire_model::unit::UnitState;
 use rustix::process::Signal;
 
@@ -52,7 +52,7 @@ pub(crate) enum Command {
     /// Change processor limits. Answered immediately.
     LimitCpu(Vec<CpuLimits>, Caller, ReplySender),
     /// Raise the memory limit. Answered immediately.
-    RaiseMemoryLimit(RaiseMemoryLimitRequest, Caller, ReplySender),
+    SetMemoryLimit(SetMemoryLimitRequest, Caller, ReplySender),
 }
 
 impl Service {
@@ -68,8 +68,8 @@ impl Service {
                 let result = self.signal(&name, signal, &caller);
                 reply(answer, result.map(|()| None));
             }
-            Command::RaiseMemoryLimit(request, caller, answer) => {
-                reply(answer, self.raise_memory_limit(&request, &caller).map(|()| None));
+            Command::SetMemoryLimit(request, caller, answer) => {
+                reply(answer, self.set_memory_limit(&request, &caller).map(|()| None));
             }
             Command::LimitCpu(units, caller, answer) => {
                 // One failure must not keep the other units from their limits.
@@ -227,14 +227,19 @@ impl Service {
         unit.group.limit_cpu(&limits).map_err(failed)
     }
 
-    fn raise_memory_limit(&mut self, asked: &RaiseMemoryLimitRequest, caller: &Caller) -> Result<(), Failure> {
+    fn set_memory_limit(&mut self, asked: &SetMemoryLimitRequest, caller: &Caller) -> Result<(), Failure> {
         let name = asked.name.parse()?;
         let unit = self.units.get_mut(&name).ok_or_else(|| unknown(&name))?;
         may(caller, &unit.template, &name)?;
+        let used = unit.group.usage().memory_bytes;
+        // The kernel would kill its processes.
+        if !asked.is_minimum && asked.memory_bytes < used {
+            return Err(Failure::precondition(format!("it uses {}", acp_base::ByteSize(used))));
+        }
         let limit = &mut unit.parameters.limits.memory_bytes;
-        *limit = limit.map(|bytes| bytes.max(asked.memory_bytes));
+        *limit = limit.map(|bytes| if asked.is_minimum { bytes.max(asked.memory_bytes) } else { asked.memory_bytes });
         let failed =
-            |reason: String| Failure::unavailable(format!("cannot raise the memory limit of {name}: {reason}"));
+            |reason: String| Failure::unavailable(format!("cannot change the memory limit of {name}: {reason}"));
         // The record comes first, because the next framework process applies the limit in it.
         self.record(&name).map_err(|error| failed(error.to_string()))?;
         let unit = self.units.get(&name).ok_or_else(|| unknown(&name))?;

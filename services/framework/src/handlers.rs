@@ -9,8 +9,8 @@ use acp_wire_api::{
     Empty,
     framework::{
         BeginInstall, BootId, DelayShutdown, EraseUnit, FetchPackages, GetBootId, GetHost, GetInstall, GetUnit,
-        ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, PowerOffHost, RaiseMemoryLimit, ReadLog,
-        ReadLogReply, RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, SetCpuLimits, SignalUnit,
+        ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, PowerOffHost, ReadLog, ReadLogReply, RebootHost,
+        RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, SetCpuLimits, SetMemoryLimit, SignalUnit,
         SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits, WatchUnitsReply,
     },
 };
@@ -57,8 +57,8 @@ pub(crate) fn router(handle: &Handle) -> Router {
     routes.once::<EraseUnit, _>(|own, call| own.erase(call));
     routes.once::<SignalUnit, _>(|own, call| own.signal(call));
     routes.once::<SetCpuLimits, _>(|own, call| own.set_cpu_limits(call));
-    routes.once::<RaiseMemoryLimit, _>(|own, call| async move {
-        own.ask(|answer| Command::RaiseMemoryLimit(call.request, call.caller, answer)).await.map(|_none| Empty {})
+    routes.once::<SetMemoryLimit, _>(|own, call| async move {
+        own.ask(|answer| Command::SetMemoryLimit(call.request, call.caller, answer)).await.map(|_none| Empty {})
     });
     routes.once::<DelayShutdown, _>(|own, _call| {
         crate::shutdown_grace::delay(&own);

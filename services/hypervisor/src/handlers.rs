@@ -281,7 +281,7 @@ impl Handlers {
         if has_guest && !is_restart {
             return Err(Failure::precondition(match hold {
                 true => {
-                    format!("cannot put system {name} on hold: it is running; first: acpctl system shutdown {name}")
+                    format!("cannot put system {name} on hold: it is running; first: acpctl system stop {name}")
                 }
                 false => {
                     format!("system {name} is running on hold; to start its program: acpctl system restart {name}")

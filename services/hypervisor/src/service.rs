@@ -18,9 +18,11 @@ mod priority;
 mod publish;
 mod records;
 mod requests;
+mod resize;
 mod snapshots;
 mod start_order;
 mod stop_order;
+mod trash;
 mod units;
 mod work;
 
@@ -111,6 +113,8 @@ pub(crate) enum Message {
     Accelerator,
     /// Result of hot-plugging the changes of this version of the spec.
     Plugged { uid: Uid, run: Option<Uid>, version: u64, result: Result<HotplugResult, Failure> },
+    /// Result of changing the limits of a container.
+    Resized { uid: Uid, resized: resize::Resized },
     /// Request to take a snapshot, to revert to one, or to merge layers, from a user (`is_wanted`) or a schedule.
     ChangeLayers { name: Name, deed: LayerOperation, is_wanted: bool, reply: snapshots::SnapshotReply },
     /// An operation has ended.
@@ -290,6 +294,7 @@ impl Owner {
                 self.publish_node();
             }
             Message::Plugged { uid, run, version, result } => self.plugged(uid, run, version, result),
+            Message::Resized { uid, resized } => self.resized(uid, resized),
             Message::ChangeLayers { name, deed, is_wanted, reply } => {
                 self.call(&name, PendingCall::Layers { deed, is_wanted, reply });
             }

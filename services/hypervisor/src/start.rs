@@ -105,8 +105,12 @@ fn was_here(context: &Context, boot: &str) -> io::Result<bool> {
 /// Sets the power intent of systems with autostart, after the host has booted. On a drained node they stay off.
 async fn autostart(context: &Context, store: &Store, records: &mut [Record]) -> Result<(), Fatal> {
     // For floating systems, the log contains the power intent.
-    let is_due =
-        |record: &&mut Record| record.spec.autostart && !record.spec.floating && record.power == PowerIntent::Off;
+    let is_due = |record: &&mut Record| {
+        record.spec.autostart
+            && record.runtime.deleted.is_none()
+            && !record.spec.floating
+            && record.power == PowerIntent::Off
+    };
     let due: Vec<&mut Record> = records.iter_mut().filter(is_due).collect();
     if due.is_empty() || is_drained(context).await {
         return Ok(());

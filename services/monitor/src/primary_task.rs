@@ -330,7 +330,7 @@ impl PrimaryTask {
             }
             None => {
                 let name = PRIMARY.parse().map_err(|_no_name| Failure::internal("the primary has no name"))?;
-                let request = CreateRequest { kind: Kind::Primary, name, uid: None, spec };
+                let request = CreateRequest::new(Kind::Primary, name, None, spec);
                 cluster.call::<Create>(request).await.map(drop)
             }
         };
@@ -348,7 +348,7 @@ impl PrimaryTask {
             Order::Create(name, spec) => {
                 let (alarm, text) = (name.clone(), spec.text.clone());
                 let spec = serde_json::to_value(spec).map_err(|error| Failure::internal(error.to_string()))?;
-                let ordered = cluster.call::<Create>(CreateRequest { kind, name, uid: None, spec }).await;
+                let ordered = cluster.call::<Create>(CreateRequest::new(kind, name, None, spec)).await;
                 ordered.map(|_written| tracing::info!(%alarm, text, "an alarm has started"))
             }
             Order::Change(uid, version, patch) => {

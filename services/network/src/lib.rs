@@ -21,6 +21,7 @@ mod service;
 mod snapshot;
 mod switch;
 mod taps;
+mod tunnel;
 mod uplinks;
 
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
@@ -90,6 +91,9 @@ impl Daemon for Network {
         let (snapshot, snapshot_seen) = watch::channel(None);
         let mut router = Router::new();
         handlers::routes(&mut router, handlers::Handlers::new(commands, snapshot_seen));
+        router
+            .with(&tunnel::Tunnels::new(&context))
+            .upgrade::<acp_wire_api::network::OpenTunnel, _, _, _>(|own, call| own.open(call.request));
         let _server = context.serve(router)?;
         context.ready();
 

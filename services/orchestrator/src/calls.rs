@@ -181,7 +181,7 @@ impl StepCalls<'_> {
 
     /// Deletes a system with its disks.
     pub(crate) async fn delete_system(&self, system: &System, force: bool) -> Result<(), Failure> {
-        let request = DeleteSystemRequest { name: to_name(&system.object.uid.to_string())?, force };
+        let request = DeleteSystemRequest { purge: true, name: to_name(&system.object.uid.to_string())?, force };
         optional(self.act::<DeleteSystem>(system, request).await).map(drop)
     }
 }

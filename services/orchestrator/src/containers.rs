@@ -132,11 +132,8 @@ impl StepCalls<'_> {
 
 fn does_not_work(System { name, .. }: &System, reason: &str) -> Failure {
     let slow = if reason.contains(UNHEALTHY) { "; if it is only slow, raise --check-grace (start_period)" } else { "" };
-    let log = if reason.contains("acpctl ") {
-        String::new()
-    } else {
-        format!("; to see its output: acpctl system log {name}")
-    };
+    let log =
+        if reason.contains("acpctl ") { String::new() } else { format!("; to see its output: acpctl logs {name}") };
     Failure::precondition(format!("{name} does not work: {reason}{slow}{log}"))
 }
 

@@ -43,6 +43,10 @@ pub(crate) fn router(service: &Service) -> Router {
         let (own, is_plan) = (service.clone(), call.context.is_plan);
         prepare_job(service, call, move |acp, request| import::prepare_converted(acp, own, request, is_plan))
     });
+    routes.planned::<acp_wire_api::orchestrator::ImportArchive, _>(|service, call| {
+        let node = service.uploads.context.node();
+        prepare_job(service, call, move |acp, request| import::archive::prepare(acp, node, request))
+    });
     routes.upgrade::<UploadImportPart, _, _, _>(|service, call| ready(uploads::receive(service.uploads, call.request)));
     routes.once::<DiscardUpload, _>(|service, call| ready(uploads::remove(&service.uploads, &call.request.upload)));
     routes.once::<Cancel, _>(cancel);

@@ -1,5 +1,6 @@
 //! All steps, as the files of jobs store them.
 
+use crate::procedures::import::NewVolumes;
 use std::fmt;
 
 use acp_base::{Failure, Name};
@@ -25,6 +26,7 @@ use crate::{
 /// A step with its parameters.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "a job has few steps")]
 pub(crate) enum Step {
     FetchImage(Fetch),
     CreateSystem(NewSystem),
@@ -45,7 +47,8 @@ pub(crate) enum Step {
     DeleteCopy(BackupTest),
     Migrate(Migration),
     ConvertDisks(Import, ImportMachineRequest),
-    ReceiveDisks(Import),
+    ReceiveDisks(NewVolumes),
+    Protect(acp_base::Uid),
     DeleteUpload(Name),
 }
 
@@ -69,6 +72,7 @@ impl fmt::Display for Step {
             Self::ConvertDisks(..) => "convert disks",
             Self::ReceiveDisks(_) => "receive disks",
             Self::DeleteUpload(_) => "delete upload",
+            Self::Protect(_) => "protect",
             Self::Migrate(migration) => return write!(f, "migrate {} to {}", migration.name, migration.to),
         })
     }
@@ -97,7 +101,8 @@ impl Step {
             Self::DeleteCopy(test) => test.delete_copy(calls).await,
             Self::Migrate(migration) => migration.run(calls).await,
             Self::ConvertDisks(import, request) => import.convert(calls, request).await,
-            Self::ReceiveDisks(import) => import.receive(calls).await,
+            Self::ReceiveDisks(volumes) => volumes.receive(calls).await,
+            Self::Protect(system) => crate::procedures::launch::protect(calls, *system).await,
             Self::DeleteUpload(upload) => uploads::remove(calls.uploads, upload).map(drop),
         }
         .map(|()| Flow::Continue)
@@ -109,7 +114,8 @@ impl Step {
             Self::FetchImage(_) => return Fetch::cancel(calls).await.map(|()| false),
             Self::Migrate(migration) => return migration.cancel(calls).await.map(|()| false),
             Self::CreateSystem(new) if !new.is_kept => return new.delete(calls).await,
-            Self::ConvertDisks(import, _) | Self::ReceiveDisks(import) => return import.undo(calls).await,
+            Self::ConvertDisks(import, _) => return import.volumes().undo(calls).await,
+            Self::ReceiveDisks(volumes) => return volumes.undo(calls).await,
             Self::TakeSnapshot(snapshot) => snapshot.delete(calls).await,
             Self::CreateImage(image) => image.delete(calls).await,
             Self::ReplaceDisk(rebuild) => rebuild.undo(calls).await,
@@ -127,6 +133,7 @@ impl Step {
             | Self::StartStack(_)
             | Self::WaitForGuest(_)
             | Self::DeleteUpload(_)
+            | Self::Protect(_)
             | Self::DeleteCopy(_) => return Ok(false),
         }
         .map(|()| true)

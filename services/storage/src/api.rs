@@ -37,6 +37,8 @@ pub(crate) struct Api {
     pub(crate) records: Records,
     pub(crate) served: TransferLimits,
     pub(crate) uploads: Uploads,
+    /// Held while a volume is purged.
+    pub(crate) purging: std::sync::Arc<tokio::sync::Mutex<()>>,
     client: Client,
     view: watch::Receiver<View>,
 }
@@ -57,6 +59,7 @@ impl Api {
             records,
             served: TransferLimits::default(),
             uploads: Uploads::default(),
+            purging: std::sync::Arc::default(),
             client,
             view,
         }
@@ -70,6 +73,11 @@ impl Api {
     /// Reads something from the current view.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&View) -> T) -> T {
         look(&self.view.borrow())
+    }
+
+    /// Returns a receiver of the changes of the view.
+    pub(crate) fn watch(&self) -> watch::Receiver<View> {
+        self.view.clone()
     }
 
     /// Returns a copy of the current view.
@@ -178,7 +186,14 @@ impl Api {
         {
             view.monitor.suspect();
         }
-        answer.map_err(|failure| failure.context(format!("pool {}", self.pool_name(pool))))
+        answer.map_err(|mut failure| {
+            if failure.code == Code::ResourceExhausted {
+                failure.message += &crate::trash::space_hint(
+                    self.look(|view| view.pools.get(pool).map_or(0, |pool| pool.deleted.bytes)),
+                );
+            }
+            failure.context(format!("pool {}", self.pool_name(pool)))
+        })
     }
 
     /// Waits for a worker's answer and handles it like [`check_reply`](Self::check_reply).

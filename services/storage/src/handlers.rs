@@ -16,6 +16,9 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.planned::<wire::CopyVolume, _>(|own, call| volumes::copy(own.for_call(&call.context), call));
     routes.upgrade::<wire::WriteVolume, _, _, _>(|own, call| sending::taken(own.for_call(&call.context), call));
     routes.upgrade::<wire::ReadVolume, _, _, _>(|own, call| sending::volume(own.for_call(&call.context), call));
+    routes
+        .upgrade::<wire::ExportVolume, _, _, _>(|own, call| sending::export_volume(own.for_call(&call.context), call));
+    routes.upgrade::<wire::ExportImage, _, _, _>(|own, call| sending::export_image(own.for_call(&call.context), call));
     routes.stream::<wire::CopyLayers, _>(|own, call, sink| {
         volumes::copy_layers(own.for_call(&call.context), call.request, sink)
     });

@@ -235,6 +235,11 @@ fn copy_of(
 /// nodes notice that and remove their files. A record ensures that the file is removed even if this daemon stops in between.
 pub(crate) async fn delete(api: Api, call: Call<DeleteImage>) -> Result<PreparedCall<Empty>, Failure> {
     let Image { uid, name, spec } = api.image(&call.request.name).await?;
+    // The log knows best which systems need the image, also those in the recycle bin.
+    let plan = api.cluster().plan::<Delete>(DeleteRequest { kind: Kind::Image, uid }).await;
+    if let Some(failure) = plan.as_ref().err().filter(|failure| failure.code == Code::FailedPrecondition) {
+        return Err(failure.clone());
+    }
     let mut sees_all = false;
     if api.look(|view| view.pools.get(&spec.pool).is_some()) {
         let pool = api.fresh_pool(&spec.pool).await?;
@@ -251,8 +256,7 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteImage>) -> Result<Prepared
         sleep(REPORTS_PAUSE).await;
     };
     check_unused(&name, &[own, others].concat())?;
-    let request = DeleteRequest { kind: Kind::Image, uid };
-    let plan = if call.context.is_plan { api.cluster().plan::<Delete>(request).await? } else { Plan::default() };
+    let plan = if call.context.is_plan { plan? } else { Plan::default() };
     Ok(PreparedCall::new(plan, remove(api, Image { uid, name, spec })))
 }
 

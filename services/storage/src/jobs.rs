@@ -59,6 +59,7 @@ pub(crate) fn start(api: &Api, interrupted: Vec<InterruptedJob>) {
     }
     api.context.spawn("planned removals", finish_removals(api.clone()));
     api.context.spawn("missing images", fetch::keep_copies(api.clone()));
+    api.context.spawn("purged volumes", crate::trash::run(api.clone()));
     api.context.spawn("unneeded images", orphans::remove(api.clone()));
 }
 

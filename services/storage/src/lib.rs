@@ -21,6 +21,7 @@ mod shares;
 mod slots;
 mod snapshots;
 pub mod thin_pool;
+mod trash;
 mod uploads;
 mod users;
 mod view;

@@ -47,6 +47,9 @@ const LVM_PATIENCE: Duration = Duration::from_secs(45);
 /// Interval of the checks whether the server of a pool on block storage has started.
 const START_POLL: Duration = Duration::from_millis(250);
 
+/// Data that guests can write between two regular scans.
+const WRITTEN_BETWEEN_SCANS: acp_base::ByteSize = acp_base::ByteSize::mib(16 * 1024);
+
 /// Requests scans from a monitor.
 #[derive(Clone, Debug)]
 pub(crate) struct PoolMonitorHandle(mpsc::Sender<oneshot::Sender<()>>);
@@ -142,7 +145,7 @@ impl PoolMonitor {
         loop {
             let looked = self.look(&mut is_spawned, helper.as_mut()).await;
             let interval = match &looked {
-                Ok(scan) if scan.stats.free_bytes == 0 || self.is_new(&mut first) => {
+                Ok(scan) if scan.stats.free_bytes == 0 || self.may_purge_soon(scan) || self.is_new(&mut first) => {
                     SHORT_INTERVAL.min(self.config.scan_interval())
                 }
                 Ok(_) => self.config.scan_interval(),
@@ -173,6 +176,12 @@ impl PoolMonitor {
                 waiting.push(request);
             }
         }
+    }
+
+    /// Returns whether guests could fill the pool before the next regular scan, while its recycle bin could make room.
+    fn may_purge_soon(&self, scan: &ScanReply) -> bool {
+        let has_trash = self.view.borrow().pools.get(&id(self.pool.uid)).is_some_and(|pool| pool.deleted.bytes > 0);
+        has_trash && scan.stats.free_bytes < WRITTEN_BETWEEN_SCANS.0
     }
 
     /// Returns whether the shared pool is so new that reports of the other nodes may still be missing.

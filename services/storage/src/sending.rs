@@ -1,5 +1,12 @@
 //! Transfers of images and volumes over upgraded connections.
 
+use acp_base::Name;
+use acp_wire_api::{
+    Access, Scope,
+    storage::{ExportImage, ExportReply, ExportVolume, ExportVolumeRequest, FirmwareContent, ReadFirmwareRequest},
+    worker::FileRef,
+};
+use acp_wire_model::snapshot::FrozenVolume;
 use std::{io, pin::Pin, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
@@ -103,12 +110,59 @@ pub(crate) async fn volume(
     Ok((reply, send))
 }
 
+/// Sends a disk of a snapshot, with the firmware state of that moment.
+pub(crate) async fn export_volume(
+    api: Api,
+    call: Call<ExportVolume>,
+) -> Result<(ExportReply, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
+    let ExportVolumeRequest { pool, volume, snapshot } = call.request;
+    let file = crate::snapshots::file(&api, &pool, &FrozenVolume { volume: volume.clone(), snapshot }).await?;
+    crate::volumes::check_restored(&api, &pool, &volume)?;
+    let label =
+        api.look(|view| view.pools.get(&pool)?.status.files().iter().find(|info| info.file == file)?.label.clone());
+    let restore_point = Some(label.ok_or_else(|| Failure::not_found("the snapshot was deleted"))?.restore_point);
+    let firmware =
+        crate::firmware::read(api.clone(), ReadFirmwareRequest { pool: pool.clone(), volume, restore_point }).await?;
+    export(api, pool, file, firmware.firmware).await
+}
+
+/// Sends the file of an image to a user.
+pub(crate) async fn export_image(
+    api: Api,
+    call: Call<ExportImage>,
+) -> Result<(ExportReply, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
+    let image = api.image(&call.request.name).await?;
+    api.ready_pool(&image.spec.pool).await?;
+    export(api, image.spec.pool, image_file(image.uid), Vec::new()).await
+}
+
+async fn export(
+    api: Api,
+    pool: Name,
+    file: FileRef,
+    firmware: Vec<FirmwareContent>,
+) -> Result<(ExportReply, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
+    let worker = api.worker(&pool).deadline(PACK_MAX);
+    let (reply, file) = api.await_reply(&pool, worker.upgrade::<Read>(ReadRequest { file, offset: 0 })).await?;
+    let send = move |stream| -> TransferFuture {
+        Box::pin(async move {
+            if let Err(error) = pass(file, stream).await {
+                tracing::info!(%pool, %error, "an export broke off");
+            }
+        })
+    };
+    Ok((ExportReply { file_bytes: reply.file_bytes, firmware }, send))
+}
+
 /// Receives a volume from a caller.
 pub(crate) async fn taken(
     api: Api,
     call: Call<WriteVolume>,
 ) -> Result<(Empty, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
     let request = call.request;
+    if request.has_files {
+        call.caller.check("for the disk of a container", Access { scope: Scope::Admin, callers: &[] })?;
+    }
     api.ready_pool(&request.pool).await?;
     Ok((Empty {}, move |stream| -> TransferFuture { Box::pin(receive_volume(api, request, stream)) }))
 }

@@ -185,13 +185,15 @@ impl Service {
     /// Adds or updates a pool. A renamed pool keeps its monitor and its worker, so running copies and imports continue.
     fn put_pool(&mut self, name: Name, object: &Object, spec: &PoolSpec, findings: &mpsc::Sender<Finding>) {
         let (uid, version) = (object.uid, object.version);
-        let kept = self.kept(uid, spec);
+        let (kept, here) = (self.kept(uid, spec), self.context.node_uid());
+        let mut records = object.runtime.volumes.clone();
+        records.retain(|record| record.volume.node.is_none() || record.volume.node == here);
         let known = self.state.pools.iter().filter(|(other, pool)| pool.uid == uid || **other == name);
         let known: Vec<_> = known.map(|(name, pool)| (name.clone(), pool.clone())).collect();
         for (before, pool) in known {
             if pool.kept == kept {
                 self.state.pools.remove(&before);
-                self.state.pools.insert(name.clone(), PoolView { version, ..pool });
+                self.state.pools.insert(name.clone(), PoolView { version, records, ..pool });
                 return self.publish(&name);
             }
             self.delete_pool(&before, pool.uid);
@@ -212,8 +214,8 @@ impl Service {
             predecessor,
         };
         let (status, monitor) = (Status::Starting, monitor.start());
-        let (growing, elsewhere, since) = Default::default();
-        let view = PoolView { uid, version, kept, status, growing, elsewhere, since, monitor };
+        let (growing, elsewhere, since, deleted) = Default::default();
+        let view = PoolView { uid, version, kept, status, growing, elsewhere, since, monitor, records, deleted };
         self.monitors.insert(uid, removed);
         self.state.pools.insert(name, view);
     }
@@ -314,6 +316,15 @@ impl Service {
     }
 
     fn publish(&mut self, name: &Name) {
+        let (here, name) = (self.here(), &self.state.pools.name(name));
+        if let Some(pool) = self.state.pools.get_mut(name) {
+            let had_none = pool.deleted.volumes.is_empty();
+            pool.deleted = self.slots.deleted_volumes(name, pool, &here);
+            // The monitor scans more often from now on.
+            if had_none && !pool.deleted.volumes.is_empty() {
+                pool.monitor.suspect();
+            }
+        }
         if let Some(pool) = self.state.pools.get(name) {
             self.slots.publish(name, pool, &self.state.images, &self.here());
             self.publish_leaving(name);
@@ -330,7 +341,9 @@ impl Service {
     }
 
     fn publish_snapshots(&mut self) {
-        self.slots.publish_snapshots(&snapshots::all(&self.state));
+        let mut snapshots = snapshots::all(&self.state);
+        snapshots.retain(|_uid, snapshot| !acp_wire_model::deletion::is_reserved_name(snapshot.system.as_str()));
+        self.slots.publish_snapshots(&snapshots);
         if let Some(node) = self.context.node_uid() {
             let replicas = replicas::all(&self.state, &self.slots.users, &self.here());
             self.slots.publish_replicas(node, &replicas);

@@ -1,5 +1,6 @@
 //! Published status of pools, volumes, images and snapshots.
 
+use crate::view::DeletedVolumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{Name, Uid};
@@ -42,12 +43,37 @@ impl Slots {
         Self { reporter, users, volumes, snapshots, replicas, had }
     }
 
+    /// Finds the volumes of a pool that are in the recycle bin.
+    pub(crate) fn deleted_volumes(&self, name: &Name, pool: &PoolView, node: &Name) -> DeletedVolumes {
+        let records = pool.records.iter().filter(|record| record.deleted.is_some());
+        let mut deleted =
+            DeletedVolumes { volumes: records.map(|record| record.volume.name.clone()).collect(), bytes: 0 };
+        for info in pool.status.files().iter().filter(|info| info.file.kind == Kind::Volume) {
+            let of_layer = || PoolFile::of_volume(&info.file.name)?.volume_name().cloned();
+            let Some(volume) = info.file.name.parse::<Name>().ok().or_else(of_layer) else { continue };
+            let place = (name.clone(), volume);
+            if deleted.volumes.contains(&place.1)
+                || self.users.is_deleted(&place, Some(node).filter(|_| !pool.kept.shared))
+            {
+                deleted.bytes += info.allocated_bytes.bytes();
+                deleted.volumes.insert(place.1);
+            }
+        }
+        deleted
+    }
+
     /// Publishes the status of a pool with its volumes and images.
     pub(crate) fn publish(&mut self, name: &Name, pool: &PoolView, images: &BTreeMap<Uid, ImageView>, node: &Name) {
         let reason = match &pool.status {
             Status::Starting => return,
             Status::Ready(scan) => {
-                self.reporter.put(Kind::Pool, pool.uid, None, Facet::Stats, &scan.stats);
+                self.reporter.put(
+                    Kind::Pool,
+                    pool.uid,
+                    None,
+                    Facet::Stats,
+                    &acp_wire_model::pool::PoolStats { trash_bytes: pool.deleted.bytes, ..scan.stats.clone() },
+                );
                 String::new()
             }
             Status::Failed { reason, .. } => reason.clone(),
@@ -137,7 +163,7 @@ impl Slots {
             status.created_ms = first_made.get(&volume).copied().into_iter().chain(status.created_ms).min();
             let user = self.users.of(uid, &(name.clone(), volume.clone()), node);
             (status.node, status.unused_ms) = (node.cloned(), user.as_ref().and_then(|user| user.until_ms));
-            status.system = user.map(|user| user.system);
+            (status.system, status.is_deleted) = (user.map(|user| user.system), pool.deleted.volumes.contains(&volume));
             self.reporter.put(Kind::Volume, uid, Some(format!("{name}/{volume}")), Facet::Status, &status);
             present.insert(uid);
         }
@@ -185,7 +211,10 @@ fn pool_status(pool: &PoolView) -> PoolStatus {
     // A shared pool counts as checked only after the comparison with the other nodes.
     let is_decided = state == PoolState::Failed || pool.is_compared();
     let observed = if is_decided { pool.version } else { 0 };
-    PoolStatus { state, reason, observed, path: pool.path(), identity, growing: pool.growing.clone() }
+    // The free space of a scan is the part above the reserve.
+    let is_low = ready_scan(&pool.status)
+        .is_some_and(|scan| scan.stats.free_bytes <= pool.kept.reserve_bytes.0 && !scan.is_read_only);
+    PoolStatus { state, reason, is_low, observed, path: pool.path(), identity, growing: pool.growing.clone() }
 }
 
 /// Describes the problem of a read-only pool.
@@ -206,7 +235,8 @@ pub(crate) fn full(pool: &PoolView) -> String {
     };
     let warning = ready_scan(&pool.status).map(|scan| scan.warning.clone()).filter(|warning| !warning.is_empty());
     let remedy = warning.unwrap_or_else(|| format!("delete volumes or images, or enlarge {storage}"));
-    format!("{FULL}systems whose disks grow there are paused until {} are free; {remedy}", pool.kept.reserve_bytes)
+    let (reserve, hint) = (pool.kept.reserve_bytes, crate::trash::space_hint(pool.deleted.bytes));
+    format!("{FULL}systems whose disks grow there are paused until {reserve} are free; {remedy}{hint}")
 }
 
 /// Returns the part of a file's identity that distinguishes it from earlier files of the same volume. In a shared pool this is only the
@@ -266,6 +296,7 @@ fn volume_status(
         node: None,
         system: None,
         unused_ms: None,
+        is_deleted: false,
         created_ms: created_ms(&info.identity),
         reason: if failed.is_empty() { info.reason.clone() } else { failed.to_owned() },
     }

@@ -165,6 +165,7 @@ async fn begin(api: &Api, request: UploadPartRequest) -> Result<Upload, Failure>
             return Err(Failure::invalid("checksum: only images can have a checksum"));
         }
         let request = WriteVolumeRequest {
+            has_files: false,
             pool,
             volume: name,
             file_bytes,

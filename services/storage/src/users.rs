@@ -39,13 +39,16 @@ pub(crate) struct Users {
     places: BTreeMap<Uid, Vec<VolumeKey>>,
     /// Names of all systems.
     names: BTreeMap<Uid, Name>,
+    /// Systems in the recycle bin.
+    deleted: std::collections::BTreeSet<Uid>,
     is_whole: bool,
 }
 
 impl Users {
     pub(crate) fn new(records: Records) -> Self {
         let known = records.users();
-        Self { records, known, at: BTreeMap::new(), places: BTreeMap::new(), names: BTreeMap::new(), is_whole: false }
+        let (at, places, names, deleted) = Default::default();
+        Self { records, known, at, places, names, deleted, is_whole: false }
     }
 
     /// Notes that the specs of all systems have been received.
@@ -69,7 +72,11 @@ impl Users {
         let Some((name, spec)) = object.name.parse::<Name>().ok().zip(object.spec_as::<SystemSpec>().ok()) else {
             return before;
         };
-        let places = spec.disks.0.values().filter_map(DiskSpec::place);
+        let deleted = object.runtime.deleted.as_ref();
+        self.deleted.extend(deleted.map(|_deleted| object.uid));
+        let name = deleted.map_or(name, |deleted| deleted.name.clone());
+        let places =
+            spec.disks.0.values().filter(|disk| deleted.is_none() || disk.is_own()).filter_map(DiskSpec::place);
         let places: Vec<VolumeKey> = places.map(|(pool, volume)| (pool.clone(), volume.clone())).collect();
         for place in &places {
             self.at.entry(place.clone()).or_default().insert(object.uid, (name.clone(), spec.node.clone()));
@@ -86,6 +93,7 @@ impl Users {
     /// Removes a system. Returns the pools of its volumes.
     pub(crate) fn end(&mut self, system: Uid) -> Vec<Name> {
         self.names.remove(&system);
+        self.deleted.remove(&system);
         let places = self.places.remove(&system).unwrap_or_default();
         for place in &places {
             if let Some(systems) = self.at.get_mut(place) {
@@ -94,6 +102,12 @@ impl Users {
         }
         self.at.retain(|_place, systems| !systems.is_empty());
         places.into_iter().map(|(pool, _volume)| pool).collect()
+    }
+
+    /// Returns whether a volume belongs to a system in the recycle bin. `node` is as for [`Self::of`].
+    pub(crate) fn is_deleted(&self, place: &VolumeKey, node: Option<&Name>) -> bool {
+        let mut systems = self.at.get(place).into_iter().flatten();
+        systems.any(|(uid, (_name, at))| self.deleted.contains(uid) && node.is_none_or(|node| node == at))
     }
 
     /// Returns the system that uses a volume, or used it last. With `node`, only systems of that node count, because other nodes have their

@@ -101,6 +101,17 @@ pub(crate) struct PoolView {
     /// Time of the first successful scan. The other nodes of a shared pool need a moment to report what they see.
     pub(crate) since: Option<Instant>,
     pub(crate) monitor: PoolMonitorHandle,
+    /// Its volumes on this node that are protected, or have their own place in the recycle bin.
+    pub(crate) records: Vec<acp_wire_model::deletion::VolumeRecord>,
+    pub(crate) deleted: DeletedVolumes,
+}
+
+/// The volumes of a pool that are in the recycle bin, alone or with their systems.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DeletedVolumes {
+    pub(crate) volumes: BTreeSet<Name>,
+    /// Their allocated space, including snapshots.
+    pub(crate) bytes: u64,
 }
 
 /// State of a pool.

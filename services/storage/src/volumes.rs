@@ -1,5 +1,11 @@
 //! Handlers for volumes: create, clone, copy, expand, delete, open.
 
+use crate::trash;
+
+use acp_wire_api::{
+    Access, Scope,
+    cluster::{Trash, TrashRequest},
+};
 use std::os::fd::OwnedFd;
 
 use acp_base::{Code, Failure, Name, Uid};
@@ -29,10 +35,17 @@ use crate::{
     snapshots,
 };
 
+/// Time for which a deletion waits until this node reports it.
+const DELETED_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// Creates a volume: empty, or as a linked clone of an image or of a disk in a snapshot.
 pub(crate) async fn create(api: Api, call: Call<CreateVolume>) -> Result<VolumeReply, Failure> {
     let mut request = call.request;
     api.ready_pool(&request.pool).await?;
+    // The log checks the disks of systems.
+    if !is_hypervisor(&call.caller) {
+        trash::check_present(&api, &request.pool, &request.volume)?;
+    }
     let backing = backing(&api, &mut request).await?;
     let owner = |system| VolumeOwner::new(system, request.image.as_ref(), request.snapshot.as_ref());
     // A volume without a system gets an owner only for this mark.
@@ -80,6 +93,8 @@ pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<PreparedC
         return Err(no_volume(&api, &request.pool, &request.volume));
     }
     check_restored(&api, &request.pool, &request.volume)?;
+    trash::check_present(&api, &request.pool, &request.volume)?;
+    trash::check_present(&api, &request.pool, &request.target)?;
     if pool.volume(&request.target).is_some() {
         let text = format!("volume {} already exists in pool {}: choose another name", request.target, request.pool);
         return Err(Failure::new(Code::AlreadyExists, text));
@@ -120,12 +135,14 @@ pub(crate) async fn copy(api: Api, call: Call<CopyVolume>) -> Result<PreparedCal
         return Err(no_volume(&api, &pool, &volume));
     }
     check_restored(&api, &pool, &volume)?;
+    trash::check_present(&api, &pool, &volume)?;
     let here = api.node();
     let to = to.unwrap_or_else(|| here.clone());
     if (&to, &target_pool, &target) == (&here, &pool, &volume) {
         return Err(Failure::invalid(format!("{pool}/{volume} already exists: choose another volume, pool or node")));
     }
     if is_moved {
+        trash::check_unrecorded(&api, &pool, &volume)?;
         check_unused(&api, &pool, &volume).await?;
         let kept = snapshots::of_volume(&found, &volume);
         if !kept.is_empty() {
@@ -200,7 +217,9 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<Prepare
     request.pool = api.pool_name(&request.pool);
     let exists = match (pool.volume(&request.volume), request.if_uploaded_for) {
         (Some(_volume), Some(system)) => {
-            has_owner(&api, &request.pool, &request.volume, VolumeOwner::new(system, None, None)).await?
+            let (pool, volume, owner) = (&request.pool, &request.volume, VolumeOwner::new(system, None, None));
+            has_owner(&api, pool, volume, owner.clone()).await?
+                || has_owner(&api, pool, volume, VolumeOwner { has_files: true, ..owner }).await?
         }
         (volume, _) => volume.is_some(),
     };
@@ -221,15 +240,52 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<Prepare
     }
     let order = FileRequest { file: volume_file(&request.volume) };
     let worker = api.worker(&request.pool);
-    if request.only_check || call.context.is_plan {
+    // Services and jobs only delete the volumes that they have created.
+    let is_direct = is_hypervisor(&call.caller) || call.caller.is_delegated() || request.only_check;
+    if is_direct {
+        trash::check_unrecorded(&api, &request.pool, &request.volume)?;
+    }
+    if !is_direct || request.only_check {
         api.await_reply(&request.pool, worker.call::<worker_api::CheckRemove>(order.clone())).await?;
     }
     if request.only_check {
         return Ok(PreparedCall::unchanged(Empty {}));
     }
+    if !is_direct {
+        return delete_through_log(api, &call.caller, pool.uid, request.volume, request.purge).await;
+    }
     Ok(PreparedCall::new(Plan::effect(format!("volume {name} is deleted with its data")), async move {
         api.await_reply(&request.pool, worker.call::<worker_api::Remove>(order)).await?;
         api.changed(&request.pool).await;
+        Ok(Empty {})
+    }))
+}
+
+/// Moves a volume to the recycle bin, or purges it.
+async fn delete_through_log(
+    api: Api,
+    caller: &Caller,
+    pool: Uid,
+    volume: Name,
+    purge: bool,
+) -> Result<PreparedCall<Empty>, Failure> {
+    if purge {
+        caller.check("for a deletion without the recycle bin", Access { scope: Scope::Admin, callers: &[] })?;
+    }
+    let (cluster, request) =
+        (api.cluster().by(&caller.actor()), TrashRequest { uid: pool, volume: Some(volume.clone()), purge });
+    let plan = cluster.plan::<Trash>(request.clone()).await?;
+    let is_purged = plan.details::<Trash>()?.keep_ms == 0;
+    Ok(PreparedCall::new(plan, async move {
+        cluster.call::<Trash>(request).await?;
+        if is_purged {
+            trash::purge(&api, pool, &volume).await.map_err(|failure| failure.changed(acp_base::Change::Partial))?;
+        } else {
+            api.wait_for(DELETED_WAIT, |view| {
+                view.pools.get(&crate::view::id(pool)).is_none_or(|it| it.deleted.volumes.contains(&volume))
+            })
+            .await;
+        }
         Ok(Empty {})
     }))
 }

@@ -253,6 +253,7 @@ impl Worker {
             volumes_bytes: inventory.taken(|place| !matches!(place, PoolFile::Image(_)) && !inventory.is_kept(place)),
             snapshots_bytes: inventory.taken(|place| inventory.is_kept(place)),
             images_bytes: inventory.taken(|place| matches!(place, PoolFile::Image(_))),
+            trash_bytes: 0,
             volumes,
             images,
         };

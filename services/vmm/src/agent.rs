@@ -144,7 +144,7 @@ impl Agent {
         self.ask("guest-set-time", json!({ "time": u64::try_from(now_ns).unwrap_or(u64::MAX) })).await.map(drop)
     }
 
-    async fn ask(&self, command: &str, arguments: Value) -> Result<Value, Failure> {
+    pub(crate) async fn ask(&self, command: &str, arguments: Value) -> Result<Value, Failure> {
         let _turn = self.turn.lock().await;
         self.listens().await?;
         let number = self.questions.fetch_add(1, Ordering::Relaxed);
@@ -171,8 +171,7 @@ impl Agent {
         }
         let name = self.machine.run("query-name", Value::Null, None).await?;
         let name = name["name"].as_str().unwrap_or("this system");
-        let cure = "install qemu-guest-agent in it, or use the console";
-        Err(Failure::precondition(format!("the guest of {name} has no agent: {cure}")))
+        Err(Failure::precondition(format!("the guest of {name} {}", acp_wire_api::vmm::NO_AGENT)))
     }
 }
 

@@ -67,6 +67,10 @@ pub(crate) fn router(handlers: &Handlers) -> Router {
     routes.upgrade::<AttachDisplay, _, _, _>(|own, _call| view(own.machine, own.display));
     routes.upgrade::<TakeScreenshot, _, _, _>(|own, _call| screenshot(own.display));
     routes.upgrade::<Execute, _, _, _>(|own, call| execute(own.agent, call.request));
+    routes.upgrade::<acp_wire_api::vmm::TransferFile, _, _, _>(|own, call| async move {
+        own.agent.listens().await?;
+        Ok((Empty {}, move |io| -> ClientFuture { Box::pin(crate::files::transfer(own.agent, call.request, io)) }))
+    });
     routes.upgrade::<AttachProgram, _, _, _>(|own, call| attach_program(own.machine, call.request));
     routes.stream::<ReadConsole, _>(|own, call, sink| read(own.console, call.request, sink));
     router

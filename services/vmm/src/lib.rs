@@ -14,6 +14,7 @@ mod console;
 mod degradations;
 mod display;
 mod error;
+mod files;
 mod handlers;
 mod hardware;
 mod lease;

@@ -100,6 +100,7 @@ impl VolumeAddress {
     async fn take(&self, storage: ServiceClient, length: u64, body: impl AsyncRead + Unpin) -> Result<(), Failure> {
         let (pool, volume) = (self.pool.clone(), self.volume.clone());
         let request = WriteVolumeRequest {
+            has_files: false,
             pool,
             volume,
             file_bytes: ByteSize(length),

@@ -98,9 +98,9 @@ fn at_random(cluster: &Cluster) -> Result<()> {
         patiently(NodeId::N3, &["backup", "restore", "far/rover", "--at", id, "--as", "copy"])?;
         let copies = [file(cluster, NodeId::N3, "copy-data")?, file(cluster, NodeId::N3, "copy-root")?];
         ensure!(contents(cluster, copies)? == *disks, "backup {id} differs from the disks at its restore point");
-        patiently(NodeId::N3, &["--yes", "system", "delete", "copy"])?;
+        patiently(NodeId::N3, &["--yes", "system", "delete", "--purge", "copy"])?;
     }
-    patiently(home, &["--yes", "system", "delete", "--force", NAME])?;
+    patiently(home, &["--yes", "system", "delete", "--purge", "--force", NAME])?;
     let key = patiently(NodeId::N1, &["repository", "key", "far"])?;
     let mut check = Command::new("restic");
     check.env("RESTIC_PASSWORD", key.trim()).args(["--no-cache", "--no-lock", "check", "--read-data", "-r"]);

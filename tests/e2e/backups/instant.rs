@@ -26,7 +26,7 @@ fn survives(world: &World) -> Result<()> {
     world.wait_greeting("lost", 1)?;
     write(&mut world.terminal("lost")?, "before")?;
     run(&["backup", "create", "quick/lost"])?;
-    run(&["--yes", "system", "delete", "--force", "lost"])?;
+    run(&["--yes", "system", "delete", "--purge", "--force", "lost"])?;
 
     // The daemon stands still before it begins to fetch, so the guest boots from the repository.
     let points = Failpoints::open(world.node.layout())?;
@@ -71,7 +71,7 @@ fn survives(world: &World) -> Result<()> {
     holds(&disks["data"], 9, "before")?;
     holds(&disks["data"], 10, "after")?;
     world.delete("lost")?;
-    run(&["--yes", "volume", "delete", "default/lost-huge"])?;
+    run(&["--yes", "volume", "delete", "--purge", "default/lost-huge"])?;
 
     let screen = world.scratch("screens")?.join("lost.png");
     let screen_text = screen.to_str().context("a path in UTF-8")?;

@@ -103,9 +103,9 @@ fn takes_over(cluster: &Cluster) -> Result<()> {
     drop(points);
 
     for volume in &superseded {
-        cluster.run(NodeId::N2, &["--yes", "volume", "delete", volume])?;
+        cluster.run(NodeId::N2, &["--yes", "volume", "delete", "--purge", volume])?;
     }
-    run("--yes system delete --force wiki ledger")?;
+    run("--yes system delete --purge --force wiki ledger")?;
     run("--yes image delete wiki")?;
     run("--yes repository delete spare").map(drop)
 }

@@ -44,12 +44,12 @@ fn foreign_disks(world: &World) -> Result<()> {
     })?;
 
     // A copy of a container's disk can be used, until a virtual machine has had it.
-    bench.run("system stop plain", 0, "")?;
+    bench.run("system stop --force plain", 0, "")?;
     writer("volume clone default/plain default/copy", 0, "")?;
     writer(&format!("system create copy {IDLE} --disk d,volume=copy,mount=/d --start"), 0, "")?;
-    writer("system delete --force copy", 0, "")?;
+    writer("system delete --purge --force copy", 0, "")?;
     writer("system create machine --memory 64MiB --disk d,volume=copy --start", 0, "")?;
-    writer("system stop machine", 0, "")?;
+    writer("system stop --force machine", 0, "")?;
     writer("system snapshot machine written", 0, "")?;
     writer(&format!("system create child {IDLE} --disk d,snapshot=copy@written,mount=/d"), 4, FOREIGN)?;
     writer("system set machine --unset disk.d", 0, "")?;

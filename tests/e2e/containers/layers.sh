@@ -51,7 +51,7 @@ a system snapshot scribe copied
 
 step "it gets layered disks, and a larger one"
 a system set scribe --layered-disks --disk a,size=64MiB
-a system stop scribe
+a system stop --force scribe
 start scribe
 expect "$(inside scribe 'busybox grep -c ^/dev/nbd /proc/mounts')" 2 "disks on nbd"
 [ "$(inside scribe 'busybox df -m /a' | awk 'END { print $2 }')" -gt 40 ] || fail "the file system has not grown"
@@ -107,7 +107,7 @@ expect "$(pid_of 'container@.*')" "$container" "process of the container"
 
 step "a stop keeps what was not synced, and leaves nothing"
 inside scribe 'echo stopped > /b/word'
-a system stop scribe
+a system stop --force scribe
 wait_for nothing_is_left
 
 step "it starts although the hypervisor dies while the server starts"
@@ -120,12 +120,12 @@ expect "$(word scribe)" stopped "word after a stop"
 
 step "revert to a layer and to a copy, restore, and clone"
 for name in first copied; do
-    a system stop scribe
+    a system stop --force scribe
     a system revert scribe $name
     start scribe
     expect "$(word scribe)" $name "word of the snapshot"
 done
-a system stop scribe
+a system stop --force scribe
 a backup restore nas/scribe
 start scribe
 expect "$(word scribe) $(inside scribe 'busybox md5sum /b/data')" "saved $sum" "content of the backup"
@@ -135,10 +135,10 @@ start plain
 expect "$(word plain) $(inside plain 'busybox grep -c ^/dev/loop /proc/mounts')" "third 2" "the clone without layers"
 
 step "a volume with layers is never mounted as a raw file"
-a system stop scribe
+a system stop --force scribe
 a system set scribe --unset layered-disks
 a system start scribe 2>&1 | grep -e --layered-disks || fail "it has started"
-a system delete --force plain scribe
+a system delete --purge --force plain scribe
 wait_for nothing_is_left
 ! dmesg | grep -E 'EXT4-fs error.*(corrupt|checksum|bad)' || fail "a file system was damaged"
 step "passed"

@@ -71,7 +71,7 @@ impl<'a> Shop<'a> {
     }
 
     fn delete(&self) -> Result<()> {
-        self.run("system delete --force shop-web shop-migrate shop-db", 0, &[])?;
+        self.run("system delete --purge --force shop-web shop-migrate shop-db", 0, &[])?;
         let images = self.world.node.json(&["image", "list", "--where", "name=box-1*"])?;
         for image in images.as_array().into_iter().flatten().filter_map(|image| image["name"].as_str()) {
             self.run(&format!("image delete {image}"), 0, &[])?;
@@ -176,12 +176,12 @@ fn updates(world: &World) -> Result<()> {
     // A backup contains the variables and files, which a container cannot do without.
     Repository::create(world, "stacks", &world.scratch("stacks")?)?;
     shop.run("backup create stacks/shop-web", 0, &[])?;
-    shop.run("system delete --force shop-web", 0, &[])?;
+    shop.run("system delete --purge --force shop-web", 0, &[])?;
     shop.run("backup restore stacks/shop-web", 0, &[])?;
     shop.run("system clone shop-web twin", 0, &[])?;
     shop.run("system start twin", 0, &[])?;
     shop.inside("twin", "busybox cat /run/secrets/password", "hunter2")?;
-    shop.run("system delete --force twin", 0, &[])?;
+    shop.run("system delete --purge --force twin", 0, &[])?;
     shop.run("repository delete stacks", 0, &[])?;
     shop.delete()
 }

@@ -107,7 +107,7 @@ fn worker_and_framework(world: &World) -> Result<()> {
         &["system", "show", "warm"],
         &["network", "show", "default"],
         &["volume", "create", "other/x", "--size", "4MiB"],
-        &["--yes", "volume", "delete", "other/x"],
+        &["--yes", "volume", "delete", "--purge", "other/x"],
     ] {
         let (said, taken) = timed(world, answered)?;
         ensure!(said.status == 0, "acpctl {answered:?} ended with {}: {}", said.status, said.stderr);

@@ -124,7 +124,7 @@ fn full_logs(node: &Node, logs: &Mount) -> Result<()> {
 
 fn make_and_delete(node: &Node) -> Result<()> {
     node.run(&["system", "create", "loud", "--disk", "root,size=4MiB"])?;
-    node.run(&["--yes", "system", "delete", "loud"]).map(drop)
+    node.run(&["--yes", "system", "delete", "--purge", "loud"]).map(drop)
 }
 
 /// An image that is too large leaves nothing behind. It can be imported when there is space.

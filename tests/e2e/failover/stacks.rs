@@ -70,17 +70,17 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
 
     // A container moves while it is off, and the overlay connects it with the others.
     let refused = cluster.acpctl(NodeId::N1, &["system", "move", "fleet-db", "n2"])?;
-    ensure!(refused.stderr.contains("acpctl system shutdown fleet-db"), "{refused:?}");
+    ensure!(refused.stderr.contains("acpctl system stop fleet-db"), "{refused:?}");
     run(NodeId::N1, "system snapshot fleet-db first")?;
     inside("fleet-db", "echo second > /data/rows")?;
     for line in ["system shutdown fleet-db", "system move fleet-db n2", "system start fleet-db"] {
         run(NodeId::N1, line)?;
     }
     web_reads("second\n")?;
-    run(NodeId::N1, "system revert fleet-db first --restart")?;
+    run(NodeId::N1, "system revert fleet-db first")?;
     web_reads("first\n")?;
 
-    run(NodeId::N1, "system delete --force fleet-web fleet-db")?;
+    run(NodeId::N1, "system delete --purge --force fleet-web fleet-db")?;
     for line in ["image delete barge", "network delete fleet", "manifest delete fleet", "pool delete boxes"] {
         wait_for(line, LIMIT, || run(NodeId::N1, line).map_err(|error| format!("{error:#}")))?;
     }

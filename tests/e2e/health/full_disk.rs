@@ -73,7 +73,7 @@ fn drill(cluster: &Cluster) -> Result<()> {
         let home = settled(cluster, STAYS, "stays-data", "stopped").map_err(|error| format!("{error:#}"))?;
         if home == NodeId::N2 { Ok(()) } else { Err(home.name().to_owned()) }
     })?;
-    cluster.run(NodeId::N2, &["--yes", "system", "delete", STAYS])?;
+    cluster.run(NodeId::N2, &["--yes", "system", "delete", "--purge", STAYS])?;
     // An operator must be able to stop systems to free space.
-    cluster.run(NodeId::N2, &["--yes", "system", "stop", GUEST]).map(drop)
+    cluster.run(NodeId::N2, &["--yes", "system", "stop", "--force", GUEST]).map(drop)
 }

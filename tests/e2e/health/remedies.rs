@@ -37,7 +37,7 @@ fn first_calls(world: &World) -> Result<()> {
     for line in [
         "system set old --disk more,size=1MiB",
         "system set old --unset disk.more",
-        "--yes system delete old",
+        "--yes system delete --purge old",
         "share create media",
         "service stop webapi",
     ] {

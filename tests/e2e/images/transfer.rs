@@ -45,7 +45,7 @@ fn disc(cluster: &Cluster) -> Result<()> {
     cluster.run(NodeId::N1, &["system", "move", "reader", "n2"])?;
     let nodes = cluster.json(NodeId::N1, &["image", "show", "disc"])?["spec"]["nodes"].clone();
     ensure!(nodes == serde_json::json!(["n1", "n2"]), "the disc is on {nodes}");
-    cluster.run(NodeId::N1, &["--yes", "system", "delete", "reader"])?;
+    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--purge", "reader"])?;
     cluster.run(NodeId::N1, &["--yes", "image", "delete", "disc"]).map(drop)
 }
 
@@ -86,7 +86,7 @@ fn comes_once(cluster: &Cluster) -> Result<()> {
     let said = cluster.acpctl(NodeId::N1, &["image", "set", "travel", "--nodes", "n1,n2"])?;
     ensure!(said.status != 0 && said.stderr.contains("still uses this object on n3"), "{said:?}");
     for name in ["first", "second", "third", "fourth"] {
-        cluster.run(NodeId::N1, &["--yes", "system", "delete", name])?;
+        cluster.run(NodeId::N1, &["--yes", "system", "delete", "--purge", name])?;
     }
     cluster.run(NodeId::N1, &["image", "set", "travel", "--nodes", "n1,n2"])?;
     let gone = |at: NodeId| match image(cluster, at, "travel") {
@@ -120,8 +120,8 @@ fn container(cluster: &Cluster) -> Result<()> {
         let said = said.map_err(|error| format!("{error:#}"))?;
         if said.stdout.trim() == "crate" { Ok(()) } else { Err(format!("{said:?}")) }
     })?;
-    cluster.run(NodeId::N3, &["--yes", "system", "stop", "crate"])?;
-    cluster.run(NodeId::N3, &["--yes", "system", "delete", "crate"])?;
+    cluster.run(NodeId::N3, &["--yes", "system", "stop", "--force", "crate"])?;
+    cluster.run(NodeId::N3, &["--yes", "system", "delete", "--purge", "crate"])?;
     cluster.run(NodeId::N1, &["--yes", "image", "delete", "crate"]).map(drop)
 }
 
@@ -144,7 +144,7 @@ fn volumes(cluster: &Cluster) -> Result<()> {
         .run(NodeId::N2, &["--node", "n1", "volume", "download", "default/above", back.to_str().context("UTF-8")?])?;
     containers::tool(&dir, "qemu-img", &["compare", path, back.to_str().context("UTF-8")?])?;
     for (at, name) in [(NodeId::N3, "default/twin"), (NodeId::N1, "default/above"), (NodeId::N1, "default/parcel")] {
-        cluster.run(at, &["--yes", "volume", "delete", name])?;
+        cluster.run(at, &["--yes", "volume", "delete", "--purge", name])?;
     }
     Ok(())
 }

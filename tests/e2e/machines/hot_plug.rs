@@ -32,7 +32,7 @@ const CHANGES: [&[Change]; 3] = [
         (&["system", "set", "steps", "--disk", "data,size=64MiB"], r#""id":"disk2""#, true),
         (&["system", "set", "steps", "--disk", "data,size=96MiB"], r#""size_bytes":100663296"#, true),
         (&["system", "set", "steps", "--unset", "disk.data"], "disk2", false),
-        (&["--yes", "volume", "delete", "default/steps-data"], "disk2", false),
+        (&["--yes", "volume", "delete", "--purge", "default/steps-data"], "disk2", false),
     ],
     &[
         (&["system", "set", "steps", "--nic", "second,network=default"], r#""id":"nic2""#, true),

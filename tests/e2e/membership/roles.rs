@@ -112,8 +112,8 @@ fn renamed(five: &Five) -> Result<()> {
     ensure!(guest.is_alive(), "the guest has ended");
     let now = self::bridge(five)?;
     ensure!(now == bridge, "the bridge was taken down in between: {bridge} before, {now} after");
-    five.run(HOST, &["--yes", "system", "stop", GUEST])?;
-    five.run(HOST, &["--yes", "system", "delete", GUEST])?;
+    five.run(HOST, &["--yes", "system", "stop", "--force", GUEST])?;
+    five.run(HOST, &["--yes", "system", "delete", "--purge", GUEST])?;
     is_whole(five)
 }
 

@@ -80,7 +80,8 @@ fn are_ordered_and_renewed(world: &World) -> Result<()> {
     inside(&format!("{curl} -I http://{HOST}/ | grep 301"))?;
     let listed = run("certificate list")?;
     ensure!(listed.contains(HOST), "{listed}");
-    let deleted = ["ingress delete site", "system delete --force site", "image delete box-1", "issuer delete default"];
+    let deleted =
+        ["ingress delete site", "system delete --purge --force site", "image delete box-1", "issuer delete default"];
     let all = deleted.into_iter().chain(["certificate delete shop.example.org", "registry delete own"]);
     all.map(|line| run(&format!("--yes {line}"))).collect::<Result<Vec<_>>>().map(drop)
 }

@@ -34,7 +34,7 @@ switch 'ovs-vsctl del-port $(ovs-vsctl list-ports br0 | grep -v site)'
 wait_for reaches vlan41
 
 step "only the port of ACP is removed"
-a system delete plain --force
+a system delete --purge plain --force
 a network delete office
 wait_for switch '[ "$(ovs-vsctl list-ports br0 | xargs)" = "site40 site41" ]'
 step "done"

@@ -84,7 +84,7 @@ impl<'a> Site<'a> {
     }
 
     fn remove(self, system: &str) -> Result<()> {
-        self.acpctl(&format!("--yes system delete --force {system}"))?;
+        self.acpctl(&format!("--yes system delete --purge --force {system}"))?;
         self.acpctl("--yes network delete wire servers").map(drop)
     }
 }

@@ -66,7 +66,7 @@ says 'system "*plain"*: vhost-user cannot have a firewall' network set office --
 says 'cannot have a firewall' system set plain --nic office,firewall=closed
 a firewall delete closed
 [ -n "$dpdk" ] || says 'vhost-user needs \(QEMU 10\|DPDK\)' system start plain
-a system delete plain --force
+a system delete --purge plain --force
 
 step "the port follows the spec, also after its helper was killed"
 kill -9 "$(pid_of n1 switch-ports@all)"
@@ -106,7 +106,7 @@ if [ -n "$dpdk" ]; then
 
     step "a snapshot with memory, and live migrations"
     a system snapshot fast once --memory
-    a system revert fast once --restart
+    a system revert fast once
     wait_for pings 192.0.2.3
     a snapshot delete fast/once fast/before-revert
     for name in plain fast; do a system move $name n2; done
@@ -119,7 +119,7 @@ if [ -n "$dpdk" ]; then
     wait_for has_ports 1 n2
     a system restart fast
     wait_for pings 192.0.2.3
-    a system delete plain fast --force
+    a system delete --purge plain fast --force
 fi
 
 step "only the ports of ACP are removed"

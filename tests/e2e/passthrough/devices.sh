@@ -97,13 +97,13 @@ one_guest_at_a_time() {
     a system set two --unset device.disk --device stick
     a system start two
     wait_for prints 'another system uses it' -o json system show two
-    a system delete --force two
+    a system delete --purge --force two
     kill_unit 'qemu@*'
     wait_for guest_says 'nvme0n1 had <x>'
 }
 
 devices_are_missing_and_return() {
-    a system stop one
+    a system stop --force one
     [ -z "$(find /dev/vfio ! -user root)" ] || fail "a system has kept its access"
     echo 1 | tee /sys/bus/pci/devices/0000:00:10.0/0000:??:00.0/remove
     rejects 'it is missing' system start one
@@ -113,7 +113,7 @@ devices_are_missing_and_return() {
     a system set one --unset device.ssd
     a mapping delete disk
     has_driver 10 vfio-pci || fail "a running guest has lost its device"
-    a system delete --force one
+    a system delete --purge --force one
     a mapping delete card stick
     wait_for has_driver 10 nvme
     wait_for has_driver 12 e1000e

@@ -30,7 +30,7 @@ is_plugged_in
 step "no second guest gets it, and snapshots and renames do not disturb it"
 a system create other --on n2 --memory 64MiB --device stick --start
 says other 'another system uses it'
-a system delete --force other
+a system delete --purge --force other
 server=$(on n2 'cat /sys/fs/cgroup/*/usb-server@*/cgroup.procs')
 a mapping rename stick other
 a system snapshot cad first
@@ -58,6 +58,6 @@ for node in n2 n1; do a system move cad $node; is_plugged_in; done
 step "the guest loses a device that leaves its mapping"
 a mapping set stick --device n2=usb-0627:0001-KEYS
 wait_for on n2 "[ \$(head -c 9 /dev/sd?) = $count ]"
-a system delete --force cad
+a system delete --purge --force cad
 wait_for on n2 '! ls -d /sys/fs/cgroup/*/usb-server@*'
 step "done"

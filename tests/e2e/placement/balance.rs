@@ -95,7 +95,7 @@ fn for_load(cluster: &Cluster) -> Result<()> {
     }
     says(cluster, "node balance --apply", "% memory")?;
     ensure!(home(cluster, "large")? != home(cluster, "small")?, "n1 was not relieved");
-    cluster.run(NodeId::N1, &["--yes", "system", "stop", "large", "small"]).map(drop)
+    cluster.run(NodeId::N1, &["--yes", "system", "stop", "--force", "large", "small"]).map(drop)
 }
 
 /// A system waits until a node matches its `only`.

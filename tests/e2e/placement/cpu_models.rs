@@ -80,7 +80,7 @@ fn story(cluster: &Cluster) -> Result<()> {
     says(cluster, "system set early --cpu-model x86-64-v2", "cpu-model")?;
     says(cluster, "system move early n2", "pending changes (cpu-model)")?;
     ensure!(home(cluster, "early")? == "n1", "the guest has moved to a node that lacks its features");
-    run("--yes system stop early")?;
+    run("--yes system stop --force early")?;
     run("system start early")?;
     run("system move early n2").map(drop)
 }

@@ -67,9 +67,9 @@ fn failover(cluster: &Cluster) -> Result<()> {
     kill(cluster, NodeId::N2, "hypervisor")?;
     wait_until(cluster, "build", |status| status["exit"] == "preempted" && status["state"] == "starting")?;
 
-    run(cluster, "--yes system stop db")?;
+    run(cluster, "--yes system stop --force db")?;
     wait_until(cluster, "build", |status| status["state"] == "running")?;
-    run(cluster, "--yes system stop build shop web")
+    run(cluster, "--yes system stop --force build shop web")
 }
 
 /// Kills a daemon, and waits until its successor answers.

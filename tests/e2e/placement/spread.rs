@@ -58,7 +58,7 @@ fn spread_and_leave(cluster: &Cluster) -> Result<()> {
 
     let lost = cluster.run(NodeId::N1, &["what-if", "drain n2"]);
     ensure!(format!("{lost:?}").contains("picky has no place"), "what if: {lost:?}");
-    cluster.run(NodeId::N1, &[&["--yes", "system", "delete", "picky"], &NAMES[..]].concat())?;
+    cluster.run(NodeId::N1, &[&["--yes", "system", "delete", "--purge", "picky"], &NAMES[..]].concat())?;
     cluster.run(NodeId::N1, &["--yes", "pool", "delete", POOL]).map(drop)
 }
 

@@ -73,12 +73,12 @@ printf %9d 5000 >"$ceph/data"
 qemu-io -c "write -s $ceph/data 0 9" -c flush "$disk"
 nft delete table inet cut
 wait_for prints 'has evicted this node' -o json system show scribe
-wait_for a volume delete ceph/after
-a system stop scribe
+wait_for a volume delete --purge ceph/after
+a system stop --force scribe
 wait_for a system start scribe
 wait_for is_at_least found 5000
 # Processes that wait for a Ceph that has ended cannot be killed, and would delay the end of the lab.
-a system stop scribe
-a system delete scribe
+a system stop --force scribe
+a system delete --purge scribe
 a pool delete ceph
 step "done"

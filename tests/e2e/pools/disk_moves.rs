@@ -107,10 +107,10 @@ impl<'a> Writer<'a> {
     }
 
     fn reboot_and_delete(&self, written: u32) -> Result<()> {
-        self.run("--yes system stop NAME; system start NAME")?;
+        self.run("--yes system stop --force NAME; system start NAME")?;
         self.world.wait_greeting(self.name, 2)?;
         self.has_numbers(written)?;
-        self.run("--yes system delete NAME --force; --yes pool delete NAME")
+        self.run("--yes system delete --purge NAME --force; --yes pool delete NAME")
     }
 }
 
@@ -131,7 +131,7 @@ fn with_snapshots(world: &World) -> Result<()> {
     let taken = guest.run("system move-disk NAME root NAME").err().context("an existing volume was replaced")?;
     ensure!(format!("{taken:#}").contains("mover/mover-root already exists"), "{taken:#}");
     guest.run(
-        "--yes volume delete NAME/NAME-root; system snapshot NAME early --memory; system move-disk NAME root NAME",
+        "--yes volume delete --purge NAME/NAME-root; system snapshot NAME early --memory; system move-disk NAME root NAME",
     )?;
     ensure!(guest.free_pool()? == "default");
     let events = world.node.json(&["event", "list"])?.to_string();
@@ -149,13 +149,13 @@ fn with_snapshots(world: &World) -> Result<()> {
     let worker = world.node.json(&["service", "show", &format!("storage-worker@{pool}")])?["status"]["pid"].to_string();
     guest.run("system move-disk NAME root NAME --no-wait")?;
     wait_for("the copy", LIMIT, || points.has_fired(COPIED).then_some(()).ok_or("it has not begun"))?;
-    guest.run("--yes system stop NAME")?;
+    guest.run("--yes system stop --force NAME")?;
     kill_process(Pid::from_raw(worker.parse()?).context("the worker has no process")?, Signal::CONT)?;
     ensure!(guest.free_pool()? == "mover");
 
     guest.run("system snapshot NAME last; --yes system revert NAME early")?;
     guest.stop_writing()?;
-    guest.run("--yes system stop NAME; system move-disk NAME root NAME; --yes system revert NAME last")?;
+    guest.run("--yes system stop --force NAME; system move-disk NAME root NAME; --yes system revert NAME last")?;
     ensure!(guest.free_pool()? == "default");
     guest.run("--yes pool delete btrfs")?;
     guest.reboot_and_delete(written)
@@ -198,11 +198,13 @@ fn with_faults(world: &World) -> Result<()> {
 fn with_namesake(world: &World) -> Result<()> {
     let guest = Writer { world, name: "namesake" };
     guest.run("pool create NAME; system create NAME --image demo --disk spare,size=1MiB --start")?;
-    guest
-        .run("system snapshot NAME then --memory; --yes system stop NAME; --yes system set NAME --unset disk.spare")?;
+    guest.run(
+        "system snapshot NAME then --memory; --yes system stop --force NAME; --yes system set NAME --unset disk.spare",
+    )?;
     guest.run("system set NAME --disk spare,size=1MiB,pool=NAME")?;
     let refused =
         guest.run("--yes system revert NAME then").err().context("the guest has resumed with another disk")?;
     ensure!(format!("{refused:#}").contains("does not match the current disks"), "{refused:#}");
-    guest.run("--yes system delete NAME; --yes volume delete default/NAME-spare; --yes pool delete NAME")
+    guest
+        .run("--yes system delete --purge NAME; --yes volume delete --purge default/NAME-spare; --yes pool delete NAME")
 }

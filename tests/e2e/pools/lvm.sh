@@ -55,7 +55,7 @@ a pool delete fast
 create again "$group/data" 'to take it over'
 sh -c "$(sed -n 's/.*to take it over, run: \([^"]*\).*/\1/p' /run/output | head -n 1)"
 pool_says again '"ready"'
-a volume delete again/kept
+a volume delete --purge again/kept
 a pool delete again
 
 step "data of others is left alone"
@@ -89,8 +89,8 @@ a system move-disk scribe data vms
 for name in one two; do a system snapshot scribe $name; done
 a snapshot delete scribe/one
 a system clone scribe twin
-a system delete twin
-prints 'scribe' volume delete vms/scribe-data && a volume show vms/scribe-data || fail "a disk in use was deleted"
+a system delete --purge twin
+prints 'scribe' volume delete --purge vms/scribe-data && a volume show vms/scribe-data || fail "a disk in use was deleted"
 kill -9 $(cat /sys/fs/cgroup/*/storage-mount@*/cgroup.procs /sys/fs/cgroup/*/thin-pool@*/cgroup.procs)
 wait_for a volume create vms/after --size 1MiB
 
@@ -100,7 +100,7 @@ pool_says vms 'has not completed a write\|did not answer\|waiting for LVM'
 a pool list
 a volume create default/meanwhile --size 1MiB
 dmsetup resume old--vg-data_tdata
-wait_for a volume delete vms/after
+wait_for a volume delete --purge vms/after
 
 step "the guest loses no write when a neighbour fills the thin pool"
 dd if=/dev/zero of=/dev/old-vg/neighbour bs=1M count=$(($(free_mib) - 40)) oflag=direct
@@ -113,13 +113,13 @@ pool_says vms 'lvextend --size +10G old-vg/data'
 wait_for prints 'pool vms is full' -o json system show scribe
 lvremove --yes old-vg/neighbour
 wait_for guest_says written
-a system stop scribe
+a system stop --force scribe
 echo 1 >/proc/sys/vm/drop_caches
 a volume download vms/scribe-data /run/disk/data.qcow2
 yes 0123456789abcde | head -c 60M >/run/disk/expected
 qemu-img compare /run/disk/data.qcow2 /run/disk/expected
 
 step "deleted data returns to the thin pool"
-a system delete scribe
+a system delete --purge scribe
 wait_for has_free 300
 step "done"

@@ -60,7 +60,7 @@ zfs load-key -r tank
 pool_says tank 'no longer exists'
 zfs rename tank/locked/other tank/locked/acp
 pool_says tank '"ready"'
-a volume delete tank/kept
+a volume delete --purge tank/kept
 a pool delete tank
 zfs create -s -V 8M tank/zvol
 is_refused tank/zvol 'not a zvol'
@@ -94,12 +94,12 @@ boots ''
 a system snapshot scribe once
 kill -9 $(cat /sys/fs/cgroup/*/storage-mount@*/cgroup.procs)
 zpool offline tank "$left"
-a system stop scribe
+a system stop --force scribe
 boots x
-a system stop scribe
+a system stop --force scribe
 a system revert scribe once
 wait_for a system start scribe
-wait_for sh -c '[ "$(acpctl system log scribe | grep -c "found <x>")" = 2 ]'
+wait_for sh -c '[ "$(acpctl logs scribe | grep -c "found <x>")" = 2 ]'
 
 step "a disk in use grows, is merged and cloned, and has no second writer"
 a system set scribe --disk data,size=160MiB
@@ -110,7 +110,7 @@ a system clone scribe twin
 a volume download vms/twin-data /run/disk/twin.qcow2
 qemu-img dd -f qcow2 bs=512 count=1 if=/run/disk/twin.qcow2 of=/run/first
 [ "$(tr -d '\0' </run/first)" = xx ] || fail "the clone has other data"
-a system delete twin
+a system delete --purge twin
 
 step "an unresponsive zpool is reported, and blocks no other pool"
 dmsetup suspend --noudevsync --nolockfs --noflush right
@@ -119,7 +119,7 @@ a pool list
 a volume create default/meanwhile --size 1MiB
 dmsetup resume --noudevsync right
 wait_for a volume create vms/after --size 1MiB
-a system stop scribe
+a system stop --force scribe
 
 step "a full dataset pauses the guest"
 zfs set quota=$(($(zfs get -Hp -o value used tank/vms) + (30 << 20))) tank/vms

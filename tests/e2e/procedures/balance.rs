@@ -71,5 +71,5 @@ fn attempt(cluster: &Cluster, points: &Failpoints, faults: &[(&str, Mode, usize)
             if is_there { Ok(()) } else { Err(format!("{system} after {job}")) }
         })?;
     }
-    run(&format!("system delete --force {}", SYSTEMS.join(" "))).map(drop)
+    run(&format!("system delete --purge --force {}", SYSTEMS.join(" "))).map(drop)
 }

@@ -88,7 +88,7 @@ fn with_another_disk(five: &Five, number: usize) -> Result<()> {
     five.run(number, &["--yes", "node", "leave"])?;
     let shown = objects::find(&five.member(number).layout, "system", GUEST)?.context("its guest is forgotten")?;
     ensure!(guest.is_alive() && shown["status"]["state"] == "running", "its guest is {}", shown["status"]);
-    five.run(number, &["--yes", "system", "stop", GUEST]).map(drop)
+    five.run(number, &["--yes", "system", "stop", "--force", GUEST]).map(drop)
 }
 
 /// Creates a cluster with only this node, and a guest.

@@ -50,7 +50,7 @@ fn dismissed(five: &Five) -> Result<()> {
     ensure!(guests.iter().all(|guest| guest.is_alive()), "a guest was ended with its node's vote");
     for node in others(&[]) {
         change(node, 1)?;
-        five.run(node, &["--yes", "system", "delete", "--force", &format!("kept-{node}")])?;
+        five.run(node, &["--yes", "system", "delete", "--purge", "--force", &format!("kept-{node}")])?;
     }
     five.run(1, &["--yes", "key", "revoke", "changes"])?;
     five.run(1, &["cluster", "voters", "5"])?;

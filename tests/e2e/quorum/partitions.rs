@@ -149,7 +149,7 @@ impl Guests {
     fn pinned_is_under_control(&self, five: &Five) -> Result<()> {
         let shown = five.json(HOST, &["system", "show", PINNED])?;
         ensure!(shown["status"]["state"] == "running", "the pinned guest is {}", shown["status"]);
-        five.run(HOST, &["--yes", "system", "stop", PINNED])?;
+        five.run(HOST, &["--yes", "system", "stop", "--force", PINNED])?;
         ensure!(!self.pinned.is_alive(), "it was stopped and runs");
         five.run(HOST, &["system", "start", PINNED]).map(drop)
     }
@@ -162,8 +162,8 @@ impl Guests {
 
     pub(crate) fn end(self, five: &Five) -> Result<()> {
         for name in [PINNED, FLOATING] {
-            five.run(HOST, &["--yes", "system", "stop", name])?;
-            five.run(HOST, &["--yes", "system", "delete", name])?;
+            five.run(HOST, &["--yes", "system", "stop", "--force", name])?;
+            five.run(HOST, &["--yes", "system", "delete", "--purge", name])?;
         }
         Ok(())
     }

@@ -64,8 +64,8 @@ fn restored(five: &Five) -> Result<()> {
     ensure!(gone.is_err(), "an object from after the backup still exists: {gone:?}");
     ensure!(kept.is_alive() && later.is_alive(), "a guest has ended: {}, {}", kept.is_alive(), later.is_alive());
     for name in [LATER, KEPT] {
-        five.run(HOST, &["--yes", "system", "stop", name])?;
-        five.run(HOST, &["--yes", "system", "delete", name])?;
+        five.run(HOST, &["--yes", "system", "stop", "--force", name])?;
+        five.run(HOST, &["--yes", "system", "delete", "--purge", name])?;
     }
     Ok(())
 }

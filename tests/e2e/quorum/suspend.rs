@@ -39,8 +39,8 @@ fn suspended(five: &Five) -> Result<()> {
     })?;
     ensure!(term(five)? >= before, "the term went back");
     five.wait_agreed()?;
-    five.run(HOST, &["--yes", "system", "stop", GUEST])?;
-    five.run(HOST, &["--yes", "system", "delete", GUEST]).map(drop)
+    five.run(HOST, &["--yes", "system", "stop", "--force", GUEST])?;
+    five.run(HOST, &["--yes", "system", "delete", "--purge", GUEST]).map(drop)
 }
 
 /// Returns the guest's lease according to the cluster.

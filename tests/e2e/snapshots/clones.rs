@@ -47,7 +47,7 @@ fn clone(world: &World) -> Result<()> {
     }
     let taken = world.refused(&["system", "clone", "origin", "copy"], 3)?;
     ensure!(taken.contains("choose another name"), "unexpected output: {taken:?}");
-    world.node.run(&["--yes", "system", "delete", "--force", "origin"])?;
+    world.node.run(&["--yes", "system", "delete", "--purge", "--force", "origin"])?;
 
     world.start_system("copy")?;
     world.wait_greeting("copy", 1)?;
@@ -77,7 +77,7 @@ fn rebuild(world: &World) -> Result<()> {
     inside.wait_for_text("has-0-", LIMIT)?;
     world.stop_system("copy")?;
     world.delete("copy")?;
-    world.node.run(&["--yes", "volume", "delete", "default/copy-root"])?;
+    world.node.run(&["--yes", "volume", "delete", "--purge", "default/copy-root"])?;
     world.node.run(&["--yes", "image", "delete", "golden"]).map(drop)
 }
 

@@ -196,7 +196,7 @@ impl Soak<'_> {
     }
 
     fn restore(&mut self, id: &str) -> Result<()> {
-        self.patiently(&["--yes", "system", "stop", "safe"])?;
+        self.patiently(&["--yes", "system", "stop", "--force", "safe"])?;
         self.with_failures(&["--yes", "backup", "restore", "nas/safe", "--at", id])?;
         let (present, then) = (self.nas.present("safe")?, &self.known[id]);
         ensure!(present["root"] == then["safe-root"], "disk root differs from backup {id}");
@@ -209,7 +209,7 @@ impl Soak<'_> {
         let (copied, then) = (self.nas.present("copy")?, &self.known[id]);
         ensure!(copied["root"] == then["safe-root"], "disk root of the copy differs from backup {id}");
         ensure!(copied["data"] == then["safe-data"], "disk data of the copy differs from backup {id}");
-        self.patiently(&["--yes", "system", "delete", "copy"])
+        self.patiently(&["--yes", "system", "delete", "--purge", "copy"])
     }
 
     /// Makes the daemon believe that it has not deleted unused data for a long time. It does so after the next backup.

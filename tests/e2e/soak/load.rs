@@ -201,10 +201,10 @@ impl Plan {
                 format!("volume expand {name} --size {mib}MiB")
             }
             (Verb::Start, _) => format!("system start {name}"),
-            (Verb::Stop, _) => format!("--yes system stop {name}"),
-            (Verb::Shutdown, _) => format!("--yes system shutdown {name} --within 1s --force"),
+            (Verb::Stop, _) => format!("--yes system stop --force {name}"),
+            (Verb::Shutdown, _) => format!("--yes system stop {name} --within 1s --force"),
             (Verb::Reset, _) => format!("--yes system reset {name}"),
-            (Verb::Delete, Kind::System) => format!("--yes system delete {name}"),
+            (Verb::Delete, Kind::System) => format!("--yes system delete --purge {name}"),
             (Verb::Delete, _) => format!("--yes {noun} delete {name}"),
         };
         plan.words = line.split(' ').map(str::to_owned).collect();
@@ -246,7 +246,7 @@ pub(super) fn delete_all(layout: &Layout, model: &mut Model) -> Result<()> {
         let words = |line: String| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let (noun, name) = (item.kind.noun(), &item.name);
         if item.power == Power::On {
-            must(layout, &words(format!("--yes system stop {name}")))?;
+            must(layout, &words(format!("--yes system stop --force {name}")))?;
         }
         must(layout, &words(format!("--yes {noun} delete {name}")))?;
     }

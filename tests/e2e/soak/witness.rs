@@ -116,7 +116,7 @@ impl Witness {
     /// Deletes the guest.
     pub(super) fn end(&self, world: &World) -> Result<()> {
         self.excuse();
-        for line in ["system stop NAME", "system delete NAME", "network delete NAME"] {
+        for line in ["system stop --force NAME", "system delete --purge NAME", "network delete NAME"] {
             must(world.node.layout(), &words(&format!("--yes {}", line.replace("NAME", NAME))))?;
         }
         Ok(())

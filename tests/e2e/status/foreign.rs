@@ -233,6 +233,6 @@ fn key(five: &Five) -> Result<()> {
     };
     ensure!(key(AWAY)? == key(VICTIM)?, "n{AWAY} seals with {} and n{VICTIM} with {}", key(AWAY)?, key(VICTIM)?);
     ensure!(refused(five, VICTIM, "older-key")? <= settled, "n{AWAY} is refused still");
-    five.run(HOST, &["--yes", "system", "stop", "turned"])?;
+    five.run(HOST, &["--yes", "system", "stop", "--force", "turned"])?;
     delete(five, "turned")
 }

@@ -68,7 +68,7 @@ impl RoutedLab {
     }
 
     fn delete(&self, host: usize, system: &str) -> Result<()> {
-        self.five.run(host, &["--yes", "system", "delete", system]).map(drop)
+        self.five.run(host, &["--yes", "system", "delete", "--purge", system]).map(drop)
     }
 }
 

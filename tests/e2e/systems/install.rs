@@ -126,13 +126,13 @@ fn disc_and_cloud(world: &World) -> Result<()> {
     let console = output()?;
     let order: Vec<_> = console.match_indices("was started").map(|(at, _)| &console[at - 5..at - 1]).collect();
     ensure!(order == ["disc", "disk", "disc"], "it was started in the order {order:?}: {console}");
-    world.node.run(&["--yes", "system", "stop", "bare"])?;
+    world.node.run(&["--yes", "system", "stop", "--force", "bare"])?;
     world.node.run(&["system", "set", "bare", "--boot-from-cd"])?;
     world.node.run(&["system", "start", "bare"])?;
     started(3)?;
     let console = output()?;
     ensure!(console.matches(INSTALLED).count() == 1, "the disk was tried before the rescue disc: {console}");
-    world.node.run(&["--yes", "system", "delete", "--force", "bare"])?;
+    world.node.run(&["--yes", "system", "delete", "--purge", "--force", "bare"])?;
     world.node.run(&["--yes", "image", "delete", "disc"])?;
 
     wait_for("the guest to run its commands", BOOT_LIMIT, || {
@@ -149,7 +149,7 @@ fn disc_and_cloud(world: &World) -> Result<()> {
     is_shared(world, "from-told")?;
     let said = world.refused(&["system", "snapshot", "told", "now", "--memory"], 4)?;
     ensure!(said.contains("leave out --memory"), "memory of a guest with shares: {said:?}");
-    world.node.run(&["--yes", "system", "delete", "--force", "told"])?;
+    world.node.run(&["--yes", "system", "delete", "--purge", "--force", "told"])?;
     world.node.run(&["--yes", "share", "delete", "docs", "small", "fixed"]).map(drop)
 }
 
@@ -217,7 +217,7 @@ fn debian(world: &World) -> Result<()> {
     let script = format!("test $(cat /proc/sys/kernel/random/boot_id) != {} && cat /etc/machine-id", boot.trim());
     let machine = wait("Debian to be back with its host key", &script)?;
     ensure!(about.contains(machine.trim()), "it is another machine now: {machine}");
-    world.node.run(&["--yes", "system", "delete", "--force", "deb"])?;
+    world.node.run(&["--yes", "system", "delete", "--purge", "--force", "deb"])?;
     world.node.run(&["--yes", "image", "delete", "debian"]).map(drop)
 }
 
@@ -231,7 +231,7 @@ fn installer(world: &World) -> Result<()> {
         let console = world.console("new").map_err(|error| format!("{error:#}"))?;
         if console.contains("<Enter> activates buttons") { Ok(()) } else { Err(console) }
     })?;
-    world.node.run(&["--yes", "system", "delete", "--force", "new"])?;
+    world.node.run(&["--yes", "system", "delete", "--purge", "--force", "new"])?;
     world.node.run(&["--yes", "image", "delete", "installer"]).map(drop)
 }
 
@@ -253,5 +253,5 @@ fn windows(world: &World) -> Result<()> {
         probe().is_ok_and(|said| said.status.success()).then_some(()).ok_or("no answer")
     })?;
     run("system shutdown win")?;
-    run("--yes system delete win").and_then(|()| run("--yes image delete windows"))
+    run("--yes system delete --purge win").and_then(|()| run("--yes image delete windows"))
 }

@@ -81,7 +81,7 @@ fn wait_name(world: &World, name: &str, address: Option<&str>) -> Result<()> {
 fn stop(world: &World) -> Result<()> {
     world.create("plug")?;
     world.start_system("plug")?;
-    let said = world.refused(&["--yes", "system", "delete", "plug"], 4)?;
+    let said = world.refused(&["--yes", "system", "delete", "--purge", "plug"], 4)?;
     ensure!(
         said.contains("plug") && said.contains("stop"),
         "unexpected answer to the deletion of a running system: {said:?}"
@@ -154,7 +154,7 @@ fn changes(world: &World) -> Result<()> {
         volumes.contains("parts-data") && !volumes.contains("parts-root"),
         "the detached volume was deleted: {volumes}"
     );
-    world.node.run(&["--yes", "volume", "delete", "default/parts-data"])?;
+    world.node.run(&["--yes", "volume", "delete", "--purge", "default/parts-data"])?;
     wait_for("its snapshots to go with its disks", LIMIT, || {
         let left = world.node.json(&["snapshot", "list"]).map_err(|error| format!("{error:#}"))?;
         if left.as_array().is_some_and(Vec::is_empty) { Ok(()) } else { Err(left.to_string()) }

@@ -54,7 +54,7 @@ fn many_layers(world: &World) -> Result<()> {
     let status = world.show("deep")?.status;
     ensure!(status["pid"] == pid, "the guest has not survived: {status}");
     answer?;
-    run("--yes system delete --force deep").map(drop)
+    run("--yes system delete --purge --force deep").map(drop)
 }
 
 /// Writes one block into every 512 MiB of a layer, as a guest would have between two snapshots.

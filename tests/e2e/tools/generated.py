@@ -93,4 +93,4 @@ with key("generated", "admin") as key_file:
     client = importlib.import_module("acp_client").AuthenticatedClient(URL, Path(key_file).read_text().strip())
     for path, operation in replaced.items():
         whole_life(client, operation["operationId"].removeprefix("replace").lower(), path.split("/")[2])
-acpctl("system delete behind")
+acpctl("system delete --purge behind")

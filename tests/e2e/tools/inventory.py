@@ -46,4 +46,4 @@ with key("inventory", "write") as key_file:
         assert not MARK.exists(), f"the playbook of {tools} has run a tag"
         assert Path("seen").read_text().split("|") == [TEMPLATE] * 3
         Path("seen").unlink()
-acpctl("system delete hostile localhost")
+acpctl("system delete --purge hostile localhost")

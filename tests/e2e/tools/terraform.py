@@ -49,7 +49,7 @@ def changes_happen_in_place(work):
 def drift_is_found(work):
     acpctl("network set shop --nat=no")
     acpctl("system set shop --unset tag.prod")
-    acpctl("system stop shop")
+    acpctl("system stop --force shop")
     acpctl("mute delete shop")
     work.apply(1, 2, 0)
     assert show("network", "shop")["spec"]["nat"] and show("system", "shop")["status"]["state"] == "running"

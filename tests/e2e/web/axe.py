@@ -113,7 +113,7 @@ def protection():
         run("system", "create", "axe", "--image", "demo", "--on", "n3", "--memory", "64MiB")
         run("replica", "sync", "n1/axe")
         yield
-        for words in (["replica", "delete", "n1/axe"], ["system", "delete", "axe"], ["schedule", "delete", "axe"], ["snapshot", "delete", "web/axe"], ["repository", "delete", "axe"]):
+        for words in (["replica", "delete", "n1/axe"], ["system", "delete", "--purge", "axe"], ["schedule", "delete", "axe"], ["snapshot", "delete", "web/axe"], ["repository", "delete", "axe"]):
             run(*words)
 
 

@@ -78,5 +78,5 @@ with browsers(node["net"]) as (chromium,), Tab(chromium, run=node["run"], viewpo
     # The pool that the page lists first can be on any node.
     volumes = json.loads(acpctl("-o", "json", "volume", "list", run=node["run"]))
     home = next(volume["status"]["node"] for volume in volumes if volume["name"].endswith("/small"))
-    for words in (["system", "delete", "page-1", "--force"], ["firewall", "delete", "page"], ["rule", "delete", "paused"], ["image", "delete", "small"], ["--node", home, "volume", "delete", "default/small"]):
+    for words in (["system", "delete", "--purge", "page-1", "--force"], ["firewall", "delete", "page"], ["rule", "delete", "paused"], ["image", "delete", "small"], ["--node", home, "volume", "delete", "--purge", "default/small"]):
         acpctl("--yes", *words, run=node["run"])

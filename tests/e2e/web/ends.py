@@ -122,4 +122,4 @@ with browsers(options=[f"--ignore-certificate-errors-spki-list={pin}"]) as (chro
     with Tab(chromium, key=new_key("trusting", "admin"), ignore_https_errors=False) as page:
         page.goto("https://localhost:9943/systems/new")
         certificate(page)
-acpctl("--yes", "system", "delete", "typed")
+acpctl("--yes", "system", "delete", "--purge", "typed")

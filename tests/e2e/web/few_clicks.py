@@ -178,5 +178,5 @@ with browsers(node["net"]) as (chromium,):
     with Tab(chromium, run=node["run"], viewport={"width": 390, "height": 844}) as page:
         phone(page)
 
-for words in (["system", "delete", "daily", "--force"], ["network", "delete", "daily-lan"], ["image", "delete", "daily"], ["key", "revoke", "daily"]):
+for words in (["system", "delete", "--purge", "daily", "--force"], ["network", "delete", "daily-lan"], ["image", "delete", "daily"], ["key", "revoke", "daily"]):
     run("--yes", *words)

@@ -52,7 +52,7 @@ with browsers() as (chromium,), Tab(chromium) as page:
     page.evaluate("window.release()")
     expect(page.get_by_role("heading", name="Running")).to_be_visible()
     sidebar.get_by_role("link", name="Overview").click()
-    acpctl("--yes", "system", "delete", "first", "--force")
+    acpctl("--yes", "system", "delete", "--purge", "first", "--force")
 
     # Every image is offered.
     with tempfile.NamedTemporaryFile(suffix=".qcow2") as file:
@@ -127,7 +127,7 @@ with browsers() as (chromium,), Tab(chromium) as page:
     expect(dialog.get_by_role("listitem")).to_have_text(["other n1"])
     dialog.get_by_role("button", name="Start 1 system").click()
     expect(bulk).to_contain_text("1 system done")
-    acpctl("--yes", "system", "delete", "other", "--force")
+    acpctl("--yes", "system", "delete", "--purge", "other", "--force")
 
     sidebar.get_by_role("link", name="n1").last.click()
     page.get_by_role("button", name="Edit description").click()

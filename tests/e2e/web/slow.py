@@ -82,7 +82,7 @@ def silent_cut(chromium):
         page.get_by_role("link", name="meanwhile").hover()
         acpctl("system", "create", "later", "--image", "demo")
         expect(page.get_by_role("link", name="later")).to_be_visible(timeout=SOON_MS)
-        acpctl("--yes", "system", "delete", "later")
+        acpctl("--yes", "system", "delete", "--purge", "later")
 
 
 def lost_answer(chromium):
@@ -100,7 +100,7 @@ def lost_answer(chromium):
         line.delay_s = 0.0
         expect(dialog).to_have_count(0)
         expect(page.get_by_text("once", exact=True)).to_be_visible()
-    acpctl("--yes", "system", "delete", "meanwhile")
+    acpctl("--yes", "system", "delete", "--purge", "meanwhile")
 
 
 def interrupted_upload(chromium):
@@ -158,7 +158,7 @@ def interrupted_import(chromium):
     assert parts.count(1 << 20) == 1, f"the upload started over: {parts}"
     spec = json.loads(acpctl("-o", "json", "system", "show", "erp-2019"))["spec"]
     assert (spec["cpus"], len(spec["disks"]), [nic["mac"] for nic in spec["nics"].values()]) == (2, 2, ["00:50:56:9a:1c:07"]), spec
-    acpctl("--yes", "system", "delete", "erp-2019")
+    acpctl("--yes", "system", "delete", "--purge", "erp-2019")
 
 
 def blocked(chromium):
@@ -181,7 +181,7 @@ def lost_scripts(chromium):
         breaks(page, "Terminal", 2)
         page.goto("https://localhost:9943/systems/shown")
         expect(page.locator(".xterm")).to_be_visible()
-    acpctl("--yes", "system", "delete", "shown", "--force")
+    acpctl("--yes", "system", "delete", "--purge", "shown", "--force")
 
 
 with browsers() as (chromium,):

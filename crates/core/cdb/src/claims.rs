@@ -17,6 +17,8 @@ use crate::{Record, Spec};
 pub(crate) struct Claims {
     holders: BTreeMap<Claim, Uid>,
     users: BTreeMap<(Kind, Name), BTreeSet<Uid>>,
+    /// Addresses of the systems in the recycle bin. They are free, but assigned last.
+    spare: BTreeSet<(Claim, Uid)>,
 }
 
 impl Claims {
@@ -24,6 +26,7 @@ impl Claims {
     pub(crate) fn insert(&mut self, record: &Record) {
         let uid = record.uid;
         self.holders.extend(claims_of(record).into_iter().map(|claim| (claim, uid)));
+        self.spare.extend(spare_of(record));
         for target in references_of(record) {
             self.users.entry(target).or_default().insert(uid);
         }
@@ -32,6 +35,9 @@ impl Claims {
     /// Removes the claims and references of an object.
     pub(crate) fn remove(&mut self, record: &Record) {
         let uid = record.uid;
+        for spare in spare_of(record) {
+            self.spare.remove(&spare);
+        }
         for claim in claims_of(record) {
             self.holders.remove(&claim);
         }
@@ -60,16 +66,30 @@ impl Claims {
         })
     }
 
+    /// Whether a system in the recycle bin had this address.
+    pub(crate) fn is_spare(&self, claim: &Claim) -> bool {
+        self.spare.range((claim.clone(), Uid::from_u128(0))..).next().is_some_and(|(first, _uid)| first == claim)
+    }
+
     /// Returns the objects that refer to this object, except itself.
     pub(crate) fn users(&self, kind: Kind, name: &Name) -> impl Iterator<Item = Uid> + '_ {
         self.users.get(&(kind, name.clone())).into_iter().flatten().copied()
     }
 }
 
-/// Returns the claims of the spec and of the runtime state.
-fn claims_of(record: &Record) -> Vec<Claim> {
+fn spare_of(record: &Record) -> impl Iterator<Item = (Claim, Uid)> {
+    let claims = record.is_deleted().then(|| record.spec.claims(&record.name)).into_iter().flatten();
+    claims.filter(|claim| matches!(claim, Claim::Mac(_) | Claim::Address(..))).map(|claim| (claim, record.uid))
+}
+
+/// Returns the claims of the spec and of the runtime state. A system in the recycle bin only keeps its own volumes.
+pub(crate) fn claims_of(record: &Record) -> Vec<Claim> {
     let mut claims = record.spec.claims(&record.name);
     if let Spec::System(spec) = &record.spec {
+        if record.is_deleted() {
+            let own = spec.disks.0.values().filter(|disk| disk.is_own()).flat_map(|disk| disk.places());
+            claims = own.map(|(pool, volume)| Claim::Volume(pool.clone(), volume.clone())).collect();
+        }
         claims.extend(
             record.runtime.stale_volumes(spec).map(|(pool, volume)| Claim::Volume(pool.clone(), volume.clone())),
         );

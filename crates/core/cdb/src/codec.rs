@@ -7,7 +7,9 @@ use serde::Deserialize;
 use crate::limits::DEPTH_MAX;
 
 /// The entry kinds that this version can apply, by their tags on the wire.
-const KNOWN: [&str; 14] = [
+const KNOWN: [&str; 16] = [
+    "deletion",
+    "trash_settings",
     "genesis",
     "create",
     "update",

@@ -3,6 +3,7 @@
 //! The description does not contain the time and the actor, which are fields of the entry. It does not say whether the
 //! entry was rejected; the caller marks that.
 
+mod deletion;
 mod maintenance;
 mod membership;
 
@@ -55,6 +56,21 @@ fn runtime_in_words(runtime: &Value, patch: &Value) -> Option<String> {
     })
 }
 
+/// Rewords the description of an entry that was refused: `deleted network lan` becomes `tried to delete network lan`.
+fn as_attempt(text: &str) -> String {
+    let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
+    match verb {
+        "created" | "changed" | "renamed" | "deleted" | "moved" | "undeleted" | "purged" | "removed" | "raised"
+        | "revoked" => {
+            format!("tried to {} {rest}", verb.trim_end_matches('d'))
+        }
+        "protected" | "unprotected" | "requested" | "granted" => {
+            format!("tried to {} {rest}", verb.trim_end_matches("ed"))
+        }
+        _ => text.to_owned(),
+    }
+}
+
 /// Describes a change of an account.
 fn account_in_words(change: &AccountChange) -> String {
     match change {
@@ -89,10 +105,12 @@ impl State {
     /// Describes the next entry, and applies it. `bytes` are its encoded form.
     pub fn replay(&mut self, entry: &Entry, bytes: &[u8]) -> DescribedEntry {
         let mut described = self.describe_entry(entry);
-        drop(self.apply(bytes));
+        if matches!(self.apply(bytes), crate::Outcome::Refused(_)) {
+            described.text = as_attempt(&described.text);
+        }
         described.after = described.object.as_ref().and_then(|object| self.get(object.uid).cloned());
         if let Some((object, after)) = described.object.as_mut().zip(described.after.as_ref()) {
-            object.name = after.name.to_string();
+            object.name = after.known_name().to_string();
         }
         described
     }
@@ -108,7 +126,7 @@ impl State {
     }
 
     fn name_of(&self, uid: Uid) -> String {
-        self.get(uid).map_or_else(|| uid.tail(ID_DIGITS), |record| record.name.to_string())
+        self.get(uid).map_or_else(|| uid.tail(ID_DIGITS), |record| record.known_name().to_string())
     }
 
     fn action_in_words(&self, action: &Action) -> String {
@@ -132,6 +150,10 @@ impl State {
             },
             Action::Rename { kind, uid, name: new } => format!("renamed {kind} {} to {new}", name(uid)),
             Action::Delete { kind, uid } => format!("deleted {kind} {}", name(uid)),
+            Action::Deletion { kind, uid, volume, change } => {
+                self.deletion_in_words(*kind, *uid, volume.as_ref(), change)
+            }
+            Action::TrashSettings { keep_ms } => deletion::settings_in_words(*keep_ms),
             Action::Membership { command } => match membership::node_named(command) {
                 Some(node) => membership::in_words(command).replace(&node.to_string(), &name(&node)),
                 None => membership::in_words(command),
@@ -245,6 +267,7 @@ fn subject(action: &Action) -> Option<(Kind, Uid)> {
         | Action::Update { kind, uid, .. }
         | Action::Rename { kind, uid, .. }
         | Action::Delete { kind, uid }
+        | Action::Deletion { kind, uid, .. }
         | Action::Note { kind, uid, .. } => (*kind, *uid),
         Action::Lease { system, .. } | Action::Move { system, .. } | Action::Power { system, .. } => {
             (Kind::System, *system)
@@ -252,7 +275,11 @@ fn subject(action: &Action) -> Option<(Kind, Uid)> {
         Action::Verdict { node, .. } | Action::Arming { act: ArmingAct::Vouch { node } } => (Kind::Node, *node),
         Action::Membership { command } => (Kind::Node, membership::node_named(command)?),
         Action::Account { user, .. } => (Kind::User, *user),
-        Action::Genesis { .. } | Action::Arming { .. } | Action::EndEpoch { .. } | Action::FeatureLevel { .. } => {
+        Action::Genesis { .. }
+        | Action::Arming { .. }
+        | Action::EndEpoch { .. }
+        | Action::FeatureLevel { .. }
+        | Action::TrashSettings { .. } => {
             return None;
         }
     })

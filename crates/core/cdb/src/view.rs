@@ -84,6 +84,16 @@ impl View {
         self.record.as_ref().map_or(0, |record| record.version)
     }
 
+    /// Whether it is a system or a volume in the recycle bin.
+    pub fn is_deleted(&self) -> bool {
+        // Few volumes have the field, so the others need not be parsed.
+        let is_marked =
+            |slot: &SlotView| slot.data.text().contains("is_deleted") && slot.data.to_value()["is_deleted"] == true;
+        self.record
+            .as_ref()
+            .map_or_else(|| self.kind == Kind::Volume && self.status().is_some_and(is_marked), |it| it.is_deleted())
+    }
+
     /// Returns the latest status slot.
     pub fn status(&self) -> Option<&SlotView> {
         let statuses = self.slots.iter().filter(|slot| slot.facet == Facet::Status);

@@ -205,6 +205,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(declared(known));
     found.extend(backups(wall, known));
     found.extend(killed::killed(wall, known));
+    found.extend(pools::purged(wall, known));
     found.extend(placement::misplaced(known));
     found.extend(placement::out_of_failovers(known));
     found.extend(maintenance::upgrade(known));

@@ -69,6 +69,6 @@ fn falls_silent(cluster: &mut Cluster, number: usize, home: usize) -> Result<Dur
     let took = since.elapsed();
     cluster.heal()?;
     cluster.settle(home)?;
-    cluster.run(witness, &["--yes", "system", "delete", "--force", &name])?;
+    cluster.run(witness, &["--yes", "system", "delete", "--purge", "--force", &name])?;
     Ok(took)
 }

@@ -54,7 +54,7 @@ pub fn run(setup: &Setup) -> Result<Report> {
     node.run(&["system", "start", "demo"])?;
     let vmm = node.processes().into_iter().find(|process| process::name(process.pid) == "acp-vmm");
     let vmm = process::pss_bytes(vmm.context("the running system has no vmm")?.pid)?;
-    node.run(&["--yes", "system", "stop", "demo"])?;
+    node.run(&["--yes", "system", "stop", "--force", "demo"])?;
     block_on(write(&node))?;
     let written = at_rest(&node)?;
     drop(node);

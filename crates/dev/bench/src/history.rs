@@ -78,7 +78,7 @@ async fn declare(client: &Client) -> Result<Vec<Uid>> {
     let mut systems = Vec::new();
     for number in 0..SYSTEMS {
         let spec = json!({ "node": "n1" });
-        let request = CreateRequest { kind: Kind::System, name: name(number).parse()?, uid: None, spec };
+        let request = CreateRequest::new(Kind::System, name(number).parse()?, None, spec);
         systems.push(client.service("cluster").call::<Create>(request).await?.uid);
     }
     Ok(systems)

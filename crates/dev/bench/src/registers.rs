@@ -54,8 +54,7 @@ impl Registers {
                 "nodes": ["n1"], "pool": "default", "format": "raw", "size_bytes": 512, "virtual_size_bytes": 512,
                 "sha256": "0".repeat(64), "source": "v0",
             });
-            let request =
-                CreateRequest { kind: Kind::Image, name: format!("register-{number}").parse()?, uid: None, spec };
+            let request = CreateRequest::new(Kind::Image, format!("register-{number}").parse()?, None, spec);
             uids.push(client.service("cluster").call::<Create>(request).await?.uid);
         }
         Ok(Self(uids))

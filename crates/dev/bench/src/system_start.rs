@@ -93,7 +93,7 @@ async fn running(node: &Node, uid: &str) -> Result<()> {
 }
 
 fn stop(node: &Node) -> Result<()> {
-    node.run(&["--yes", "system", "stop", "demo"])?;
+    node.run(&["--yes", "system", "stop", "--force", "demo"])?;
     wait_for("the end of QEMU", START_LIMIT, || match qemu(node) {
         Ok(process) => Err(format!("process {} runs", process.pid)),
         Err(_none) => Ok(()),

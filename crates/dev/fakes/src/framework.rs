@@ -7,8 +7,8 @@ use acp_io_daemon::{Context, Router, Sink, new_uid, wall_now};
 use acp_wire_api::{
     Empty,
     framework::{
-        DelayShutdown, EraseUnit, GetHost, GetUnit, Host, ListUnits, ListUnitsReply, RaiseMemoryLimit, RemoveUnit,
-        RemoveUnitReply, SetCpuLimits, SignalUnit, SpawnUnit, SpawnUnitRequest, Unit, UnitReply, WatchUnits,
+        DelayShutdown, EraseUnit, GetHost, GetUnit, Host, ListUnits, ListUnitsReply, RemoveUnit, RemoveUnitReply,
+        SetCpuLimits, SetMemoryLimit, SignalUnit, SpawnUnit, SpawnUnitRequest, Unit, UnitReply, WatchUnits,
         WatchUnitsReply,
     },
 };
@@ -155,8 +155,8 @@ impl FrameworkStandIn {
             std::future::ready(unit.map(|entry| entry.signals.push(call.request.signal)).map(|()| Empty {}))
         });
         routes.once::<SetCpuLimits, _>(|_own, _call| std::future::ready(Ok(Empty {})));
-        routes.once::<RaiseMemoryLimit, _>(|own, call| async move {
-            own.hook.run::<RaiseMemoryLimit>(&call.request.memory_bytes.to_string()).await.map(|()| Empty {})
+        routes.once::<SetMemoryLimit, _>(|own, call| async move {
+            own.hook.run::<SetMemoryLimit>(&call.request.memory_bytes.to_string()).await.map(|()| Empty {})
         });
         routes.once::<DelayShutdown, _>(|own, _call| async move {
             own.hook.run::<DelayShutdown>("").await.map(|()| Empty {})

@@ -178,7 +178,7 @@ fn volume(client: &mut Client<'_>, turn: u32) -> Result<()> {
         client.made.push_back((copy, Value::Null));
     }
     while let Some((name, _)) = client.surplus() {
-        let request = json!({ "pool": "default", "volume": name });
+        let request = json!({ "pool": "default", "volume": name, "purge": true });
         client.change(&Subject::new("volume", &name), None, "acp.storage.DeleteVolume", request)?;
     }
     Ok(())
@@ -196,7 +196,7 @@ fn system(client: &mut Client<'_>, turn: u32) -> Result<()> {
     client.made.push_back((name, Value::Null));
     if let Some((name, _)) = client.surplus() {
         let subject = Subject::new("system", &name);
-        client.change(&subject, None, "acp.hypervisor.DeleteSystem", json!({ "name": name }))?;
+        client.change(&subject, None, "acp.hypervisor.DeleteSystem", json!({ "name": name, "purge": true }))?;
     }
     Ok(())
 }
@@ -217,8 +217,8 @@ pub fn clear(run: &Path, found: &[Subject], say: ReportSink<'_>) -> Result<()> {
                 let found = client.call("acp.cluster.Get", json!({ "kind": "network", "name": name }))?;
                 json!({ "kind": "network", "uid": found["object"]["uid"] })
             }
-            "volume" => json!({ "pool": "default", "volume": name }),
-            _system => json!({ "name": name }),
+            "volume" => json!({ "pool": "default", "volume": name, "purge": true }),
+            _system => json!({ "name": name, "purge": true }),
         };
         client.change(subject, None, method, request).with_context(|| format!("cannot remove {subject}"))?;
     }

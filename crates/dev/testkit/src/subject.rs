@@ -102,7 +102,7 @@ impl<'a> Subject<'a> {
 
     /// Deletes the volume of [`Self::ask_for_volume`].
     pub fn forget_volume(&self) -> Result<()> {
-        self.node.run(&["--yes", "volume", "delete", &format!("default/{VOLUME}")]).map(drop)
+        self.node.run(&["--yes", "volume", "delete", "--purge", &format!("default/{VOLUME}")]).map(drop)
     }
 
     fn call(&self, noun: &str, method: &str, parameters: Value) -> Result<Value> {

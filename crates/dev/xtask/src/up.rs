@@ -186,7 +186,7 @@ fn print_next(layout: &Layout, host_network: bool, shown: Option<&DemoGuestOutpu
         out::line("  acpctl system console demo     # Enter for the prompt, Ctrl-] leaves");
         let enter = if host_network { String::new() } else { enter_words(&layout.namespace()) };
         out::line(format_args!("  {enter}curl http://{}/", shown.address));
-        out::line("  acpctl system shutdown demo");
+        out::line("  acpctl system stop demo");
     }
     let dir = layout.dir();
     let elsewhere = if dir == dir_default() { String::new() } else { format!(" --dir {}", here(dir).display()) };

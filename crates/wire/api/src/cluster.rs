@@ -10,6 +10,8 @@ mod placement;
 mod plan;
 mod replica;
 mod runtime;
+mod status;
+mod trash;
 mod upgrade;
 mod watch;
 
@@ -41,6 +43,11 @@ pub use replica::{
 pub use runtime::{ForgetStaleCopyRequest, ReportPowerRequest, RequestPowerRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+pub use status::Status;
+pub use trash::{
+    ForgetVolumeRequest, ListTrashReply, ProtectionRequest, PurgeTrashReply, PurgeTrashRequest, Retention, TrashItem,
+    TrashRequest, UndeleteRequest,
+};
 pub use upgrade::{
     PACKAGE_PART_BYTES_MAX, PackagePart, PlannedUpgrade, PrepareUpgradeRequest, ReadPackageRequest,
     SkipUpgradeNodeRequest, UpgradeReply, UpgradeRequest, UploadPackageRequest,
@@ -65,6 +72,24 @@ interface! {
     Once Rename(RenameRequest) -> WriteReply | Empty, Write, [], object uid;
     /// Deletes a declared object.
     Once Delete(DeleteRequest) -> DeleteReply | Empty, Write, ["hypervisor", "monitor", "storage"], object uid;
+    /// Protects an object or a volume against deletion. A protected system also keeps its disks.
+    Once Protect(ProtectionRequest) -> Empty | Empty, Write, [], cluster => POST protect "/protect";
+    /// Allows the deletion of an object or a volume again.
+    Once Unprotect(ProtectionRequest) -> Empty | Empty, Write, [], cluster => POST unprotect "/unprotect";
+    /// Moves a stopped system or an unused volume to the recycle bin, or records that its data is about to be deleted.
+    Once Trash(TrashRequest) -> Empty | Retention, Internal, ["hypervisor", "storage"];
+    /// Removes the record of a purged volume whose file is gone.
+    Once ForgetVolume(ForgetVolumeRequest) -> Empty, Internal, ["storage"];
+    /// Lists the systems and volumes in the recycle bin.
+    Once ListTrash(Empty) -> ListTrashReply, Read, [], rows => GET listTrash "/trash" "trash list";
+    /// Takes a system or a volume out of the recycle bin. A system is stopped then. If there are conflicts, the error names all.
+    Once Undelete(UndeleteRequest) -> TrashItem | Empty, Write, [], cluster => POST undelete "/trash/{name}/undelete";
+    /// Deletes the data of an entry of the recycle bin.
+    Once PurgeTrash(PurgeTrashRequest) -> PurgeTrashReply | Empty, Admin, [], cluster => DELETE purgeTrash "/trash/{name}";
+    /// Returns how long the recycle bin keeps new entries.
+    Once GetRetention(Empty) -> Retention, Read, [], cluster => GET getRetention "/trash-retention";
+    /// Sets how long the recycle bin keeps new entries. Existing entries keep their time.
+    Once SetRetention(Retention) -> Empty | Empty, Admin, [], cluster => POST setRetention "/trash-retention";
     /// Records in the log that something happened to an object, for example `started`. Changes nothing.
     Once Note(NoteRequest) -> DeleteReply, Internal, ["hypervisor"];
     /// Assigns a system on this node to another node, together with the right to run it. With this node as the target,
@@ -198,6 +223,19 @@ pub struct CreateRequest {
     pub uid: Option<Uid>,
     /// The spec, as in the `...Spec` of this kind.
     pub spec: Value,
+    /// Whether a system gets a network and a size that suits its image, and a network a subnet, unless the spec has them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub defaults: bool,
+    /// Whether a system gives up the addresses, ports and networks that are not available. The plan lists them as warnings.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reassign: bool,
+}
+
+impl CreateRequest {
+    /// Requests an object with exactly this spec.
+    pub const fn new(kind: Kind, name: Name, uid: Option<Uid>, spec: Value) -> Self {
+        Self { kind, name, uid, spec, defaults: false, reassign: false }
+    }
 }
 
 /// See [`Update`].
@@ -433,53 +471,4 @@ pub struct PublishRequest {
 pub struct PublishReply {
     /// Ids in the reports that do not belong to a declared object.
     pub unknown: Vec<Uid>,
-}
-
-/// See [`GetStatus`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Status {
-    /// Id of the cluster.
-    pub cluster: Uid,
-    /// Id of this node.
-    pub node_uid: Uid,
-    /// Name of this node.
-    pub node: Name,
-    /// Epoch as `<number>-<id>`.
-    pub epoch: String,
-    /// Last applied index.
-    pub index: u64,
-    /// Hash of the chain at this index.
-    pub hash: String,
-    /// Number of declared objects.
-    pub objects: u64,
-    /// Number of slots.
-    pub slots: u64,
-    /// Number of open watches.
-    pub watches: u64,
-    /// Size of the database on disk in bytes.
-    pub store_bytes: u64,
-    /// Why the replica does not apply further entries; empty if it does.
-    pub stalled: String,
-    /// Source of the log: `hub` (this node's own), `hub@<node>` or `cluster@<node>`; empty: none at the moment.
-    #[serde(default)]
-    pub source: String,
-    /// Time since the last message from a source with the current log, in milliseconds. This is the maximum age of
-    /// reads. Absent: none since the start.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub contact_age_ms: Option<u64>,
-    /// Why there are no new log entries, as a sentence. Reads return the last known state, and writes fail. Empty if
-    /// there is no problem.
-    #[serde(default)]
-    pub degraded: String,
-    /// Feature level of the cluster.
-    #[serde(default)]
-    pub feature_level: u32,
-    /// Oldest index at which earlier specs are available.
-    #[serde(default)]
-    pub anchor: u64,
-    /// Another node that keeps the log without a vote, and so may have taken over while this node was off. Absent if
-    /// there is none, or if ACP has shut it down.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub learner: Option<Name>,
 }

@@ -40,8 +40,8 @@ interface! {
     Once SignalUnit(SignalUnitRequest) -> Empty, Internal, OWNERS;
     /// Changes the processor limits of running units, until the unit or the framework restarts. Other units are skipped.
     Once SetCpuLimits(SetCpuLimitsRequest) -> Empty, Internal, ["hypervisor"];
-    /// Raises the memory limit of a unit until it is removed. A higher limit stays.
-    Once RaiseMemoryLimit(RaiseMemoryLimitRequest) -> Empty, Internal, ["hypervisor"];
+    /// Changes the memory limit of a unit until it is removed. A limit below its present use is refused.
+    Once SetMemoryLimit(SetMemoryLimitRequest) -> Empty, Internal, ["hypervisor"];
     /// Reports during a shutdown that guests are still within their stop times. The time that their owner has to stop
     /// them begins again, and so do the time limits of the guard and of systemd.
     Once DelayShutdown(Empty) -> Empty, Internal, ["hypervisor"];
@@ -259,14 +259,17 @@ pub struct CpuLimits {
     pub weight: u32,
 }
 
-/// See [`RaiseMemoryLimit`].
+/// See [`SetMemoryLimit`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
-pub struct RaiseMemoryLimitRequest {
+pub struct SetMemoryLimitRequest {
     /// The unit.
     pub name: String,
     /// The limit in bytes.
     pub memory_bytes: u64,
+    /// Whether a higher limit stays.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_minimum: bool,
 }
 
 /// See [`SignalUnit`].

@@ -1,5 +1,6 @@
 //! `acp.hypervisor`: virtual machines and containers of a node.
 
+use crate::cluster::Retention;
 use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{
     node::{NodeStats, NodeStatus},
@@ -22,10 +23,10 @@ interface! {
     /// Starts a system. It also starts again with its node.
     Once StartSystem(StartSystemRequest) -> StartedJob | Empty, Operate, ["backup", "cluster"], system name => POST startSystem "/systems/{name}/start" "system start";
     /// Powers off a system at once, like pulling the plug. Data that the guest has not written to its disks is lost.
-    Once StopSystem(SystemRequest) -> StartedJob | Empty, Operate, [], system name => POST stopSystem "/systems/{name}/stop" "--yes system stop";
+    Once StopSystem(SystemRequest) -> StartedJob | Empty, Operate, [], system name => POST stopSystem "/systems/{name}/stop" "system stop --force";
     /// Shuts down a system, by asking its guest to power off.
     Once ShutdownSystem(ShutdownSystemRequest) -> StartedJob | Empty, Operate, ["cluster"], system name
-        => POST shutdownSystem "/systems/{name}/shutdown" "system shutdown";
+        => POST shutdownSystem "/systems/{name}/shutdown" "system stop";
     /// Restarts a system, by asking its guest to shut down. A system that is off is started.
     Once RestartSystem(ShutdownSystemRequest) -> StartedJob | Empty, Operate, [], system name
         => POST restartSystem "/systems/{name}/restart" "system restart";
@@ -35,12 +36,12 @@ interface! {
     Once PauseSystem(SystemRequest) -> StartedJob | Empty, Operate, [], system name => POST pauseSystem "/systems/{name}/pause" "system pause";
     /// Resumes a paused system. The guest agent sets the clock of the guest; without the agent, the clock is behind.
     Once ResumeSystem(SystemRequest) -> StartedJob | Empty, Operate, [], system name => POST resumeSystem "/systems/{name}/resume" "system resume";
-    /// Deletes a system. This also deletes the disks that were created for it.
-    Once DeleteSystem(DeleteSystemRequest) -> StartedJob | Empty, Write, [], system name
-        => DELETE deleteSystem "/systems/{name}" "--yes system delete";
+    /// Moves a system to the recycle bin. It takes its own disks and their snapshots with it.
+    Once DeleteSystem(DeleteSystemRequest) -> StartedJob | Retention, Write, [], system name
+        => DELETE deleteSystem "/systems/{name}" "system delete";
     /// Takes a snapshot of all disks of a system. A running guest continues. The snapshot includes unwritten data if it
     /// contains the memory, or if the guest agent has flushed it.
-    Once TakeSnapshot(TakeSnapshotRequest) -> Empty | Empty, Operate, [], system name => POST takeSnapshot "/systems/{name}/snapshot" "system snapshot";
+    Once TakeSnapshot(TakeSnapshotRequest) -> Empty | Empty, Operate, [], system name => POST takeSnapshot "/systems/{name}/snapshot" "snapshot create";
     /// Takes a snapshot of all disks as the base of a backup or a replica. Replies when it is taken. Then its layers can
     /// be read until the caller ends the call, or until the call fails because something else needs the system.
     Stream TakeRestorePoint(TakeRestorePointRequest) -> Empty, Internal, ["backup"], system name;
@@ -52,7 +53,7 @@ interface! {
     /// Reverts the disks of a system to a snapshot. The current state is kept as `before-revert` for seven days. If the
     /// snapshot contains the guest's memory, this also starts the system, which continues at that moment.
     Once RevertSystem(RevertSystemRequest) -> StartedJob | Empty, Write, ["backup"], system name
-        => POST revertSystem "/systems/{name}/revert" "--yes system revert";
+        => POST revertSystem "/systems/{name}/revert" "snapshot restore";
     /// Migrates a system with its disks to another node. A running guest is migrated live.
     Once MoveSystem(MoveSystemRequest) -> StartedJob | CheckMoveReply, Write, ["cluster"], system name => POST moveSystem "/systems/{name}/move" "system move";
     /// Moves a disk of a system to another pool, with its snapshots. A running guest continues.
@@ -175,6 +176,9 @@ pub struct DeleteSystemRequest {
     /// Whether to power off a running system first, like pulling the plug. Otherwise, a running system is an error.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
+    /// Whether to delete its data at once, without the recycle bin. This needs the scope `admin`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub purge: bool,
 }
 
 /// See [`TakeSnapshot`].

@@ -1,5 +1,6 @@
 //! `acp.network`: network interfaces of systems.
 
+use crate::Empty;
 use acp_base::{Name, Uid};
 use acp_wire_model::{
     container::Link,
@@ -16,6 +17,8 @@ interface! {
     /// of interfaces instead. One of them is in the network namespace of the given process, and exists as long as the
     /// namespace. For vhost-user, the reply contains a directory in which QEMU creates its socket.
     Once OpenTap(OpenTapRequest) -> OpenTapReply, Internal, ["hypervisor"];
+    /// Turns this connection into a TCP connection to a system of this node, at the address that the log assigns to it.
+    Upgrade OpenTunnel(OpenTunnelRequest) -> Empty, Operate, [], system name;
 }
 
 /// Name of the socket in the directory of a vhost-user interface.
@@ -79,4 +82,14 @@ pub struct GuestNetwork {
     pub mtu: Option<u32>,
     /// Static addresses.
     pub link: Link,
+}
+
+/// See [`OpenTunnel`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct OpenTunnelRequest {
+    /// The system.
+    pub name: Name,
+    /// The port in its guest.
+    pub port: u16,
 }

@@ -3,6 +3,7 @@
 pub mod import;
 
 use acp_base::Name;
+use acp_base::Uid;
 use import::{ImportConvertedRequest, ImportMachineRequest, ImportPartRequest, ImportPlan, UploadRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,7 +22,7 @@ interface! {
     /// Procedures that consist of several changes. Each one is a job with the current rights of its caller. It continues
     /// after a restart, and undoes its steps if it fails or is cancelled. Call these methods through the agent.
     "acp.orchestrator";
-    /// Creates a system, starts it, and waits until a container is healthy. A system that does not start is kept.
+    /// Fetches the image of a new system if necessary, creates the system, starts it, and waits until a container is healthy.
     Once LaunchSystem(LaunchSystemRequest) -> StartedJob | Empty, Write, [], system name;
     /// Restarts a container with another image. If it does not become healthy, it gets back its image, its data and its
     /// power state.
@@ -52,6 +53,9 @@ interface! {
     /// Creates a system from a virtual machine that the caller has converted. When the job has started, the caller writes
     /// each disk with `WriteVolume`. If it stops for a minute, the job fails and deletes the volumes.
     Once ImportConverted(ImportConvertedRequest) -> StartedJob | ImportPlan, Write, [], node;
+    /// Creates a system from an exported archive. The plan has the final spec. Call the method with that spec, and then write each
+    /// disk as for [`ImportConverted`].
+    Once ImportArchive(ImportArchiveRequest) -> StartedJob | ImportArchiveRequest, Write, [], system name;
     /// Continues a paused job, with the rights of this caller.
     Once ResumeJob(JobRequest) -> JobReply, Write, [], job id => POST resumeJob "/jobs/{uid}/resume";
     /// Ends a job without undoing its steps. The error of the job lists the steps that remain.
@@ -64,12 +68,38 @@ interface! {
 pub struct LaunchSystemRequest {
     /// The new system.
     pub name: Name,
-    /// Its spec. The image of the disk `root` may be a reference such as `nginx:1.27`, which is fetched if necessary.
+    /// Its spec. The image of the disk `root` may be an entry of the catalogue, or a reference such as `nginx:1.27`.
     pub spec: Value,
+    /// Whether it gets a network and a size that suits its image, unless the spec has them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub defaults: bool,
+    /// Whether it is only created.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_start: bool,
+    /// Whether it is deleted if its guest never starts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub delete_on_failure: bool,
+    /// Whether it is protected against deletion afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protect: bool,
     /// Time that a container gets to become healthy or to complete, in milliseconds; absent: it follows from its health
     /// check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
+}
+
+/// See [`ImportArchive`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ImportArchiveRequest {
+    /// The new system.
+    pub name: Name,
+    /// Its ID, which the caller chooses.
+    pub uid: Uid,
+    /// The pool for its disks.
+    pub pool: Name,
+    /// The spec in the archive.
+    pub spec: Value,
 }
 
 /// See [`UpdateSystem`].

@@ -170,7 +170,7 @@ pub fn restart_system(name: &Name) -> Remedy {
 
 /// Shows the console log of a virtual machine, or the output of a container.
 pub fn system_log(name: &str) -> Remedy {
-    view("Show log", (Kind::System, Some(name)), RemedyView::Log, &format!("system log {name}"))
+    view("Show log", (Kind::System, Some(name)), RemedyView::Log, &format!("logs {name}"))
 }
 
 /// Continues a paused job.

@@ -1,9 +1,11 @@
 //! `acp.storage`: pools, volumes and images.
 
+mod export;
 mod firmware;
 mod image;
 mod layer;
 
+use crate::cluster::Retention;
 use std::time::Duration;
 
 use acp_base::{ByteSize, Failure, Name, Uid};
@@ -13,6 +15,7 @@ use acp_wire_model::{
     snapshot::{FrozenVolume, Label},
     system::VolumeOwner,
 };
+pub use export::{ExportReply, ExportVolumeRequest};
 pub use firmware::{
     FIRMWARE_FILE_BYTES_MAX, FirmwareContent, FirmwareFile, OpenFirmwareRequest, ReadFirmwareReply,
     ReadFirmwareRequest, WriteFirmwareRequest,
@@ -55,12 +58,16 @@ interface! {
     Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["storage", "node"], volume pool volume;
     /// Downloads an unused volume in the same format.
     Upgrade ReadVolume(VolumeRequest) -> ReadReply, Write, [], volume pool volume;
+    /// Sends a disk of a snapshot as one qcow2 file, in pieces. Its system can run meanwhile.
+    Upgrade ExportVolume(ExportVolumeRequest) -> ExportReply, Write, [], volume pool volume;
+    /// Sends the file of an image that this node has, in pieces.
+    Upgrade ExportImage(ImageRequest) -> ExportReply, Write, [], image name;
     /// Enlarges a volume.
     Once ExpandVolume(ExpandVolumeRequest) -> VolumeReply, Write, ["hypervisor"], volume pool volume
         => POST expandVolume "/volumes/{pool}/{volume}/expand" "volume expand";
-    /// Deletes a volume that no system uses and nothing depends on.
-    Once DeleteVolume(DeleteVolumeRequest) -> Empty | Empty, Write, ["hypervisor"], volume pool volume
-        => DELETE deleteVolume "/volumes/{pool}/{volume}" "--yes volume delete";
+    /// Moves an unused volume to the recycle bin. It takes its snapshots with it.
+    Once DeleteVolume(DeleteVolumeRequest) -> Empty | Retention, Write, ["hypervisor"], volume pool volume
+        => DELETE deleteVolume "/volumes/{pool}/{volume}" "volume delete";
     /// Deletes the TPM that is stored with a boot disk, so that its system gets a new one. Encrypted disks then need their
     /// recovery key. The system must be off.
     Once ResetTpm(VolumeRequest) -> Empty, Write, [], volume pool volume
@@ -130,7 +137,7 @@ interface! {
     /// checked. The last message is an `UploadPartEnd` in JSON. All parts except the last one have 1 MiB.
     Upgrade UploadPart(UploadPartRequest) -> Empty, Write, [], node;
     /// Lists the images that this node can import by name.
-    Once ReadCatalogue(Empty) -> CatalogueReply, Read, [], node => GET readCatalogue "/catalogue" "image catalogue";
+    Once ReadCatalogue(Empty) -> CatalogueReply, Read, [], node => GET readCatalogue "/catalogue" "image search";
     /// Opens an image for the CD drive of a system, for reading. The reply contains the file descriptor.
     Once OpenImage(ImageRequest) -> OpenVolumeReply, Internal, ["hypervisor"];
     /// Copies an image from a node that has it, or downloads it again from its source. Does nothing if this node has it.
@@ -246,6 +253,9 @@ pub struct WriteVolumeRequest {
     /// UEFI variables and TPM state that belong to the disk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub firmware: Vec<FirmwareContent>,
+    /// Whether it is the disk of a container. The kernel of the node mounts it, so this needs the scope `admin`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_files: bool,
 }
 
 /// Last message of [`WriteVolume`], one line.
@@ -299,6 +309,9 @@ pub struct DeleteVolumeRequest {
     /// The system for which the volume must have been uploaded. Any other volume counts as missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_uploaded_for: Option<Uid>,
+    /// Whether to delete its data at once, without the recycle bin. This needs the scope `admin`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub purge: bool,
 }
 
 /// Format and size of a volume.

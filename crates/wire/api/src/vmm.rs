@@ -48,6 +48,9 @@ interface! {
     Upgrade TakeScreenshot(Empty) -> ScreenshotReply, Read, ["hypervisor"], system;
     /// Runs a program in the guest through the guest agent. Replies when it has ended, followed by its output.
     Upgrade Execute(ExecuteRequest) -> ExecuteReply, Operate, ["hypervisor"], system;
+    /// Reads or writes a file of a virtual machine with its guest agent. The content and the result follow in the frames of
+    /// [`AttachProgram`]. The agent creates files that everybody can write, so write only into a private directory.
+    Upgrade TransferFile(TransferFileRequest) -> Empty, Operate, [], system;
     /// Runs a program in a container. The connection then carries its input and output as frames of
     /// `acp_wire_model::program`. Closing the connection ends the program.
     Upgrade AttachProgram(Program) -> Empty, Operate, [], system;
@@ -371,4 +374,17 @@ pub struct ReadConsoleRequest {
 pub struct ReadConsoleReply {
     /// Output. Invalid UTF-8 is replaced.
     pub text: String,
+}
+
+/// End of the error of a guest without an agent.
+pub const NO_AGENT: &str = "has no agent: install qemu-guest-agent in it, or use the console";
+
+/// See [`TransferFile`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct TransferFileRequest {
+    /// Path in the guest.
+    pub path: String,
+    /// Whether the file is written.
+    pub is_upload: bool,
 }

@@ -1,5 +1,6 @@
 //! Entries of the cluster log.
 
+use crate::deletion::{DeletionChange, VolumeKey};
 use acp_base::{EpochId, Name, Uid, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -79,6 +80,23 @@ pub enum Action {
         kind: Kind,
         /// Id of the object.
         uid: Uid,
+    },
+    /// Protects an object or a volume against deletion, or moves it into or out of the recycle bin.
+    Deletion {
+        /// The kind.
+        kind: Kind,
+        /// Id of the object.
+        uid: Uid,
+        /// The volume, if the change is about a volume of this pool.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        volume: Option<VolumeKey>,
+        /// The change.
+        change: DeletionChange,
+    },
+    /// Sets the time for which the recycle bin keeps new entries.
+    TrashSettings {
+        /// The time in milliseconds; 0 turns the recycle bin off.
+        keep_ms: u64,
     },
     /// Changes members or permissions: a command of the membership, which is checked with the time of the entry. A
     /// replica that does not know a command stops there.
@@ -192,6 +210,8 @@ impl Action {
             | Self::Update { .. }
             | Self::Rename { .. }
             | Self::Delete { .. }
+            | Self::Deletion { .. }
+            | Self::TrashSettings { .. }
             | Self::Membership { .. }
             | Self::Lease { .. }
             | Self::EndEpoch { .. }

@@ -3,6 +3,7 @@
 //! The log stores it beside the spec. A change does not raise the version of the spec, and `apply`, undo, clones and
 //! backups ignore it.
 
+use crate::deletion::{Deletion, VolumeRecord};
 use acp_base::Name;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -14,7 +15,7 @@ use crate::{
     system::{PowerIntent, SystemSpec},
 };
 
-/// Runtime state of a system or a node. Other kinds have none.
+/// Runtime state of an object.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
@@ -40,6 +41,18 @@ pub struct Runtime {
     /// Number of the turn in an upgrade that was the last maintenance of a node; absent: that was another maintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_upgrade_turn: Option<u64>,
+    /// Whether the object is protected against deletion.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protected: bool,
+    /// For a system in the recycle bin: its deletion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<Deletion>,
+    /// For a pool: its volumes that are protected, or in the recycle bin.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<VolumeRecord>,
+    /// For a pool: the last time that an entry of the recycle bin was purged early for lack of space, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub purged_early_ms: Option<u64>,
 }
 
 impl Runtime {

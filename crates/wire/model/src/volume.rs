@@ -35,6 +35,9 @@ pub struct VolumeStatus {
     /// Creation time in milliseconds since the Unix epoch, if its file system stores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_ms: Option<u64>,
+    /// Whether it is in the recycle bin, alone or with its system. Lists leave it out then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_deleted: bool,
     /// Why it cannot be used, as a sentence; empty if it can.
     #[serde(default)]
     pub reason: String,

@@ -1,4 +1,4 @@
-//! Words that users of other tools try first: hidden aliases, and hints for words without an equivalent command.
+//! Words that users of other tools try first: hidden aliases, and hints for unknown words.
 
 use acp_wire_model::resource::ABOUT;
 use clap::Command;
@@ -17,14 +17,18 @@ const EVERYWHERE: &[(&str, &[&str])] = &[
 /// Aliases of a command for one kind.
 const OF_KIND: &[(&str, &str, &[&str])] = &[
     ("system", "list", &["ps"]),
-    ("system", "stop", &["kill"]),
-    ("system", "shutdown", &["poweroff"]),
+    ("system", "run", &["launch"]),
+    ("system", "stop", &["shutdown", "poweroff"]),
+    ("system", "logs", &["log"]),
     ("system", "restart", &["reboot"]),
     ("system", "pause", &["suspend"]),
     ("system", "resume", &["unpause"]),
     ("system", "move", &["migrate"]),
-    ("system", "copy", &["cp"]),
-    ("system", "revert", &["rollback", "restore"]),
+    ("system", "cp", &["copy"]),
+    ("system", "revert", &["restore"]),
+    ("snapshot", "restore", &["revert", "rollback"]),
+    ("trash", "purge", &["empty"]),
+    ("image", "search", &["catalogue"]),
     ("system", "console", &["attach", "terminal"]),
     ("node", "drain", &["evacuate"]),
     ("node", "undrain", &["uncordon"]),
@@ -46,17 +50,37 @@ const KINDS: &[(&str, &[&str])] = &[
     ("top", &["stats"]),
 ];
 
-/// Words without an equivalent command, and the command to suggest.
-const OTHER_WORDS: &[(&str, &str)] = &[
-    ("run", "acpctl system create NAME --image IMAGE --start"),
-    ("launch", "acpctl system create NAME --image IMAGE --start"),
-    ("destroy", "acpctl system delete NAME to delete a system, or acpctl system stop NAME to switch it off"),
-    ("cordon", "acpctl node drain NODE"),
+/// Aliases of daily commands at the top level.
+const DAILY: [(&str, &[&str]); 5] =
+    [("run", &["launch"]), ("list", &["ls", "ps"]), ("delete", &["rm"]), ("show", &["info"]), ("logs", &["log"])];
+
+/// Commands that are never suggested for an unknown word.
+const DESTRUCTIVE: [&str; 12] = [
+    "delete",
+    "rm",
+    "remove",
+    "purge",
+    "empty",
+    "revoke",
+    "reset",
+    "reset-tpm",
+    "prune",
+    "leave",
+    "unprotect",
+    "rebuild",
 ];
+
+/// Returns whether a command may lose data or access, so that a guess must not lead to it.
+pub(crate) fn is_destructive(command: &str) -> bool {
+    DESTRUCTIVE.contains(&command)
+}
 
 /// Returns the command line parser with all aliases.
 pub fn command() -> Command {
     let command = super::only(&|_word| true);
+    let command = DAILY
+        .iter()
+        .fold(command, |command, (verb, aliases)| command.mut_subcommand(verb, |verb| verb.aliases(*aliases)));
     let groups: Vec<String> = command.get_subcommands().map(|group| group.get_name().to_owned()).collect();
     groups.iter().fold(command, |command, group| command.mut_subcommand(group, with_aliases))
 }
@@ -88,14 +112,11 @@ fn with_aliases(group: Command) -> Command {
 
 /// Returns the command to suggest for an unknown word.
 pub(crate) fn instead_of(word: &str) -> Option<String> {
-    if let Some((_, instead)) = OTHER_WORDS.iter().find(|(other, _)| *other == word) {
-        return Some((*instead).to_owned());
-    }
     let command = command();
     let has = |group: &&Command| group.find_subcommand(word).is_some();
     // Prefer the command for systems, which most users mean.
     let group = command.find_subcommand("system").filter(has).or_else(|| command.get_subcommands().find(has))?;
-    let verb = group.find_subcommand(word)?;
+    let verb = group.find_subcommand(word).filter(|verb| !is_destructive(verb.get_name()) && !verb.is_hide_set())?;
     Some(format!("acpctl {} {}", group.get_name(), verb.get_name()))
 }
 

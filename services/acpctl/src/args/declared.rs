@@ -27,7 +27,7 @@ pub(super) fn sentence(text: &str) -> String {
 }
 
 /// Returns the commands `create` and `set`, whose options are the fields of the spec.
-pub(super) fn with_spec(about: &'static KindInfo) -> [Command; 2] {
+pub(super) fn with_spec(about: &'static KindInfo) -> Vec<Command> {
     let limits = Limits::of(about);
     let flags = |is_new: bool| {
         spec_fields(about).map(|field| spec_flag(&field, is_new, &limits)).chain(notes::flags()).collect::<Vec<_>>()
@@ -43,26 +43,29 @@ pub(super) fn with_spec(about: &'static KindInfo) -> [Command; 2] {
         .arg(no_wait());
     let set =
         Command::new("set").about(format!("Change {}", about.plural)).arg(several_names(about)).args(flags(false));
-    let (create, set) = match about.kind {
-        Kind::System => {
-            let create = create.args(short::forms()).args(short::cloud());
-            let set = set.arg(short::newer_image()).args(short::cloud());
-            (create, set)
-        }
-        _ => (create, set),
-    };
-    [create, set.arg(notes::unset()).arg(no_wait())]
+    let set = set.arg(notes::unset()).arg(no_wait());
+    if about.kind != Kind::System {
+        return vec![create, set];
+    }
+    let run = short::run().args(flags(true)).arg(no_wait());
+    let create = create.args(short::only_create());
+    let [run, create] = [run, create].map(|new| new.args(short::forms()));
+    [run, create, set.arg(short::newer_image())].map(short::with_common_options).into()
 }
 
 /// Returns the commands `rename`, `list`, `show` and `delete`.
 pub(super) fn without_spec(about: &KindInfo) -> [Command; 4] {
     let plural = about.plural;
     let leaves = if about.leaves.is_empty() { String::new() } else { format!("; {}", about.leaves) };
+    let all = Arg::new("all").long("all").action(ArgAction::SetTrue).help("Show every field");
     let to = Arg::new("to").value_name("NEW").required(true).value_parser(value_parser!(Name)).help("The new name");
     [
         Command::new("rename").about(format!("Rename {}", about.kind.one())).arg(one_name(about)).arg(to),
         ListFilter::augment_args(Command::new("list")).about(format!("List {plural}")),
-        Command::new("show").about(format!("Show {plural}")).arg(several_names(about)),
+        Command::new("show")
+            .about(format!("Show {plural}"))
+            .arg(several_names(about))
+            .args((about.kind == Kind::System).then_some(all)),
         Command::new("delete").about(format!("Delete unused {plural}{leaves}")).arg(several_names(about)),
     ]
 }
@@ -80,8 +83,19 @@ fn name_arg() -> Arg {
 }
 
 /// Fields without a generated option, because ACP or other options set them.
-const NOT_GIVEN: [&str; 8] =
-    ["slot", "class", "started_ms", "cloud_init", "only_check", "maintenance", "has_files", "system"];
+const NOT_GIVEN: [&str; 11] = [
+    "restoring",
+    "moving_to",
+    "if_uploaded_for",
+    "slot",
+    "class",
+    "started_ms",
+    "cloud_init",
+    "only_check",
+    "maintenance",
+    "has_files",
+    "system",
+];
 
 pub(super) fn is_given(field: &Field<'_>) -> bool {
     !NOT_GIVEN.contains(&field.name().as_ref())
@@ -346,14 +360,16 @@ pub(super) fn read_verb(about: &'static KindInfo, matches: &ArgMatches) -> Resul
     let name = || matches.get_one::<Name>("name").cloned().expect("clap requires it");
     let is_set = |flag: &str| matches.try_get_one::<bool>(flag).ok().flatten() == Some(&true);
     Ok(match verb {
+        "run" => short::read_run(given(about, matches, true), matches)?,
+        "show" if about.kind == Kind::System && !is_set("all") => Verb::Summarize(names()),
         "create" => {
-            let mut spec = given(about, matches);
-            short::place_nics(&mut spec, matches);
+            let mut spec = given(about, matches, true);
+            short::place_nics(&mut spec, matches)?;
             let (is_waiting, is_started) = (!is_set("no_wait"), is_set("start"));
             Verb::Create { name: name(), spec, is_waiting, is_started }
         }
         "set" => {
-            let mut patch = given(about, matches);
+            let mut patch = given(about, matches, false);
             for field in matches.get_many::<String>("unset").into_iter().flatten() {
                 unset_field(about, &mut patch, field)?;
             }
@@ -448,14 +464,14 @@ fn add(all: &mut Value, more: &Value) {
 }
 
 /// Returns the fields of the spec that were given on the command line.
-fn given(about: &'static KindInfo, matches: &ArgMatches) -> Value {
+fn given(about: &'static KindInfo, matches: &ArgMatches, is_new: bool) -> Value {
     let mut spec = json!({});
     for flat in spec_fields(about) {
         for value in matches.get_many::<Value>(&flat.name).into_iter().flatten() {
             add(flat.value_in(&mut spec), value);
         }
     }
-    short::take(&mut spec, matches);
+    short::take(&mut spec, matches, is_new);
     notes::take(&mut spec, matches);
     spec
 }

@@ -14,11 +14,16 @@ const NONE: &str = "none";
 /// Options of `system import`.
 #[derive(Clone, Debug, Args)]
 pub struct ImportArgs {
-    /// An .ova, .ovf or .vmx file; a .vma backup or a .conf file of Proxmox VE; the XML of libvirt; or a disk file
+    /// A file of `acpctl export`; an .ova, .ovf or .vmx file; a .vma backup or a .conf file of Proxmox VE; the XML of libvirt; or a disk file
     pub file: PathBuf,
     /// Name of the new system [default: derived from its old name]
-    #[arg(long = "as", value_name = "NAME")]
     pub name: Option<Name>,
+    /// Same as NAME
+    #[arg(long = "as", value_name = "NAME", conflicts_with = "name")]
+    pub named: Option<Name>,
+    /// Trust the disks of an exported container; the kernel of the node mounts them (admins only)
+    #[arg(long)]
+    pub trust: bool,
     /// Show what would be imported and what would prevent it, and change nothing
     #[arg(long)]
     pub plan: bool,
@@ -64,7 +69,7 @@ impl ImportArgs {
             self.disks.iter().rfind(|(other, _file)| other == *id).is_some_and(|(_id, file)| file.is_none())
         };
         ImportOptions {
-            r#as: self.name.clone(),
+            r#as: self.name.clone().or_else(|| self.named.clone()),
             pool: Some(self.pool.clone()),
             networks: self.networks.clone(),
             without_disks: self.disks.iter().map(|(id, _file)| id).filter(is_left_out).cloned().collect(),

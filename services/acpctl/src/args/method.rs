@@ -50,7 +50,8 @@ impl MethodCalls {
             request.insert("name".to_owned(), json!(name));
             (name.to_string(), request)
         };
-        let requests = names.iter().map(request).collect();
+        let requests =
+            if names.is_empty() { vec![(String::new(), fields.clone())] } else { names.iter().map(request).collect() };
         Self { method: MethodDescription::of::<M>(), requests, conditions: Vec::new(), wait }
     }
 }
@@ -59,7 +60,8 @@ impl MethodCalls {
 fn methods() -> impl Iterator<Item = (MethodDescription, Vec<&'static str>)> {
     acp_wire_api::all().into_iter().flat_map(|interface| interface.methods).filter_map(|method| {
         let words: Vec<_> = method.verb?.command.trim_start_matches("--yes ").split_whitespace().collect();
-        (!words.is_empty()).then_some((method, words))
+        // A command with an option is written by hand.
+        (!words.is_empty() && words.iter().all(|word| !word.starts_with("--"))).then_some((method, words))
     })
 }
 
@@ -134,6 +136,7 @@ fn describe(verb: &'static str, method: &MethodDescription) -> Command {
         }
     });
     let flags = options(method).map(|field| flag(field, false, &Limits::default()).required(!is_optional(field)));
+    let flags = flags.map(|flag| if flag.get_id() == "force" { flag.short('f') } else { flag });
     let name = Arg::new(METHOD).long(METHOD).hide(true).default_value(method.name);
     let command = Command::new(verb).args(positional).args(flags).arg(name);
     let command = if method.has_plan { command.arg(super::plan::flag()) } else { command };

@@ -6,11 +6,13 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 const PLAN: &str = "plan_only";
 
 /// Commands with this option that are neither common to all kinds nor declared with their methods.
-const WRITTEN: [(&str, &[&str]); 6] = [
+const WRITTEN: [(&str, &[&str]); 8] = [
+    ("snapshot", &["create", "delete", "restore"]),
+    ("trash", &["purge", "set"]),
     ("backup", &["test"]),
     ("image", &["import", "publish"]),
     ("node", &["undrain"]),
-    ("system", &["clone", "move", "rebuild", "update"]),
+    ("system", &["clone", "move", "rebuild", "revert", "snapshot", "stop", "update"]),
     ("upgrade", &["abort", "pause", "resume", "rollback", "skip"]),
     ("volume", &["clone", "copy"]),
 ];
@@ -24,6 +26,8 @@ pub(super) fn flag() -> Arg {
 
 /// Adds the option to the commands of [`WRITTEN`].
 pub(super) fn add(command: Command) -> Command {
+    let alone = ["protect", "unprotect", "undelete"].iter();
+    let command = alone.fold(command, |command, verb| command.mut_subcommand(verb, |verb| verb.arg(flag())));
     WRITTEN.iter().fold(command, |command, (group, verbs)| {
         command.mut_subcommand(group, |group| {
             verbs.iter().fold(group, |group, verb| group.mut_subcommand(verb, |verb| verb.arg(flag())))

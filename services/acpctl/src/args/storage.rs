@@ -17,6 +17,11 @@ use super::{
 /// Commands for images.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ImageVerb {
+    /// List the images of the catalogue, which are fetched by their names
+    Search {
+        /// Show only those with this word, like debian
+        word: Option<String>,
+    },
     /// Import an image from the catalogue, a file, a URL or a container registry; its format is detected
     Import {
         /// Name of the new image
@@ -44,7 +49,7 @@ pub enum ImageVerb {
         /// The images.
         #[command(flatten)]
         images: NamesArg,
-        /// Defaults for new systems, like cpus=2,memory=2GiB; KEY is one of cpus, memory, firmware, cpu-model; '' removes them
+        /// Defaults for new systems, like cpus=2,memory=2GiB; KEY is one of cpus, memory, size, firmware, cpu-model, login; '' removes them
         #[arg(long, value_name = "KEY=VALUE,...", value_parser = template, required_unless_present_any = ["nodes", "unset", "description", "tags"])]
         template: Option<Value>,
         /// The nodes that have a copy: new ones download it now, others delete it once no volume depends on it; `--unset nodes` selects every node

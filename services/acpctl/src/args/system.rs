@@ -1,5 +1,6 @@
 //! Commands for systems.
 
+use super::{ExportArgs, SnapshotCreateArgs, SnapshotRestoreArgs, SshArgs, StopArgs};
 use std::path::PathBuf;
 
 use acp_base::Name;
@@ -30,6 +31,31 @@ pub struct UpdateArgs {
 /// Commands for systems.
 #[derive(Clone, Debug, Subcommand)]
 pub enum SystemVerb {
+    /// Shut down systems cleanly
+    Stop(StopArgs),
+    /// Open a shell in a system
+    Shell {
+        /// The system
+        name: Name,
+    },
+    /// Log in to a system with OpenSSH, through its node
+    Ssh(SshArgs),
+    /// Connect standard input and output to a TCP port of a system
+    Tunnel {
+        /// The system
+        name: Name,
+        /// The port
+        #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+        port: u16,
+    },
+    /// Write a system with its disks to a file; it can run meanwhile
+    Export(ExportArgs),
+    /// Same as `acpctl snapshot create`
+    #[command(hide = true)]
+    Snapshot(SnapshotCreateArgs),
+    /// Same as `acpctl snapshot restore`
+    #[command(hide = true)]
+    Revert(SnapshotRestoreArgs),
     /// Move a system to another node, with its disks; a running guest keeps running (live migration)
     Move {
         /// The system
@@ -69,7 +95,7 @@ pub enum SystemVerb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Import a virtual machine from VMware, Proxmox VE, libvirt, VirtualBox or Hyper-V (V2V)
+    /// Create a system from an exported file, or from a virtual machine of VMware, Proxmox VE, libvirt, VirtualBox or Hyper-V
     Import(Box<ImportArgs>),
     /// Open a system's serial console; Ctrl-] closes it
     Console {
@@ -82,7 +108,7 @@ pub enum SystemVerb {
         #[arg(long, conflicts_with = "backlog")]
         screen: bool,
     },
-    /// Run a program in a container, or in a virtual machine through its guest agent, and exit with its status
+    /// Run a program in a system and exit with its status; a virtual machine needs a guest agent or an SSH server
     Exec {
         /// The system
         name: Name,
@@ -99,13 +125,14 @@ pub enum SystemVerb {
         #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
     },
-    /// Copy a file or a directory into a running container, or out of it
+    /// Copy a file or a directory into a running system, or out of it
+    #[command(name = "cp")]
     Copy {
-        /// A local path, NAME:PATH in a container, or - for a tar archive on standard input; DIR/. is the content of DIR
+        /// A local path or NAME:PATH; DIR/. is the content of DIR; for a container also - for a tar archive
         from: String,
-        /// NAME:PATH, a local path, or - for a tar archive on standard output
+        /// NAME:PATH or a local path; for a container also - for a tar archive
         to: String,
-        /// Keep the owners of files that are copied into the container [default: they belong to its program's user]
+        /// Keep the owners of files that are copied into the system [default: root, or the user of a container's program]
         #[arg(short, long)]
         archive: bool,
     },
@@ -119,6 +146,7 @@ pub enum SystemVerb {
         file: PathBuf,
     },
     /// Print the end of a system's console output, also if it is stopped
+    #[command(name = "logs")]
     Log {
         /// The system
         name: Name,

@@ -27,6 +27,10 @@ pub enum Verb {
         /// Whether to start it afterwards.
         is_started: bool,
     },
+    /// Creates and starts a system from an image.
+    Run(RunCommand),
+    /// Prints the most important facts of systems.
+    Summarize(Vec<Name>),
     /// Changes the spec of objects.
     Set {
         /// Names of the objects.
@@ -51,6 +55,21 @@ pub enum Verb {
     Delete(Vec<Name>),
 }
 
+/// The arguments of `run`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RunCommand {
+    /// A path, the name of an image, or a reference.
+    pub image: String,
+    /// Name of the new system.
+    pub name: Option<Name>,
+    /// The fields of its spec that were given.
+    pub spec: Value,
+    /// Whether to protect it against deletion.
+    pub is_protected: bool,
+    /// Whether to wait until it runs.
+    pub is_waiting: bool,
+}
+
 /// A common command with its kind.
 #[derive(Clone, Debug)]
 pub struct KindCommand {
@@ -65,11 +84,11 @@ fn common(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::Node | Kind::Service | Kind::Upgrade => &[],
         Kind::Image => &["list", "show", "rename"],
-        Kind::Backup => &["show"],
+        Kind::Backup | Kind::Snapshot => &["show"],
         Kind::Certificate => &["list", "show", "delete"],
         Kind::Manifest => &["list", "show", "rename", "delete"],
         // The deletion of a system is declared with its method.
-        Kind::System => &["create", "set", "rename", "list", "show"],
+        Kind::System => &["run", "create", "set", "rename", "list", "show"],
         _ if kind == Kind::Alarm || KindInfo::of(kind).is_none() => &["list", "show"],
         _ => &["create", "set", "rename", "list", "show", "delete"],
     }
@@ -107,7 +126,7 @@ fn commands(kind: Kind, is_selected: Selection<'_>) -> Vec<Command> {
     match ABOUT.iter().find(|about| about.kind == kind) {
         Some(about) => {
             let mut all = without_spec(about).to_vec();
-            if is_selected("create") || is_selected("set") {
+            if ["create", "set", "run"].into_iter().any(is_selected) {
                 all.splice(..0, with_spec(about));
             }
             all.retain(|verb| common(kind).contains(&verb.get_name()));
@@ -119,14 +138,16 @@ fn commands(kind: Kind, is_selected: Selection<'_>) -> Vec<Command> {
         None => {
             let names = Arg::new("name").value_name("NAME").required(true).num_args(1..).help(format!("The {kind}s"));
             let list = ListFilter::augment_args(Command::new("list")).about(format!("List {kind}s"));
-            vec![list, Command::new("show").about(format!("Show {kind}s")).arg(names)]
+            let all = [list, Command::new("show").about(format!("Show {kind}s")).arg(names)];
+            all.into_iter().filter(|verb| common(kind).contains(&verb.get_name())).collect()
         }
     }
 }
 
 /// Returns the common command of a command line, if it contains one.
 pub(super) fn read(matches: &ArgMatches) -> Result<Option<KindCommand>, clap::Error> {
-    let Some((group, matches)) = matches.subcommand() else { return Ok(None) };
+    let Some((group, inner)) = matches.subcommand() else { return Ok(None) };
+    let (group, matches) = if super::daily::is_daily(group) { ("system", matches) } else { (group, inner) };
     let (Ok(kind), Some((verb, arguments))) = (group.parse::<Kind>(), matches.subcommand()) else { return Ok(None) };
     if !common(kind).contains(&verb) {
         return Ok(None);

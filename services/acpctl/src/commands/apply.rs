@@ -10,7 +10,7 @@ mod compose;
 mod files;
 mod stack;
 mod steps;
-mod yaml;
+pub(super) mod yaml;
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
@@ -187,7 +187,7 @@ async fn make_one(session: &Session, Step { uid, change }: &Step) -> Result<(), 
         (PlanAction::Rename, _) => objects.rename(kind, uid, to.unwrap_or(name)).await?,
         (PlanAction::Delete, Kind::System) => {
             let delete = async |acp: &Connection| {
-                let request = DeleteSystemRequest { name: key(uid), force };
+                let request = DeleteSystemRequest { purge: false, name: key(uid), force };
                 session.patiently(acp).call::<DeleteSystem>("hypervisor", request).await
             };
             let (acp, started) = session.at_home(&key(uid), delete).await?;

@@ -1,6 +1,7 @@
 //! Common commands for declared objects: create, change, rename and delete them, and wait until their nodes have
 //! applied it.
 
+use acp_wire_api::cluster::{Delete, DeleteRequest};
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
@@ -27,6 +28,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub(super) async fn run(session: &mut Session, KindCommand { kind, verb }: KindCommand) -> Result<u8, Failure> {
     match verb {
         Verb::Create { .. } | Verb::Set { .. } if kind == Kind::System => system::object(session, verb).await,
+        Verb::Run(command) => super::run::run(session, command).await,
+        Verb::Summarize(names) if session.out.is_for_people() => {
+            in_turn(session, kind, &names, super::summary::print).await
+        }
+        Verb::Summarize(names) => show(session, kind, &names.iter().map(Name::to_string).collect::<Vec<_>>()).await,
         Verb::Create { name, spec, is_waiting, .. } if kind == Kind::User => {
             user::create(session, name, spec, is_waiting).await
         }
@@ -48,7 +54,11 @@ pub(super) async fn run(session: &mut Session, KindCommand { kind, verb }: KindC
 
 async fn create(session: &mut Session, kind: Kind, name: Name, spec: Value, is_waiting: bool) -> Result<u8, Failure> {
     let written = declare(session, kind, &name, spec, is_waiting).await?;
-    session.out.done(&format!("{kind} {name} is created"), &fields(&name, &written))?;
+    let subnet = written.spec["address"]
+        .as_str()
+        .filter(|_| kind == Kind::Network)
+        .map(|address| format!(" with the address {address}"));
+    session.out.done(&format!("{kind} {name} is created{}", subnet.unwrap_or_default()), &fields(&name, &written))?;
     Ok(crate::DONE)
 }
 
@@ -61,7 +71,7 @@ pub(super) async fn declare(
     is_waiting: bool,
 ) -> Result<WriteReply, Failure> {
     let spec = with_secrets(kind, spec)?;
-    let written = session.acp().objects().create(kind, name.clone(), spec).await?;
+    let written = session.acp().objects().create_new(kind, name.clone(), spec, true).await?;
     settle(session, kind, written.uid, written.index, is_waiting).await?;
     Ok(written)
 }
@@ -138,6 +148,20 @@ async fn delete(session: &mut Session, kind: Kind, names: Vec<Name>) -> Result<u
     let leaves = if leaves.is_empty() { String::new() } else { format!("; {leaves}") };
     let all = names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
     session.check_known(kind, &names).await?;
+    for name in names.iter().filter(|_name| !session.is_agreed()) {
+        // Nobody is asked to confirm what would be refused.
+        let request = DeleteRequest { kind, uid: session.get(kind, name.as_str()).await?.uid };
+        session.service("cluster")?.of_controller().plan::<Delete>(request).await.map(drop).or_else(|failure| {
+            // It may be used only by another one of these objects.
+            if names.len() > 1
+                && names.iter().any(|other| other != name && failure.message.contains(&format!("{kind} \"{other}\"")))
+            {
+                Ok(())
+            } else {
+                Err(failure)
+            }
+        })?;
+    }
     let keys = if kind == Kind::User { user::lost_keys(session, &names).await? } else { String::new() };
     session.confirm(&format!("delete {kind} {all}{leaves}{keys}"))?;
     let delete = async |session: &mut Session, name: &Name| {

@@ -97,14 +97,11 @@ fn summary(status: &QuorumStatus) -> String {
         Some(leader) => format!("{leader} was the last one known"),
     };
     let learners = status.voters.iter().filter(|voter| voter.role == "learner").count();
+    let voters = status.voters.len() - learners;
+    let tolerated = ["none", "one", "two", "three"].get(voters.saturating_sub(1) / 2).unwrap_or(&"several");
     let mut out = format!(
-        "Leader:      {leader}, term {}\nLog:         epoch {}, index {} by node {}\nVoters:      {} of {} wanted\n",
-        status.term,
-        status.epoch,
-        status.applied,
-        status.node,
-        status.voters.len() - learners,
-        status.max_voters,
+        "Leader:      {leader}, term {}\nLog:         epoch {}, index {} by node {}\nVoters:      {voters}; {tolerated} may fail\n",
+        status.term, status.epoch, status.applied, status.node,
     );
     if !status.degraded.is_empty() {
         out.push_str(&format!("Degraded:    {}\n", status.degraded));

@@ -1,6 +1,11 @@
 //! `acpctl image`: imports, publishes and manages images.
 
+use crate::output::Column;
 use acp_wire_api::orchestrator::{PublishSystem, PublishSystemRequest};
+use acp_wire_api::{
+    Empty,
+    storage::{DeleteImage, ImageRequest, ReadCatalogue},
+};
 use std::{
     fs::File,
     io::{self, BufRead as _, Read as _},
@@ -26,6 +31,22 @@ use crate::{
 
 pub(super) async fn run(session: &mut Session, verb: ImageVerb) -> Result<u8, Failure> {
     match verb {
+        ImageVerb::Search { word } => {
+            let (mut images, word) = (
+                session.call::<ReadCatalogue>("storage", Empty {}).await?.images,
+                word.unwrap_or_default().to_lowercase(),
+            );
+            images.retain(|image| format!("{} {}", image.name, image.description).to_lowercase().contains(&word));
+            let columns =
+                [("NAME", "/name"), ("DESCRIPTION", "/description")].map(|(heading, path)| Column::of(heading, path));
+            session.out.list(&images.iter().map(|image| json!(image)).collect::<Vec<_>>(), &columns)?;
+            if images.is_empty() && session.out.is_for_people() {
+                crate::error::say(&format!(
+                    "the catalogue has no such image; for a container from a registry: acpctl run {word}:latest"
+                ));
+            }
+            Ok(crate::DONE)
+        }
         ImageVerb::Set { images, template, nodes, notes, no_wait } => {
             let mut patch = notes.0;
             if let Some(template) = template {
@@ -177,7 +198,26 @@ async fn upload(
     deliver_file(&what, &file, file_bytes, stream).await
 }
 
-fn file_failure(path: &str, error: &io::Error) -> Failure {
+/// Imports a local file, and waits for that.
+pub(super) async fn import_file(session: &Session, name: Name, path: &str) -> Result<(), Failure> {
+    let (_url, source, fds) = open(path)?;
+    if session.is_plan() {
+        let plan = acp_wire_api::plan::Plan::effect(format!("{path} is imported as image {name} first"));
+        return Err(plan.without_checking("the image, and the spec that depends on it").into_interruption());
+    }
+    upload(session, fds.into_iter().next().map(File::from), name, None, source.unwrap_or_default(), None).await
+}
+
+/// Deletes an image that a command has imported before it failed, and returns the failure. An image that is in use stays.
+pub(super) async fn discard(session: &Session, image: Option<&String>, failure: Failure) -> Failure {
+    if let Some(name) = image.and_then(|name| name.parse().ok()).filter(|_| !super::procedure::is_interrupted(&failure))
+    {
+        drop(session.call::<DeleteImage>("storage", ImageRequest { name }).await);
+    }
+    failure
+}
+
+pub(super) fn file_failure(path: &str, error: &io::Error) -> Failure {
     let code = match error.kind() {
         io::ErrorKind::NotFound => Code::NotFound,
         io::ErrorKind::PermissionDenied => Code::PermissionDenied,

@@ -93,12 +93,20 @@ async fn send(session: &Session, job: Uid, plan: &ImportPlan, uid: Uid, files: V
         sent = send_disks(acp, plan, uid, files, |step, done, all| progress.count(step, done, all)) => sent,
     };
     drop(progress);
-    let Err(failure) = sent else { return Ok(()) };
+    match sent {
+        Ok(()) => Ok(()),
+        Err(failure) => Err(cancel(session, job, failure).await),
+    }
+}
+
+/// Cancels the job of an import whose disks could not be sent, and returns the failure.
+pub(super) async fn cancel(session: &Session, job: Uid, failure: Failure) -> Failure {
+    let acp = session.acp();
     let is_undone = acp.call::<Cancel>(ORCHESTRATOR, JobRequest { id: job }).await.is_ok()
         && procedure::follow(session, acp, job).await.is_ok_and(|job| job.state == JobState::Cancelled);
     let state =
         if is_undone { "nothing was imported".to_owned() } else { format!("to see the result: acpctl job show {job}") };
-    Err(Failure { message: format!("{}; {state}", failure.message), ..failure })
+    Failure { message: format!("{}; {state}", failure.message), ..failure }
 }
 
 /// Returns the plan for people.
@@ -125,7 +133,7 @@ fn text(plan: &ImportPlan) -> String {
 }
 
 /// Returns when the program is asked to end.
-async fn interruption() -> Failure {
+pub(super) async fn interruption() -> Failure {
     match [SignalKind::interrupt(), SignalKind::terminate()].map(signal) {
         [Ok(mut interrupt), Ok(mut terminate)] => {
             tokio::select! {

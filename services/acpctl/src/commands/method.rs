@@ -1,5 +1,7 @@
 //! Commands that only call a method: for each object, or once.
 
+use acp_wire_api::{hypervisor::ShutdownSystem, plan::Plan, storage::DeleteVolume};
+use acp_wire_model::{deletion::keep_in_words, system::SystemSpec};
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Failure, Name, Uid, listed};
@@ -24,6 +26,10 @@ use crate::{
 /// Time to wait until a floating system starts on another node because its own does not answer.
 const ELSEWHERE_MAX: Duration = Duration::from_secs(60);
 
+/// Time after which `stop` fails, and the time limit for finding out whether a system has a time of its own.
+const STOP_TIME: Duration = Duration::from_secs(60);
+const LOOKUP_LIMIT: Duration = Duration::from_secs(2);
+
 /// Fields of a request or a reply.
 type Fields = Map<String, Value>;
 
@@ -45,15 +51,7 @@ pub(super) async fn run(session: &mut Session, calls: MethodCalls) -> Result<u8,
     };
     let requests = if conditions.is_empty() { requests } else { matching(session, &requests, &conditions).await? };
     let names: Vec<String> = requests.iter().map(|(name, _request)| name.clone()).collect();
-    if let Some(command) = verb.command.strip_prefix("--yes") {
-        if kind == Kind::System.name() {
-            session.check_known(Kind::System, &names).await?;
-        }
-        let deed = command.rsplit(' ').next().unwrap_or_default();
-        let doc = method.doc.concat();
-        let more = doc.split_once(". ").map(|(_first, more)| format!(" ({})", more.trim_end_matches('.')));
-        session.confirm(&format!("{deed} {kind} {}{}", listed(&names, usize::MAX), more.unwrap_or_default()))?;
-    }
+    let keep_ms = check_and_confirm(session, &method, verb, kind, &requests).await?;
     // Start all jobs before waiting for the first one.
     let mut started = BTreeMap::new();
     for (name, request) in requests.iter().filter(|_request| method.starts_job()) {
@@ -68,9 +66,76 @@ pub(super) async fn run(session: &mut Session, calls: MethodCalls) -> Result<u8,
                 ask(session, &method, kind, request.cloned().unwrap_or_default(), wait).await?
             }
         };
+        if keep_ms > 0 {
+            let sentence = format!(
+                "Moved {name} to the recycle bin for {}. To get it back: acpctl undelete {name}",
+                keep_in_words(keep_ms)
+            );
+            // Wait until this node knows it, so that the next command does not find it. It is deleted even if this read fails.
+            drop(session.acp().objects().get_consistent(Kind::System, name).await);
+            return session.out.done(&sentence, &answer.request).map(|()| crate::DONE);
+        }
         conclude(session, &method, verb, kind, answer, wait).await
     };
     in_turn(session, kind, &names, act).await
+}
+
+/// Asks for confirmation if the calls cannot be undone, but not if they would be refused. Returns the time for which the
+/// recycle bin keeps their objects, or 0.
+async fn check_and_confirm(
+    session: &mut Session,
+    method: &MethodDescription,
+    verb: Verb,
+    kind: &str,
+    requests: &[(String, Fields)],
+) -> Result<u64, Failure> {
+    let has_bin = [DeleteSystem::NAME, DeleteVolume::NAME].contains(&method.name);
+    if (!has_bin && !verb.command.starts_with("--yes")) || session.is_plan() {
+        return Ok(0);
+    }
+    let names: Vec<&String> = requests.iter().map(|(name, _request)| name).collect();
+    if kind == Kind::System.name() {
+        session.check_known(Kind::System, &names).await?;
+    }
+    let (mut keep_ms, mut loss, mut refusal) = (None, None, None);
+    let is_checked = method.has_plan && (has_bin || !session.is_agreed());
+    for (_name, request) in requests.iter().filter(|_request| is_checked) {
+        let place = session.place();
+        session.return_to(&(place.0.planning(), place.1));
+        let planned = ask(session, method, kind, request.clone(), Wait::default()).await;
+        session.return_to(&place);
+        let Err(failure) = planned else { continue };
+        match Plan::of_interruption(&failure) {
+            Some(plan) => {
+                let kept = plan.details.as_ref().and_then(|details| details["keep_ms"].as_u64()).unwrap_or_default();
+                keep_ms = Some(kept.min(keep_ms.unwrap_or(kept)));
+                loss = loss.or(plan.changes.into_iter().flat_map(|change| change.data_loss).next());
+            }
+            None => refusal = refusal.or(Some(failure)),
+        }
+    }
+    match (keep_ms, refusal) {
+        // The call itself reports a refusal for each of several objects.
+        (None, Some(failure)) if names.len() == 1 || !session.is_agreed() => Err(failure),
+        (Some(keep_ms @ 1..), _) => Ok(keep_ms),
+        _ => {
+            let deed = verb.command.rsplit(' ').next().unwrap_or_default();
+            let doc = method.doc.concat();
+            let more = doc
+                .split_once(". ")
+                .filter(|_| !has_bin)
+                .map(|(_first, more)| format!(" ({})", more.trim_end_matches('.')));
+            let more = more.or(loss.map(|loss| format!(" and {loss}, without the recycle bin"))).unwrap_or_default();
+            session.confirm(&format!("{deed} {kind} {}{more}", listed(&names, usize::MAX))).map(|()| 0)
+        }
+    }
+}
+
+/// Returns the time that `stop` gives a guest, if that is not the stop time of its system.
+async fn usual_stop_time(session: &Session, name: &Value) -> Option<Duration> {
+    let system = tokio::time::timeout(LOOKUP_LIMIT, session.get(Kind::System, name.as_str()?)).await.ok()?.ok()?;
+    let spec: SystemSpec = system.spec_as().ok()?;
+    (!spec.is_container() && !spec.is_windows() && spec.stop_timeout_s.is_none()).then_some(STOP_TIME)
 }
 
 /// Returns the requests for the systems that meet these conditions. If the command names systems, only for those.
@@ -108,6 +173,12 @@ async fn ask(
     if let ([field], true) = (method.target.fields(), has_ids(method)) {
         let id = full_id(session, method, kind, request[*field].as_str().unwrap_or_default()).await?;
         request.insert((*field).to_owned(), id.into());
+    }
+    if method.name == ShutdownSystem::NAME
+        && !request.contains_key("within_ms")
+        && let Some(time) = usual_stop_time(session, &request["name"]).await
+    {
+        request.insert("within_ms".to_owned(), json!(time.as_millis()));
     }
     if method.name == SetRole::NAME {
         let units: Vec<Name> = serde_json::from_value(request.get("units").cloned().unwrap_or_else(|| json!([])))
@@ -238,12 +309,15 @@ fn sentence(id: &str, kind: &str, object: &str, request: &Fields) -> String {
         "take" => "taken".to_owned(),
         "start" | "resume" => "running".to_owned(),
         "restart" => "running again".to_owned(),
-        "stop" => "stopped".to_owned(),
-        "shutdown" => "shut down".to_owned(),
+        "stop" | "shutdown" => "stopped".to_owned(),
         "vouch" => "confirmed to be off".to_owned(),
         verb => format!("{}ed", verb.trim_end_matches('e')),
     };
-    let to = request.get("to").and_then(Value::as_str).map(|to| format!(" to {to}")).unwrap_or_default();
+    let to = request
+        .get(if verb == "revert" { "snapshot" } else { "to" })
+        .and_then(Value::as_str)
+        .map(|to| format!(" to {to}"))
+        .unwrap_or_default();
     match request.get(&noun).and_then(Value::as_str) {
         _ if kind.is_empty() => format!("{noun} is {done}"),
         Some(part) if noun != kind => format!("{noun} {part} of {object} is {done}{to}"),

@@ -1,13 +1,15 @@
 //! `acpctl system`: creates and controls virtual machines and containers.
 
 use super::procedure;
+use super::{archive, guest};
+use crate::args::{FIRST, StopArgs};
 use acp_client::Connection;
-use acp_core_storage::Reference;
+use acp_wire_api::hypervisor::{ShutdownSystem, StopSystem};
 use acp_wire_api::orchestrator::{
     CloneSystem, CloneSystemRequest, LaunchSystem, LaunchSystemRequest, RebuildSystem, RebuildSystemRequest,
 };
 use acp_wire_model::job::Job;
-use std::time::Duration;
+use serde_json::Value;
 
 use acp_base::{Code, Failure, Name};
 use acp_wire_api::{
@@ -25,9 +27,6 @@ use crate::{
     console, error,
     session::Session,
 };
-
-/// Default timeout for programs in a guest.
-const PROGRAM_LIMIT: Duration = Duration::from_secs(3600);
 
 /// Name of the console log in the template of QEMU's unit.
 const CONSOLE_LOG: &str = "consolelog";
@@ -92,22 +91,37 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
             .await?;
             show_new(session, &acp, job).await
         }
+        SystemVerb::Stop(StopArgs { names, force, within, conditions, wait }) => {
+            let mut calls = match within {
+                None if force => MethodCalls::of::<StopSystem>(&names, &Map::new(), wait),
+                _ => {
+                    let within = within.map(|time| ("within_ms".to_owned(), json!(time.millis())));
+                    MethodCalls::of::<ShutdownSystem>(
+                        &names,
+                        &within.into_iter().chain([("force".to_owned(), json!(force))]).collect(),
+                        wait,
+                    )
+                }
+            };
+            calls.conditions = conditions;
+            method::run(session, calls).await
+        }
+        SystemVerb::Snapshot(args) => super::snapshot::create(session, args).await,
+        SystemVerb::Revert(args) => super::snapshot::restore(session, args).await,
+        SystemVerb::Shell { name } => guest::shell(session, &name).await,
+        SystemVerb::Ssh(args) => guest::ssh::run(session, args).await,
+        SystemVerb::Tunnel { name, port } => guest::tunnel(session, &name, port).await,
+        SystemVerb::Export(args) => archive::export::run(session, args).await,
+        SystemVerb::Import(args) if archive::is_one(&args.file) => archive::import::run(session, *args).await,
+        SystemVerb::Import(args) if args.trust => {
+            Err(Failure::invalid("--trust is only for a file of `acpctl export`"))
+        }
         SystemVerb::Import(args) => import::run(session, *args).await,
         SystemVerb::Console { name, screen: true, .. } => console::print(session, &name).await,
         SystemVerb::Console { name, backlog, .. } => console::run(session, &name, backlog).await,
         SystemVerb::Exec { name, within, user, workdir, command } => {
-            session.go_to_system(&name).await?;
-            let system = session.get(Kind::System, name.as_str()).await?;
-            if template(&system) == "container" {
-                return console::program::run(session, &name, Program { command, user, workdir, ..Program::default() })
-                    .await;
-            }
-            if user.is_some() || workdir.is_some() {
-                return Err(Failure::invalid(format!(
-                    "{name} is a virtual machine, so --user and --workdir cannot be used"
-                )));
-            }
-            execute(session, &name, command, within.map_or(PROGRAM_LIMIT, |span| span.0)).await
+            let program = Program { command, user, workdir, ..Program::default() };
+            guest::execute(session, &name, program, within.map(|span| span.0)).await
         }
         SystemVerb::Copy { from, to, archive } => container::copy::run(session, &from, &to, archive).await,
         SystemVerb::Update(args) => container::update::run(session, args).await,
@@ -138,30 +152,15 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
 /// Creates or changes systems.
 pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Failure> {
     match verb {
-        Verb::Create { name, mut spec, is_waiting, is_started: true } => {
-            if !spec["disks"]["root"]["image"].as_str().is_some_and(Reference::is_one) {
-                guest_login::prepare(session, &name, &mut spec).await?;
-            }
-            if let Some(node) = session.acp().node().filter(|_| spec["node"].is_null()) {
-                spec["node"] = json!(node);
-            }
-            let request = LaunchSystemRequest {
-                name,
-                spec: declare::with_secrets(Kind::System, spec)?,
-                timeout_ms: session.timeout_ms(),
-            };
-            let acp = session.acp().clone();
-            let job = procedure::perform::<LaunchSystem>(session, &acp, request, Wait { no_wait: !is_waiting }).await?;
-            show_new(session, &acp, job).await
-        }
-        Verb::Create { name, mut spec, is_waiting, is_started: false } => {
-            if container::image::resolve(session, &mut spec).await? {
-                // Programs of such images expect a network.
-                if spec.get("nics").is_none() {
-                    spec["nics"] = json!({ "default": {} });
-                }
-            } else {
-                guest_login::prepare(session, &name, &mut spec).await?;
+        Verb::Create { name, mut spec, is_waiting, is_started } => {
+            let has_image = guest_login::prepare(session, &mut spec).await?;
+            if is_started || !has_image {
+                let request =
+                    LaunchSystemRequest { no_start: !is_started, ..super::run::request(session, name, spec)? };
+                let acp = session.acp().clone();
+                let job =
+                    procedure::perform::<LaunchSystem>(session, &acp, request, Wait { no_wait: !is_waiting }).await?;
+                return show_new(session, &acp, job).await;
             }
             let is_placed = spec["node"].is_null();
             let written = declare::declare(session, Kind::System, &name, spec, is_waiting).await?;
@@ -175,6 +174,7 @@ pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Fail
         Verb::Set { names, mut patch, is_waiting } => {
             container::image::resolve(session, &mut patch).await?;
             let set = async |session: &mut Session, name: &Name| {
+                let patch = with_parts_named(session, name, patch.clone()).await?;
                 let (written, done) = declare::change(session, Kind::System, name, &patch, is_waiting).await?;
                 if patch.get("disks").is_some() {
                     per_node::note_overcommit(session, &written.spec).await;
@@ -186,10 +186,35 @@ pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Fail
             };
             in_turn(session, Kind::System, &names, set).await
         }
-        Verb::Rename { .. } | Verb::List(_) | Verb::Show(_) | Verb::Delete(_) => {
+        Verb::Run(_) | Verb::Summarize(_) | Verb::Rename { .. } | Verb::List(_) | Verb::Show(_) | Verb::Delete(_) => {
             Err(Failure::internal("these commands are the same for all kinds"))
         }
     }
+}
+
+/// Gives the disk of `--size` and the network interface of `--port` the names that they have in this system.
+async fn with_parts_named(session: &Session, name: &Name, mut patch: Value) -> Result<Value, Failure> {
+    for parts in ["disks", "nics"] {
+        let Some(change) = patch.get_mut(parts).and_then(Value::as_object_mut).and_then(|parts| parts.remove(FIRST))
+        else {
+            continue;
+        };
+        let spec = guest::spec_of(&session.get(Kind::System, name.as_str()).await?)?;
+        let (part, missing) = match parts {
+            "nics" => (
+                spec.nics.0.iter().min_by_key(|(_name, nic)| nic.slot).map(|nic| nic.0),
+                "network; to add one: --nic default",
+            ),
+            _ if spec.is_container() => {
+                let own = spec.disks.0.iter().find(|(_name, disk)| disk.mount.as_deref() == Some("/"));
+                (own.map(|disk| disk.0), "disk at /; to add one: --disk own,size=10G,mount=/")
+            }
+            _ => (spec.first_disk().map(|disk| disk.0), "disk; to add one: --disk root,size=20G"),
+        };
+        let part = part.ok_or_else(|| Failure::precondition(format!("system {name} has no {missing}")))?;
+        acp_wire_model::merge(&mut patch, &json!({ parts: { part.as_str(): change } }));
+    }
+    Ok(patch)
 }
 
 /// Prints the system that a job has created.
@@ -222,30 +247,7 @@ fn template(system: &Object) -> &'static str {
     if system.spec["type"] == "container" { "container" } else { "qemu" }
 }
 
-/// Runs a program in a guest and passes on its output and exit status.
-async fn execute(
-    session: &mut Session,
-    name: &Name,
-    mut command: Vec<String>,
-    within: Duration,
-) -> Result<u8, Failure> {
-    let program = command.remove(0);
-    let ended = session.acp().systems().execute(name, program, command, within).await?;
-    if session.out.is_for_people() {
-        session.out.writer().bytes(&ended.output)?;
-        error::pass_on(&ended.errors);
-    } else {
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let fields = json!({ "status": ended.status, "output": text(&ended.output), "errors": text(&ended.errors) });
-        session.out.done("", &fields)?;
-    }
-    if ended.is_cut {
-        error::say("[acp: the output was cut off after 16 MiB, the limit of the guest agent]");
-    }
-    Ok(u8::try_from(ended.status).unwrap_or(u8::MAX))
-}
-
-async fn log(session: &mut Session, name: &Name, bytes: u32, follow: bool) -> Result<u8, Failure> {
+pub(super) async fn log(session: &mut Session, name: &Name, bytes: u32, follow: bool) -> Result<u8, Failure> {
     let system = session.get(Kind::System, name.as_str()).await?;
     let mut plain = StripStr::new();
     let Ok(vmm) = console::monitor(session, &system) else {

@@ -77,8 +77,16 @@ async fn upload(
     let file = Arc::new(File::open(path).map_err(unreadable)?);
     let file_bytes = ByteSize(file.metadata().map_err(unreadable)?.len());
     let VolumeName { pool, volume } = name.clone();
-    let request =
-        WriteVolumeRequest { pool, volume, file_bytes, format, job: None, system: None, firmware: Vec::new() };
+    let request = WriteVolumeRequest {
+        has_files: false,
+        pool,
+        volume,
+        file_bytes,
+        format,
+        job: None,
+        system: None,
+        firmware: Vec::new(),
+    };
     let (_empty, stream) = session.service("storage")?.bulk().upgrade::<WriteVolume>(request).await?;
     deliver_file(&format!("upload {name}"), &file, file_bytes, stream).await?;
     session

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 /// Renders a value as a document without the marker `---`.
-pub(super) fn render(value: &Value) -> String {
+pub(crate) fn render(value: &Value) -> String {
     let mut out = String::new();
     match value {
         Value::Object(map) if !map.is_empty() => mapping(&mut out, map, 0),

@@ -30,7 +30,7 @@ const ELSEWHERE_MAX: Duration = Duration::from_secs(20);
 
 pub(super) fn operations() -> Vec<Operation> {
     let all = vec![
-        Operation::of::<DeleteSystem, _, _, _>(delete).takes(&[&parameter::FORCE]),
+        Operation::of::<DeleteSystem, _, _, _>(delete).takes(&[&parameter::FORCE, &parameter::PURGE]),
         Operation::of::<StartSystem, _, _, _>(power::<StartSystem>),
         Operation::of::<StopSystem, _, _, _>(power::<StopSystem>),
         Operation::of::<MoveSystem, _, _, _>(move_system),
@@ -88,7 +88,8 @@ async fn screenshot(call: Call) -> Result<Picture, Failure> {
 
 async fn delete(call: Call, request: DeleteSystemRequest) -> Result<DeleteResponse, Failure> {
     let (name, wait) = (request.name.clone(), call.wait()?);
-    let request = DeleteSystemRequest { force: call.query("force")?.unwrap_or(false), ..request };
+    let (force, purge) = (call.query("force")?.unwrap_or(request.force), call.query("purge")?.unwrap_or(request.purge));
+    let request = DeleteSystemRequest { force, purge, ..request };
     let (call, started) = call.ask_of_system::<DeleteSystem>(&name, request).await;
     let started = started?;
     if !(wait && call.ended(HYPERVISOR, &started).await?) && started.job.is_some() {

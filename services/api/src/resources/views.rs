@@ -134,8 +134,9 @@ impl<K: DocumentedKind> PartialSchema for ObjectView<K> {
                     .property("age_ms", u64::schema());
                 object
                     .property("nodes", ArrayBuilder::new().items(report).description(Some("The report of each node.")))
+                    .property("runtime", reference::<Runtime>())
             }
-            Kind::System | Kind::Node => object.property("runtime", reference::<Runtime>()),
+            kind if kind.is_declared() => object.property("runtime", reference::<Runtime>()),
             kind if kind.is_per_node() => object.property("node", or_null(String::schema(), "Node of the reporter.")),
             _ => object,
         };

@@ -107,7 +107,7 @@ pub(super) async fn undo(app: Arc<App>, call: Call<Undo>) -> Result<PreparedCall
         app.check_patch(&call.caller, *kind, *uid, patch).await?;
     }
     let shown = match action {
-        Action::Update { kind, .. } | Action::Rename { kind, .. } => Some(kind),
+        Action::Update { kind, .. } | Action::Rename { kind, .. } | Action::Deletion { kind, .. } => Some(kind),
         _ => None,
     };
     app.prepare(call, action, move |caller, written| match shown {

@@ -1,11 +1,12 @@
 //! Handlers that create, change, delete and read one object.
 
+use super::fields::{check_disk_progress, check_first_boot, check_time_zone};
 use acp_io_daemon::PreparedCall;
+use acp_wire_model::deletion::{DeletionChange, is_reserved_name};
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name, Uid, sentence};
 use acp_core_cdb::{Key, View, check_patch_keys, check_spec_keys, limits::ENTRY_BYTES_MAX};
-use acp_core_system::seed;
 use acp_io_daemon::{Call, Caller, boot_now, new_uid};
 use acp_wire_api::{
     Method,
@@ -50,9 +51,20 @@ const APPLY_MAX: Duration = Duration::from_secs(10);
 const ENTRY_FRAME_BYTES: usize = 4 << 10;
 
 pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<PreparedCall<WriteReply>, Failure> {
-    let CreateRequest { kind, name, uid, mut spec } = call.request.clone();
+    let CreateRequest { kind, name, uid, mut spec, defaults, reassign } = call.request.clone();
+    if is_reserved_name(name.as_str()) {
+        return Err(Failure::invalid(format!("{name} is reserved for the recycle bin: choose another name")));
+    }
     check_spec_keys(kind, &spec)?;
     check_size(&spec)?;
+    if defaults {
+        spec = app.with_defaults(kind, spec).await?;
+    }
+    let mut conflicts = Vec::new();
+    if reassign && kind == Kind::System {
+        (conflicts, spec) =
+            app.database.look(move |state| state.resolve_conflicts(&mut spec).map(|found| (found, spec))).await??;
+    }
     app.check_only(kind, &spec).await?;
     let is_placed = kind == Kind::System && spec.is_object() && spec["node"].is_null();
     if is_placed {
@@ -81,6 +93,7 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<Prepared
     let action = Action::Create { kind, name, uid: uid.unwrap_or_else(new_uid), spec };
     let is_open = is_placed && !app.peers.borrow().is_alone();
     let prepared = app.prepare(call, action, |_caller, written| write_reply(written)).await?;
+    let prepared = prepared.map_plan(|plan| acp_wire_api::plan::Plan { warnings: conflicts, ..plan });
     Ok(if is_open { prepared.map_plan(super::plan::without_node) } else { prepared })
 }
 
@@ -137,47 +150,6 @@ pub(super) fn is_running(system: &View) -> bool {
     matches!(state, Some(SystemState::Running | SystemState::Paused))
 }
 
-/// Rejects cloud-init user data that a guest would not understand at its first start. This is not a rule of the log,
-/// because cloud-init changes with its versions.
-pub(super) fn check_first_boot(kind: Kind, spec: &Value) -> Result<(), Failure> {
-    match spec["vm"]["cloud_init"]["user_data"].as_str().filter(|_| kind == Kind::System) {
-        Some(text) => {
-            seed::check_user_data(text).map_err(|reason| Failure::invalid(format!("vm.cloud_init.user_data: {reason}")))
-        }
-        None => Ok(()),
-    }
-}
-
-/// Rejects an unknown time zone. This is checked here because the log must not depend on files of a host.
-pub(super) fn check_time_zone(kind: Kind, spec: &Value) -> Result<(), Failure> {
-    let is_known = |zone| jiff::tz::TimeZone::get(zone).is_ok_and(|zone| !zone.is_unknown());
-    match spec["vm"]["time_zone"].as_str().filter(|_| kind == Kind::System) {
-        Some(zone) if !is_known(zone) => Err(Failure::invalid(format!(
-            "vm.time_zone: {zone:?} is not in the package tzdata of this node; give a name like Europe/Oslo; to list all: timedatectl \
-             list-timezones"
-        ))),
-        _ => Ok(()),
-    }
-}
-
-/// Rejects changes to the fields of a disk in which a service records its progress.
-fn check_disk_progress(caller: &Caller, patch: &Value) -> Result<(), Failure> {
-    for (name, disk) in patch["disks"].as_object().into_iter().flatten() {
-        if disk.get("restoring").is_some() && caller.daemon() != Some("backup") {
-            return Err(Failure::precondition(format!(
-                "disks.{name}: restoring: only the restore changes this, because the disk lacks data until it is done; to \
-                 give up the restore, delete the system"
-            )));
-        }
-        if disk.get("moving_to").is_some() && caller.daemon() != Some("hypervisor") {
-            return Err(Failure::precondition(format!(
-                "disks.{name}: moving_to: only the move of a disk changes this; to end a move, cancel its job"
-            )));
-        }
-    }
-    Ok(())
-}
-
 pub(super) async fn rename(app: Arc<App>, call: Call<Rename>) -> Result<PreparedCall<WriteReply>, Failure> {
     let RenameRequest { kind, uid, name } = call.request.clone();
     app.prepare(call, Action::Rename { kind, uid, name }, move |caller, written| reply_for(caller, kind, written)).await
@@ -185,7 +157,12 @@ pub(super) async fn rename(app: Arc<App>, call: Call<Rename>) -> Result<Prepared
 
 pub(super) async fn delete(app: Arc<App>, call: Call<Delete>) -> Result<PreparedCall<DeleteReply>, Failure> {
     let DeleteRequest { kind, uid } = call.request;
-    app.prepare(call, Action::Delete { kind, uid }, |_caller, written| DeleteReply { index: written.index }).await
+    // A deletion without the scope `admin` can be undone.
+    let action = match kind == Kind::System && is_writer(&call.caller) {
+        true => Action::Deletion { kind, uid, volume: None, change: DeletionChange::Trash },
+        false => Action::Delete { kind, uid },
+    };
+    app.prepare(call, action, |_caller, written| DeleteReply { index: written.index }).await
 }
 
 pub(super) async fn note(app: Arc<App>, call: Call<Note>) -> Result<DeleteReply, Failure> {
@@ -216,7 +193,11 @@ pub(super) async fn get(app: Arc<App>, call: Call<Get>) -> Result<GetReply, Fail
     }
     app.reach(min_index).await?;
     let ObjectLookup { view, index, node, moved_at_version } = app.database.get_as(kind, key, uids).await?;
-    let view = Viewer::new(&call.caller).show(view).within(local).ok_or_else(not_here)?;
+    let viewer = Viewer::new(&call.caller);
+    if view.is_deleted() && !viewer.finds_deleted(kind) {
+        return Err(Failure::not_found(format!("this {kind} is in the recycle bin; see: acpctl trash list")));
+    }
+    let view = viewer.show(view).within(local).ok_or_else(not_here)?;
     Ok(GetReply { object: view.to_object(boot_now()), index, node, moved_at_version })
 }
 
@@ -268,6 +249,7 @@ impl App {
         self.has_room()?;
         let (kind, _uid) = subject(action)?;
         if !matches!(action, Action::Power { .. }) {
+            let kind = if matches!(action, Action::Deletion { volume: Some(_), .. }) { Kind::Volume } else { kind };
             check_declares(caller, kind)?;
         }
         keeps_nodes(action)?;
@@ -288,6 +270,7 @@ impl App {
         }
         self.check_writer(caller, action).await?;
         self.check_mapping(action).await?;
+        self.check_trash(Some(caller), action).await?;
         if kind == Kind::Network {
             let asked = action.clone();
             self.database.look(move |state| state.shares_no_subnet(&asked)).await??;
@@ -298,6 +281,15 @@ impl App {
     /// Proposes a checked action, and waits until it is applied here.
     pub(super) async fn commit<M: Method>(&self, call: &Call<M>, action: &Action) -> Result<WriteOutcome, Failure> {
         let (_kind, uid) = subject(action)?;
+        let index = self.order_for(call, action).await?;
+        let record = self.database.written(index, uid).await?;
+        let (spec, power) =
+            record.map(|record| (Value::clone(&record.value), record.runtime.power)).unwrap_or_default();
+        Ok(WriteOutcome { index, uid, spec, power })
+    }
+
+    /// Does the same for any action. Returns the index of its entry.
+    pub(super) async fn order_for<M: Method>(&self, call: &Call<M>, action: &Action) -> Result<u64, Failure> {
         let action = to_value(action).map_err(|error| Failure::internal(format!("cannot encode an entry: {error}")))?;
         let bytes = action.to_string().len();
         let proposal =
@@ -311,11 +303,7 @@ impl App {
         if let Some(refusal) = refused {
             return Err(refusal);
         }
-        applied?;
-        let record = self.database.written(index, uid).await?;
-        let (spec, power) =
-            record.map(|record| (Value::clone(&record.value), record.runtime.power)).unwrap_or_default();
-        Ok(WriteOutcome { index, uid, spec, power })
+        applied.map(|()| index)
     }
 
     /// Checks the parts of a patch that the log cannot check.
@@ -332,6 +320,7 @@ impl App {
         self.check_only(kind, patch).await?;
         self.check_cpu_reserve(uid, patch).await?;
         self.check_disk_growth(uid, patch).await?;
+        self.check_memory_in_use(uid, patch).await?;
         check_disk_progress(caller, patch)?;
         let changes = |fields: &[&str]| fields.iter().any(|field| patch.get(field).is_some());
         let changes_hardware =
@@ -452,6 +441,7 @@ fn subject(action: &Action) -> Result<(Kind, Uid), Failure> {
         | Action::Update { kind, uid, .. }
         | Action::Rename { kind, uid, .. }
         | Action::Delete { kind, uid, .. }
+        | Action::Deletion { kind, uid, .. }
         | Action::Note { kind, uid, .. } => (*kind, *uid),
         Action::Move { system, .. } | Action::Power { system, .. } => (Kind::System, *system),
         _ => return Err(Failure::internal("this method accepts changes of declared objects only")),

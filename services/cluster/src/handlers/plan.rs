@@ -1,5 +1,7 @@
 //! Plans of changes of declared objects: of one call, and of a list whose changes depend on each other.
 
+use super::fields::{check_first_boot, check_time_zone};
+use acp_wire_model::deletion::DeletionChange;
 use std::sync::Arc;
 
 use acp_base::{Failure, listed};
@@ -22,7 +24,7 @@ use serde_json::{Value, json};
 use super::{
     App,
     conditions::check_conditions,
-    objects::{WriteOutcome, check_first_boot, check_size, check_time_zone, is_running, random_key},
+    objects::{WriteOutcome, check_size, is_running, random_key},
     secrets::{check_declares, is_writer, keeps_nodes},
     writers::is_limited,
 };
@@ -94,6 +96,9 @@ impl App {
     /// Runs the rules of the log for an action, and describes its result.
     async fn plan_action(&self, action: Action) -> Result<Plan, Failure> {
         self.reach(Some(self.hubs.read_index().await?)).await?;
+        if matches!(action, Action::Deletion { .. }) {
+            return self.plan_deletion(action).await;
+        }
         let Some(preview) = self.database.look(move |state| state.preview(&action)).await?? else {
             return Ok(Plan::default());
         };
@@ -154,10 +159,17 @@ impl App {
             }
             _ => {}
         }
+        let mut is_kept = false;
+        if let Action::Delete { kind: Kind::System, uid } = *action {
+            self.check_trash(None, &Action::Deletion { kind, uid, volume: None, change: DeletionChange::Trash })
+                .await?;
+            is_kept = self.database.look(State::trash_keep_ms).await? > 0;
+        }
         if let Some(asked) = placed.filter(|_| can_place) {
             self.placer.place(&step.name, asked).await?;
         }
         let mut plan = ObjectPlan { action: step.action, ..self.describe(preview).await? };
+        plan.data_loss.retain(|_loss| !is_kept);
         if placed.is_some() {
             remove_node(&mut plan);
         }
@@ -187,7 +199,11 @@ impl App {
             changes.push(PlannedChange { path: "name".to_owned(), old, new });
         }
         let systems = before.as_deref().and_then(system).zip(after.as_deref().and_then(system));
-        let restart = systems.filter(|_| runs).map(|(old, new)| new.restart_reasons(old)).unwrap_or_default();
+        let mut restart = systems.filter(|_| runs).map(|(old, new)| new.restart_reasons(old)).unwrap_or_default();
+        // The limits of a container change while it runs.
+        restart.retain(|field| {
+            !systems.is_some_and(|(_old, new)| new.is_container() && ["cpus", "memory"].contains(&field.as_str()))
+        });
         let mut data_loss = systems.map(|(old, new)| detached(old, new)).unwrap_or_default();
         if let (Kind::Provider, Some(old), Some(new)) = (kind, before, after) {
             data_loss.extend(self.database.look(move |state| unlinked(state, &old, &new)).await?);

@@ -26,6 +26,16 @@ impl Viewer {
             || (is_admin(&self.0) && is_reachable(&self.0, kind))
     }
 
+    /// Whether the caller's watches include the recycle bin. These services keep its data.
+    pub(crate) fn watches_deleted(&self) -> bool {
+        matches!(self.0.daemon(), Some("hypervisor" | "storage"))
+    }
+
+    /// Whether the caller can read an object in the recycle bin. Services and jobs need to know that the name of a volume is taken.
+    pub(crate) fn finds_deleted(&self, kind: Kind) -> bool {
+        self.watches_deleted() || (kind == Kind::Volume && (self.0.daemon().is_some() || self.0.is_delegated()))
+    }
+
     /// Returns the object as this caller may see it.
     pub(crate) fn show(&self, view: View) -> View {
         // A clone of a container needs its variables and files. Those who may clone it also get its disks.
@@ -70,7 +80,9 @@ pub(crate) fn check_declares(caller: &Caller, kind: Kind) -> Result<(), Failure>
         return caller.check(&format!("for a change of {kind} objects"), access);
     };
     // The backup service restores and imports systems. An ingress changes how all nodes resolve its host.
-    if (kind.owner() == Some(daemon) && kind != Kind::Ingress) || (daemon, kind) == ("backup", Kind::System) {
+    if (kind.owner() == Some(daemon) && kind != Kind::Ingress)
+        || matches!((daemon, kind), ("backup", Kind::System) | ("storage", Kind::Volume))
+    {
         return Ok(());
     }
     Err(Failure::new(Code::PermissionDenied, format!("the {daemon} service cannot change {kind} objects")))

@@ -49,8 +49,9 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
     };
     let on_node = request.on_node.then(|| app.peers.borrow().node);
     let WatchRequest { kinds, without_stats, local: here, uids, .. } = request;
-    let filter = Arc::new(WatchFilter { kinds, without_stats, here, on_node, uids });
     let viewer = Viewer::new(&call.caller);
+    let filter =
+        Arc::new(WatchFilter { kinds, without_stats, here, on_node, uids, with_deleted: viewer.watches_deleted() });
     let watcher = Watcher { app: Arc::clone(&app), filter, sink, open, viewer };
     let mut position = watcher.start(cursor).await?;
     loop {

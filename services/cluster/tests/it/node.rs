@@ -101,7 +101,7 @@ impl Node {
     }
 
     pub(crate) async fn create(&self, kind: Kind, name: &str, spec: Value) -> Result<WriteReply, Failure> {
-        self.service().call::<api::Create>(CreateRequest { kind, name: valid(name), uid: None, spec }).await
+        self.service().call::<api::Create>(CreateRequest::new(kind, valid(name), None, spec)).await
     }
 
     pub(crate) async fn get(&self, kind: Kind, name: &str) -> Result<Object, Failure> {

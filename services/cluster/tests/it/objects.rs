@@ -75,7 +75,7 @@ async fn only_one_concurrent_creation_gets_a_name() {
         let client = node.client().clone();
         async move {
             let name = "contested".parse().expect("valid");
-            let request = api::CreateRequest { kind: Kind::System, name, uid: None, spec: system() };
+            let request = api::CreateRequest::new(Kind::System, name, None, system());
             client.service("cluster").call::<api::Create>(request).await
         }
     });

@@ -83,8 +83,7 @@ async fn only_admins_can_read_secrets_and_declare_programs() {
         }
     }
     let mut writer = acting(&node, Scope::Write).await;
-    let create =
-        |name: &str| api::CreateRequest { kind: Kind::Pipeline, name: valid(name), uid: None, spec: spec.clone() };
+    let create = |name: &str| api::CreateRequest::new(Kind::Pipeline, valid(name), None, spec.clone());
     let refused =
         writer.call::<api::Create>(&create("own"), CallContext::default()).await.expect_err("it runs programs");
     assert_eq!(refused.code, Code::PermissionDenied, "{refused}");

@@ -21,7 +21,7 @@ async fn a_writer_cannot_capture_the_traffic_of_a_node_or_leave_the_isolation() 
     let node = Node::start(directory.path());
     node.create(Kind::Network, "lan", json!({ "address": "10.77.0.1/24" })).await.expect("root may");
     let (mut writer, mut admin) = (acting(&node, Scope::Write).await, acting(&node, Scope::Admin).await);
-    let create = |kind, name: &str, spec| api::CreateRequest { kind, name: valid(name), uid: None, spec };
+    let create = |kind, name: &str, spec| api::CreateRequest::new(kind, valid(name), None, spec);
     for (kind, name, spec, said) in [
         (Kind::Network, "far", json!({ "address": "172.31.0.1/24" }), "choose a subnet of 10.78.0.0/16"),
         (Kind::Network, "wide", json!({ "address": "10.78.0.1/15" }), "address: 10.78.0.1/15"),

@@ -21,7 +21,7 @@ impl Key {
     }
 
     async fn create(&mut self, kind: Kind, name: &str, spec: Value) -> Result<api::WriteReply, Failure> {
-        self.call::<api::Create>(api::CreateRequest { kind, name: valid(name), uid: None, spec }).await
+        self.call::<api::Create>(api::CreateRequest::new(kind, valid(name), None, spec)).await
     }
 
     async fn update(&mut self, kind: Kind, uid: Uid, patch: Value) -> Result<api::WriteReply, Failure> {

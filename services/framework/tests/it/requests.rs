@@ -5,7 +5,7 @@ use std::{io::Read as _, os::fd::OwnedFd};
 use acp_base::Code;
 use acp_wire_api::Empty;
 use acp_wire_api::framework::{
-    DelayShutdown, EraseUnit, GetUnit, RaiseMemoryLimit, RaiseMemoryLimitRequest, RemoveUnit, SpawnUnit, StartUnit,
+    DelayShutdown, EraseUnit, GetUnit, RemoveUnit, SetMemoryLimit, SetMemoryLimitRequest, SpawnUnit, StartUnit,
     UnitRequest, WatchUnits, WatchUnitsRequest,
 };
 use acp_wire_model::unit::UnitState;
@@ -130,8 +130,8 @@ async fn a_raised_memory_limit_survives_the_framework() {
     let pid = node.spawn_with(hungry, Vec::new()).await.expect("it runs").status.pid.expect("it has a process");
     node.wait_log("script@m", "up\n").await;
     for memory_bytes in [256 << 20, 8 << 20] {
-        let request = RaiseMemoryLimitRequest { name: "script@m".into(), memory_bytes };
-        node.call::<RaiseMemoryLimit>(request).await.expect("the higher limit applies");
+        let request = SetMemoryLimitRequest { is_minimum: true, name: "script@m".into(), memory_bytes };
+        node.call::<SetMemoryLimit>(request).await.expect("the higher limit applies");
     }
     crate::harness::signal(pid, rustix::process::Signal::USR1);
     node.wait_log("script@m", "up\nfed\n").await;

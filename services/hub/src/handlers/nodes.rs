@@ -73,7 +73,13 @@ pub(super) async fn remove(app: Arc<App>, call: Call<api::RemoveNode>) -> Result
 /// Returns the objects that exist only on this node.
 fn only_on(state: &State, node: &Name) -> Vec<(Kind, String)> {
     let own = state.on_node(node).filter(|record| record.nodes.is_only(node));
-    own.map(|record| (record.kind, record.name.to_string())).collect()
+    let name = |record: &acp_core_cdb::Record| match record.is_deleted() {
+        true => format!("{} (in the recycle bin)", record.known_name()),
+        false => record.name.to_string(),
+    };
+    let volumes = state.trash().into_iter().filter(|entry| entry.volume.is_some() && entry.node.as_ref() == Some(node));
+    let volumes = volumes.map(|entry| (Kind::Volume, format!("{} (in the recycle bin)", entry.name)));
+    own.map(|record| (record.kind, name(record))).chain(volumes).collect()
 }
 
 /// Returns why a failed node cannot be removed yet: its floating systems, which other nodes can run, would be removed

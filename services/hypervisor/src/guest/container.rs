@@ -72,9 +72,6 @@ pub(crate) async fn request(
         names.push(name);
     }
     let container = Container { name: name.clone(), spec: spec.clone(), mounts, is_held: *is_held };
-    let own = limits::reservation(spec, Accelerator::Native).0;
-    let node = rustix::system::sysinfo();
-    let half_of_node = node.totalram.saturating_mul(node.mem_unit.into()) / 2;
     let said = in_memory(&container).map_err(|error| Failure::internal(format!("a file in memory: {error}")))?;
     let request = SpawnUnitRequest {
         template: CONTAINER.to_owned(),
@@ -82,13 +79,20 @@ pub(crate) async fn request(
         arguments,
         fds: FDS.map(str::to_owned).into_iter().chain(names).collect(),
         limits: Limits {
-            memory_bytes: Some(if spec.container.burst_memory { own.max(half_of_node) } else { own }),
+            memory_bytes: Some(memory_limit(spec)),
             cpu_percent: cpu_limit(spec, spec.cpu_max_percent.map(|most| most.get())),
             tasks: None,
         },
         ..SpawnUnitRequest::default()
     };
     Ok((request, [image, said].into_iter().chain(files).collect()))
+}
+
+/// Returns the memory that the unit of a container may use, in bytes.
+pub(crate) fn memory_limit(spec: &SystemSpec) -> u64 {
+    let (own, node) = (limits::reservation(spec, Accelerator::Native).0, rustix::system::sysinfo());
+    let half_of_node = node.totalram.saturating_mul(node.mem_unit.into()) / 2;
+    if spec.container.burst_memory { own.max(half_of_node) } else { own }
 }
 
 /// Returns the processor time that a container may use, in percent: that of its processors, but not more than `most`.

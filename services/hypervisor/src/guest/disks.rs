@@ -232,7 +232,12 @@ pub(crate) async fn are_others(client: &Client, system: Uid) -> Result<bool, Fai
 ///
 /// If something else still needs one of them, none is deleted. If that begins during the deletion, the failure of this
 /// attempt and of all later ones says that disks are gone already.
-pub(crate) async fn delete(client: &Client, made: &CreatedVolumes) -> Result<(), Failure> {
+/// `before` runs between the checks and the first deletion.
+pub(crate) async fn delete(
+    client: &Client,
+    made: &CreatedVolumes,
+    before: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
     let mut is_partial = false;
     let after = |is_partial, failure: Failure| if is_partial { failure.changed(Change::Partial) } else { failure };
     // An earlier attempt has deleted in the same order, so the volumes that are gone come first.
@@ -241,6 +246,7 @@ pub(crate) async fn delete(client: &Client, made: &CreatedVolumes) -> Result<(),
         // Without a size, the volume may never have been created.
         is_partial |= !exists && size.is_some();
     }
+    before.await.map_err(|failure| after(is_partial, failure))?;
     for key in made.keys() {
         is_partial |= delete_one(client, key, false).await.map_err(|failure| after(is_partial, failure))?;
         point("hypervisor.delete.volume-deleted")?;
@@ -255,7 +261,14 @@ pub(crate) async fn delete_one(client: &Client, key: &str, only_check: bool) -> 
     };
     let storage = client.service("storage").deadline(VOLUME_DEADLINE);
     match storage
-        .call::<DeleteVolume>(DeleteVolumeRequest { pool, volume, if_exists: false, only_check, if_uploaded_for: None })
+        .call::<DeleteVolume>(DeleteVolumeRequest {
+            pool,
+            volume,
+            if_exists: false,
+            only_check,
+            if_uploaded_for: None,
+            purge: true,
+        })
         .await
     {
         Ok(_) => Ok(true),

@@ -5,6 +5,7 @@
 pub(crate) mod disk_server;
 mod spawn;
 
+use acp_wire_api::cluster::{Trash, TrashRequest};
 use std::{path::PathBuf, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
@@ -314,7 +315,7 @@ impl StepContext {
         if self.is_others().await? {
             tracing::warn!(system = %self.system.name, "the system is on another node by now; keeping its disks");
         } else {
-            disks::delete(&self.client, &self.system.made).await?;
+            disks::delete(&self.client, &self.system.made, self.record_purge()).await?;
             for disk in self.system.spec.disks.0.values() {
                 disks::delete_copy(&self.client, self.system.uid, disk).await?;
             }
@@ -326,6 +327,16 @@ impl StepContext {
             tracing::warn!(system = %self.system.name, %failure, "cannot delete the output of the server of its disks");
         }
         Ok(Outcome::Nothing)
+    }
+
+    /// Writes the purge of the system to the log, which refuses that for a protected one. The remains of a failed incoming
+    /// migration are only a copy.
+    async fn record_purge(&self) -> Result<(), Failure> {
+        let cluster = self.client.service("cluster").by(&self.by);
+        if self.purpose != Purpose::Run || disks::are_others(&self.client, self.system.uid).await? {
+            return Ok(());
+        }
+        cluster.call::<Trash>(TrashRequest { uid: self.system.uid, volume: None, purge: true }).await.map(drop)
     }
 
     /// Returns whether the system that is to be deleted here belongs to another node by now. The remains of a failed

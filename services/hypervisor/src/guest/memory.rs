@@ -202,7 +202,7 @@ impl Memory {
         let (snapshot, differences) = (&self.snapshot, differences.join("; "));
         Err(Failure::precondition(format!(
             "the memory in {system}/{snapshot} is from a different machine ({differences}): restore these settings, \
-             or revert only the disks: acpctl system revert {system} {snapshot} --no-memory"
+             or revert only the disks: acpctl snapshot restore {system} {snapshot} --no-memory"
         )))
     }
 
@@ -257,7 +257,7 @@ pub(crate) async fn load(client: &Client, system: &Subject) -> Result<(), Failur
     loop {
         let progress = vmm.call::<GetProgress>(Empty {}).await?;
         let (name, snapshot) = (&system.name, &memory.snapshot);
-        let cure = format!("to boot from its disks: acpctl system revert {name} {snapshot} --no-memory");
+        let cure = format!("to boot from its disks: acpctl snapshot restore {name} {snapshot} --no-memory");
         match progress.migration.as_str() {
             "completed" => break,
             "failed" => {

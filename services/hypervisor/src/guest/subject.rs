@@ -33,7 +33,7 @@ impl Subject {
         let name = &self.name;
         Err(Failure::precondition(format!(
             "a revert to snapshot {snapshot} was interrupted, and only some disks of {name} may have been reverted; \
-             to repeat it for all disks: acpctl system revert {name} {snapshot}"
+             to repeat it for all disks: acpctl snapshot restore {name} {snapshot}"
         )))
     }
 }

@@ -1,5 +1,11 @@
 //! Handlers of the methods that have a plan. The owner task repeats their checks when it begins the operation.
 
+use acp_wire_api::{
+    Access, Scope,
+    cluster::{ObjectPlan, PlanAction, Retention, Trash, TrashRequest},
+    hypervisor::DeleteSystemRequest,
+};
+use acp_wire_model::{resource::Resource, system::SystemSpec};
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
@@ -7,7 +13,7 @@ use acp_core_system::{Task, work::Work};
 use acp_io_daemon::{Call, CallContext, Caller, PreparedCall, Router};
 use acp_wire_api::{
     Empty, Method,
-    cluster::{Delete, DeleteRequest, Update},
+    cluster::Update,
     hypervisor::{
         DeleteSystem, MoveDisk, MoveSystem, MoveSystemRequest, PauseSystem, ResetSystem, RestartSystem, ResumeSystem,
         RevertSystem, ShutdownSystem, StartSystem, StopSystem, SystemRequest, TakeSnapshot, TakeSnapshotRequest,
@@ -117,30 +123,34 @@ impl Handlers {
         }))
     }
 
-    async fn prepare_delete(self, Call { request, caller, context, .. }: Call<DeleteSystem>) -> PreparedJob {
-        let (name, force) = (request.name, request.force);
-        let (uid, has_effect) = self.check(&name, Check::Task(if force { Task::Stop } else { Task::Delete })).await?;
-        let mut plan = Plan::default();
-        if context.is_plan {
-            plan = match self
-                .context
-                .client
-                .service("cluster")
-                .plan::<Delete>(DeleteRequest { kind: Kind::System, uid })
-                .await
-            {
-                Err(failure) if failure.code == Code::NotFound => {
-                    Plan::effect(format!("system {name} is deleted from this node"))
-                }
-                planned => planned?,
-            };
-            plan.effects.extend((force && has_effect).then(|| format!("system {name} is powered off first")));
+    /// Prepares a deletion. The log is asked first, so a refused deletion does not stop the guest.
+    async fn prepare_delete(self, Call { request, caller, .. }: Call<DeleteSystem>) -> PreparedJob {
+        let DeleteSystemRequest { name, force, purge } = request;
+        // A job only deletes the systems that it has created.
+        if purge && !caller.is_delegated() {
+            caller.check("for a deletion without the recycle bin", Access { scope: Scope::Admin, callers: &[] })?;
         }
+        let (uid, ..) = self.ask_hold(&name).await?;
+        let (cluster, request) =
+            (self.context.client.service("cluster").by(&caller.actor()), TrashRequest { uid, volume: None, purge });
+        let mut plan = match cluster.plan::<Trash>(request.clone()).await {
+            Err(failure) if failure.code == Code::NotFound => orphan_plan(&name, &caller)?,
+            planned => planned?,
+        };
+        let retention = plan.details::<Trash>()?;
+        // From here on, the name may belong to another system.
+        let id: Name = uid.to_string().parse().map_err(|error| Failure::internal(format!("{uid}: {error}")))?;
+        let (_uid, has_effect) = self.check(&name, Check::Task(if force { Task::Stop } else { Task::Delete })).await?;
+        self.check(&name, Check::Work(if force && has_effect { Work::Stop } else { Work::Delete })).await?;
+        plan.effects.extend((force && has_effect).then(|| format!("system {name} is powered off first")));
         Ok(PreparedCall::new(plan, async move {
             if force {
-                self.clone().stop(&name, &caller.actor()).await?;
+                self.clone().stop(&id, &caller.actor()).await?;
             }
-            self.ask(name, Task::Delete, caller.actor()).await
+            if retention.keep_ms == 0 {
+                return self.ask(id, Task::Delete, caller.actor()).await;
+            }
+            cluster.call::<Trash>(request).await.map(|_empty| StartedJob::default())
         }))
     }
 
@@ -221,4 +231,14 @@ impl Handlers {
             self.ask_owner(&request.name, message).await
         }))
     }
+}
+
+/// Returns the plan for a system that only this node knows. The recycle bin is in the log, so it cannot keep the system.
+fn orphan_plan(name: &Name, caller: &Caller) -> Result<Plan, Failure> {
+    caller
+        .check("for a system that is missing in the cluster database", Access { scope: Scope::Admin, callers: &[] })?;
+    let (kind, action, data_loss) = (Kind::System, PlanAction::Delete, vec![SystemSpec::DATA_LOSS.to_owned()]);
+    let changes =
+        vec![ObjectPlan { kind, name: name.clone(), action, after: None, changes: vec![], restart: vec![], data_loss }];
+    Ok(Plan { changes, ..Plan::default() }.with_details::<Trash>(&Retention { keep_ms: 0 }))
 }

@@ -18,7 +18,7 @@ use acp_core_system::{
 };
 use acp_io_failpoint::point;
 use acp_io_rpc::{Backoff, Client, ServiceClient};
-use acp_wire_api::framework::{RaiseMemoryLimit, RaiseMemoryLimitRequest};
+use acp_wire_api::framework::{SetMemoryLimit, SetMemoryLimitRequest};
 use acp_wire_api::{
     Empty,
     vmm::{Apply, ApplyRequest, Hardware, Inspect, Step},
@@ -217,9 +217,12 @@ impl Plug {
 
     async fn make(&self, change: &Change, has: &Hardware) -> Result<(), Failure> {
         if matches!(change, Change::PlugDisk(_)) {
-            let request =
-                RaiseMemoryLimitRequest { name: unit_name(QEMU, self.uid), memory_bytes: self.memory_limit.0 };
-            self.client.service("framework").call::<RaiseMemoryLimit>(request).await?;
+            let request = SetMemoryLimitRequest {
+                name: unit_name(QEMU, self.uid),
+                memory_bytes: self.memory_limit.0,
+                is_minimum: true,
+            };
+            self.client.service("framework").call::<SetMemoryLimit>(request).await?;
         }
         match change {
             Change::TakeDisk(slot) => self.apply(change::take_disk(*slot, has), Vec::new()).await?,

@@ -243,7 +243,7 @@ fn obstacle(entry: &Entry) -> Option<String> {
     } else if entry.leftover.is_deleting || entry.disk_with_leftover().is_some() {
         format!("an earlier move is still being cleaned up; see: acpctl system show {name}")
     } else if let Some(snapshot) = &entry.reverts {
-        format!("a revert was interrupted; to complete it: acpctl system revert {name} {snapshot}")
+        format!("a revert was interrupted; to complete it: acpctl snapshot restore {name} {snapshot}")
     } else if entry.replicas.iter().any(|node| *node != crate::guest::replicas::BACKUPS) {
         format!("its replicas would stay in the old pool; delete them first: acpctl replica delete NODE/{name}")
     } else {
@@ -255,10 +255,10 @@ fn obstacle(entry: &Entry) -> Option<String> {
 fn live_obstacle(entry: &Entry, disk: &Name) -> Option<String> {
     let (name, run) = (&entry.name, entry.run());
     Some(if run.is_container() {
-        format!("a container must be off for this: acpctl system shutdown {name}")
+        format!("a container must be off for this: acpctl system stop {name}")
     } else if run.has_tpm() && run.first_disk().is_some_and(|(first, _spec)| first == disk) {
         format!(
-            "its TPM is stored with this disk, and can only be moved while the system is off: acpctl system shutdown {name}"
+            "its TPM is stored with this disk, and can only be moved while the system is off: acpctl system stop {name}"
         )
     } else if entry.still == Some(PauseReason::Asked) {
         "the system is paused: resume or stop it first".to_owned()

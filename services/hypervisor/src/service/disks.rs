@@ -53,7 +53,8 @@ impl Entry {
 impl Owner {
     fn missing(&self, uid: Uid) -> Vec<disks::MissingDisk> {
         let is_off = self.qemu_pid(uid).is_none();
-        let Some(entry) = self.entries.get(&uid).filter(|entry| !entry.system.durable().deleting) else {
+        let is_wanted = |entry: &&Entry| !entry.system.durable().deleting && entry.runtime.deleted.is_none();
+        let Some(entry) = self.entries.get(&uid).filter(is_wanted) else {
             return Vec::new();
         };
         let mut found = entry.disks.found.clone();

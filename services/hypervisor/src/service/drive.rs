@@ -85,6 +85,7 @@ impl Owner {
         self.publish_system(uid);
         self.begin_waiting(uid);
         self.sync_power(uid);
+        self.follow_deletion(uid);
     }
 
     fn perform(&mut self, uid: Uid, effect: Effect) {
@@ -389,6 +390,9 @@ fn finish(entry: &mut Entry, notes: &AuditQueue, task: Task, result: Result<(), 
         && let Some(began) = entry.work.start_began.take()
     {
         metrics::started(began.elapsed());
+    }
+    if task == Task::Delete {
+        entry.purge.problem = result.as_ref().err().map(|failure| failure.message.clone());
     }
     let text = match (task, &result) {
         (Task::Delete, _) => None,

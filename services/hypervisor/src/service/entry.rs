@@ -173,6 +173,7 @@ pub(crate) struct Entry {
     /// See [`Record::moves_disk`].
     pub(crate) moves_disk: Option<DiskMoveRecord>,
     pub(crate) leftover: LeftoverState,
+    pub(crate) purge: super::trash::PurgeState,
     /// See [`Record::comes`].
     pub(crate) comes: Option<IncomingRecord>,
     /// See [`Record::reverts`].
@@ -225,6 +226,7 @@ impl Entry {
             leaves: record.leaves,
             moves_disk: record.moves_disk,
             leftover: LeftoverState::default(),
+            purge: super::trash::PurgeState::default(),
             comes: record.comes,
             reverts: record.reverts,
             starts_again: record.starts_again,

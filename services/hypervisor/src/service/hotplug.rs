@@ -63,6 +63,11 @@ impl HotplugState {
         (self.problem, self.retry_at) = (String::new(), None);
     }
 
+    /// Records why a change has failed. It is repeated later.
+    pub(super) fn fail(&mut self, problem: String) {
+        (self.problem, self.retry_at) = (problem, Some(Instant::now() + RETRY_PAUSE));
+    }
+
     /// Explains why a change failed; empty if there is no problem.
     pub(crate) fn problem(&self) -> &str {
         if self.is_unrelated { "" } else { &self.problem }
@@ -100,8 +105,10 @@ impl Owner {
     /// operations. `is_wanted`: a user waits for it.
     pub(super) fn plug(&mut self, uid: Uid, is_wanted: bool) -> bool {
         let (client, inbox, guest_end) = (self.client.clone(), self.inbox.clone(), self.guest_end(uid));
-        // Changes of a container need a restart.
-        let Some(entry) = self.entries.get_mut(&uid).filter(|entry| !entry.spec.is_container()) else { return false };
+        let Some(entry) = self.entries.get_mut(&uid) else { return false };
+        if entry.spec.is_container() {
+            return self.resize(uid, is_wanted);
+        }
         if entry.is_active(Work::Plug) {
             return true;
         }

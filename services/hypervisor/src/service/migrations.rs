@@ -277,7 +277,7 @@ fn obstacles(entry: &Entry) -> Vec<String> {
     }
     if entry.spec.is_container() && matches!(state, Some(SystemState::Running | SystemState::Paused)) {
         return vec![format!(
-            "{name} is a container, and can only be moved while it is off: acpctl system shutdown {name}"
+            "{name} is a container, and can only be moved while it is off: acpctl system stop {name}"
         )];
     }
     let mut obstacles = Vec::new();
@@ -300,9 +300,8 @@ fn obstacles(entry: &Entry) -> Vec<String> {
     if matches!(state, Some(SystemState::Running | SystemState::Paused))
         && entry.run().has_device(acp_wire_model::device::DeviceClass::Pci)
     {
-        obstacles.push(format!(
-            "{name} has PCI devices, and can only be moved while it is off: acpctl system shutdown {name}"
-        ));
+        obstacles
+            .push(format!("{name} has PCI devices, and can only be moved while it is off: acpctl system stop {name}"));
     }
     // The disks of a floating system are in shared pools.
     let is_others = |disk: &&Name| !entry.spec.floating && entry.spec.disks.0[*disk].size_bytes.is_none();

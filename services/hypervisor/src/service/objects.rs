@@ -80,6 +80,7 @@ impl Owner {
         self.make_disks(uid);
         self.sync_power(uid);
         self.begin_waiting(uid);
+        self.follow_deletion(uid);
     }
 
     /// Clears the orphan state of a system that is declared again.

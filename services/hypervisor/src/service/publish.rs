@@ -178,6 +178,7 @@ impl Owner {
         self.sync_power_again();
         self.plug_again();
         self.delete_leftovers();
+        self.follow_deletions();
         self.update_cpu_limits();
         self.report_health();
         metrics::systems(self.entries.len());
@@ -192,8 +193,8 @@ impl Owner {
             self.context.health.degrade("the framework does not answer: nothing can be started or stopped");
         } else if !self.leases.problem().is_empty() {
             self.context.health.degrade(self.leases.problem());
-        } else if let Some(orphans) = self.orphans() {
-            self.context.health.degrade(orphans);
+        } else if let Some(problem) = self.orphans().or_else(|| self.failed_purge()) {
+            self.context.health.degrade(problem);
         } else {
             self.context.health.ok();
         }
@@ -307,7 +308,7 @@ fn looping_container(entry: &Entry) -> String {
     if entry.guest.oom_kills > 0 {
         return format!("its program keeps ending{last}, and {}", short_of_memory(entry));
     }
-    format!("its program keeps ending{last}; to see its output: acpctl system log {name}")
+    format!("its program keeps ending{last}; to see its output: acpctl logs {name}")
 }
 
 fn short_of_memory(entry: &Entry) -> String {

@@ -53,6 +53,13 @@ impl Owner {
 
     /// Refuses a task that would start the guest, if that is known to fail.
     fn check_start(&self, uid: Uid, task: Task) -> Result<(), Failure> {
+        let deleted = self.entries.get(&uid).and_then(|entry| entry.runtime.deleted.as_ref());
+        if let Some(deleted) = deleted.filter(|_| matches!(task, Task::Start | Task::Shutdown { again: true, .. })) {
+            return Err(Failure::not_found(format!(
+                "system {} is in the recycle bin; see: acpctl trash list",
+                deleted.name
+            )));
+        }
         if task == Task::Start {
             self.refuse_early(uid)?;
         }

@@ -114,7 +114,7 @@ impl Owner {
             (true, Some(_job)) => Some(format!("system {name} is still being moved; try again afterwards")),
             (true, None) => Some(format!(
                 "system {name} did not power off within {seconds} s and keeps running; give it more time (acpctl system \
-                 set {name} --stop-timeout TIME), or cut its power (acpctl system stop {name}, or --force)"
+                 set {name} --stop-timeout TIME), or cut its power (acpctl stop {name} --force)"
             )),
         }
     }

@@ -274,7 +274,7 @@ impl Owner {
 
     /// Returns whether a task can begin now, or has nothing to do. The state machine decides first, because it knows
     /// whether there is anything to do.
-    fn may_begin_task(&mut self, uid: Uid, task: Task) -> Result<bool, Failure> {
+    pub(super) fn may_begin_task(&mut self, uid: Uid, task: Task) -> Result<bool, Failure> {
         let Some(entry) = self.entries.get(&uid) else { return Err(Failure::not_found("the system was deleted")) };
         match entry.system.admit(task) {
             Verdict::Nothing => Ok(true),

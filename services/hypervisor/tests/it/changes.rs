@@ -34,7 +34,7 @@ async fn disks_and_interfaces_are_hot_plugged() {
     assert_eq!(ids(), ["disk1", "nic1", "disk2", "nic2"]);
     assert_eq!(node.world.count("SpawnUnit qemu"), 1, "it runs on");
     let calls = node.world.lock().calls.clone();
-    let raise = format!("RaiseMemoryLimit {}", (256_u64 + 1024 + 3 * 16 * 33) << 20);
+    let raise = format!("SetMemoryLimit {}", (256_u64 + 1024 + 3 * 16 * 33) << 20);
     let raised = calls.iter().position(|call| *call == raise).expect("the limit grows with the disks");
     assert!(calls[raised..].iter().any(|call| call.starts_with("Apply add-fd")), "{calls:?}");
 
@@ -114,7 +114,7 @@ async fn a_partially_reverted_system_does_not_start() {
     node.world.fail("FreezeVolume default/demo-root", lost);
     revert().await.expect_err("it may have gone back");
     let refused = node.act::<StartSystem>().await.expect_err("its disks may be of two moments");
-    assert!(refused.message.ends_with("acpctl system revert demo then"), "{refused}");
+    assert!(refused.message.ends_with("acpctl snapshot restore demo then"), "{refused}");
     node.world.mend();
     revert().await.expect("both are back");
     node.act::<StartSystem>().await.expect("it starts");

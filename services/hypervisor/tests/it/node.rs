@@ -47,7 +47,7 @@ pub(crate) fn request() -> SystemRequest {
 }
 
 pub(crate) fn deletion() -> DeleteSystemRequest {
-    DeleteSystemRequest { name: name(), force: false }
+    DeleteSystemRequest { purge: true, name: name(), force: false }
 }
 
 /// Returns a spec with all fields that the cluster fills in.

@@ -78,5 +78,5 @@ async fn a_system_with_inconsistent_disks_does_not_start() {
     std::fs::write(node.record(uid), record.to_string()).expect("written");
     node.revive().await;
     let failure = node.act::<StartSystem>().await.expect_err("its guest would see both");
-    assert!(failure.message.contains("acpctl system revert demo early"), "{failure}");
+    assert!(failure.message.contains("acpctl snapshot restore demo early"), "{failure}");
 }

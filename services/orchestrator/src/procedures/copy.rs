@@ -77,7 +77,7 @@ pub(crate) async fn prepare_clone(acp: Connection, request: CloneSystemRequest) 
             (spec, taken, format!("system {to} is created with the disks of {name}"))
         }
     };
-    let new = NewSystem { uid: new_uid(), name: to.clone(), spec, is_kept: false, summary };
+    let new = NewSystem { is_kept: false, summary, ..NewSystem::new(new_uid(), to.clone(), spec) };
     let plan = new.plan(&acp).await?.without_checking("whether its node can create the disks");
     // Several clones of one snapshot can be made at the same time.
     let objects = taken.iter().map(|taken| taken.system).chain([new.uid]).collect();

@@ -3,41 +3,39 @@
 //! **Invariants**: this service never parses a file; the unit `import@` or the client does. The system is declared last, and an
 //! undo only deletes volumes that were uploaded for it.
 
+pub(crate) mod archive;
 mod conflicts;
 pub(crate) mod reader;
+mod volumes;
 
-use std::time::Duration;
+pub(crate) use volumes::NewVolumes;
 
-use acp_base::{Failure, Name, Retry, Uid};
+use acp_base::{Failure, Retry, Uid};
 use acp_client::{Connection, import::send_disks};
 use acp_core_import::{
     plan::{macs_for_guest, remarks, spec},
     reader::{Conversion, GuestOrder, Survey},
 };
 use acp_io_daemon::new_uid;
-use acp_io_rpc::Backoff;
 use acp_wire_api::{
     Empty,
     hypervisor::GetNode,
-    jobs,
     orchestrator::{
         StartImport,
         import::{ImportConvertedRequest, ImportMachineRequest, ImportOptions, ImportPlan},
     },
     plan::Plan,
-    storage::{DeleteVolume, DeleteVolumeRequest},
 };
-use acp_wire_model::{Kind, job::Job, notes::NOTES};
+use acp_wire_model::{Kind, notes::NOTES};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::{
     Procedure,
     launch::{FirstStart, NewSystem},
 };
 use crate::{
-    calls::{HYPERVISOR, STORAGE, StepCalls, System, optional},
+    calls::{HYPERVISOR, StepCalls},
     service::Service,
     steps::Step,
     uploads::Upload,
@@ -45,12 +43,6 @@ use crate::{
 
 /// Maximum length of the description of a system, in bytes.
 const DESCRIPTION_BYTES_MAX: usize = 1024;
-
-/// Time for which the job waits for a client that sends no disk.
-const IDLE_MAX: Duration = Duration::from_secs(60);
-
-/// Shortest and longest interval at which the job looks for the disks.
-const LOOK_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// Prepares the import of an upload. A plan only needs its first part.
 pub(crate) async fn prepare_upload(
@@ -91,7 +83,7 @@ pub(crate) async fn prepare_converted(
     };
     let import = Import::new(&acp, &service, uid, &parse("survey", survey)?, &options).await?;
     let mut procedure = import.procedure(&acp, &file_name, &conversion).await?;
-    procedure.steps.insert(0, Step::ReceiveDisks(import));
+    procedure.steps.insert(0, Step::ReceiveDisks(import.volumes()));
     Ok(procedure)
 }
 
@@ -99,7 +91,7 @@ fn parse<T: DeserializeOwned>(field: &str, value: Value) -> Result<T, Failure> {
     serde_json::from_value(value).map_err(|error| Failure::invalid(format!("{field}: {error}")))
 }
 
-/// The volumes of a future system.
+/// A machine that is imported.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Import {
     uid: Uid,
@@ -143,7 +135,7 @@ impl Import {
         let mut plan = plan.check(|all| Failure::precondition(all.join("\n  also: ")))?;
         let (spec, remarks) = self.spec(acp, file_name, conversion).await?;
         let summary = format!("system {name} is imported");
-        let new = NewSystem { uid: self.uid, name: name.clone(), spec, is_kept: true, summary };
+        let new = NewSystem { summary, ..NewSystem::new(self.uid, name.clone(), spec) };
         plan.changes = new.plan(acp).await?.changes;
         plan.warnings.extend(remarks);
         Ok(Procedure {
@@ -173,8 +165,9 @@ impl Import {
         Ok((spec, remarks))
     }
 
-    fn volumes(&self) -> impl Iterator<Item = &Name> {
-        self.plan.disks.iter().filter(|disk| !disk.is_empty).map(|disk| &disk.volume)
+    pub(crate) fn volumes(&self) -> NewVolumes {
+        let names = self.plan.disks.iter().filter(|disk| !disk.is_empty).map(|disk| disk.volume.clone());
+        NewVolumes { uid: self.uid, pool: self.plan.pool.clone(), names: names.collect() }
     }
 
     /// Converts an upload and writes its disks. The output `spec` replaces the planned one.
@@ -183,14 +176,14 @@ impl Import {
             return Ok(());
         }
         // The converted files of an earlier attempt are gone.
-        self.delete_volumes(calls).await?;
+        self.volumes().delete_volumes(calls).await?;
         let (uploads, job) = (calls.uploads, &calls.run.job);
         let upload = Upload::open(uploads, request)?;
         upload.ensure_complete()?;
         let node = uploads.context.client.service(HYPERVISOR).call::<GetNode>(Empty {}).await?;
         let guest = GuestOrder { macs: self.macs.clone(), has_kvm: node.status.accelerator == "kvm" };
         let converted =
-            calls.run.wait(reader::convert(uploads, job, request, &upload, guest, self.volumes().count())).await;
+            calls.run.wait(reader::convert(uploads, job, request, &upload, guest, self.volumes().names.len())).await;
         // A file that ends the reader would do so again.
         let (conversion, files) = converted.map_err(|failure| Failure { retry: Retry::Never, ..failure })?;
         let show = |step: &str, done: u64, all: u64| job.step(step, u32::try_from(done * 100 / all.max(1)).ok());
@@ -199,68 +192,5 @@ impl Import {
         calls.run.set_output("notes", remarks);
         calls.run.set_output("spec", spec);
         Ok(())
-    }
-
-    /// Waits until the client has written all disks.
-    pub(crate) async fn receive(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
-        for volume in self.volumes() {
-            let (mut pause, mut until) = (Backoff::new(LOOK_PAUSES.0, LOOK_PAUSES.1), Instant::now() + IDLE_MAX);
-            loop {
-                if let Some(transfer) = self.transfer(calls, volume).await? {
-                    calls.follow(&calls.acp, STORAGE, transfer.id).await?;
-                    until = Instant::now() + IDLE_MAX;
-                }
-                match self.delete_volume(calls, volume, true).await {
-                    Ok(true) => break,
-                    // The transfer has begun meanwhile.
-                    Err(_busy) if self.transfer(calls, volume).await?.is_some() => continue,
-                    missing => missing?,
-                };
-                if !calls.run.wait(async { Ok(pause.until(until).await) }).await? {
-                    let pool = &self.plan.pool;
-                    return Err(Failure::precondition(format!(
-                        "the client has not sent volume {pool}/{volume}; run the import again"
-                    )));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes the volumes, unless the system exists. Returns whether they are gone.
-    pub(crate) async fn undo(&self, calls: &StepCalls<'_>) -> Result<bool, Failure> {
-        if System::find(&calls.acp, &self.uid).await?.is_some() {
-            return Ok(false);
-        }
-        self.delete_volumes(calls).await.map(|()| true)
-    }
-
-    /// Deletes all volumes that it can, and returns the first failure.
-    async fn delete_volumes(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
-        let mut result = Ok(());
-        for volume in self.volumes() {
-            if let Some(transfer) = self.transfer(calls, volume).await? {
-                calls.cancel(&calls.acp, &transfer).await?;
-                calls.follow(&calls.acp, STORAGE, transfer.id).await?;
-            }
-            result = result.and(self.delete_volume(calls, volume, false).await.map(drop));
-        }
-        result
-    }
-
-    /// Returns the job that is receiving a volume.
-    async fn transfer(&self, calls: &StepCalls<'_>, volume: &Name) -> Result<Option<Job>, Failure> {
-        let name = format!("{}/{volume}", self.plan.pool);
-        let jobs = calls.acp.call::<jobs::List>(STORAGE, Empty {}).await?.jobs;
-        Ok(jobs
-            .into_iter()
-            .find(|job| job.verb == "volume-receive" && job.object_name == name && !job.state.is_final()))
-    }
-
-    /// Deletes a volume, or only checks that. Returns `false` if no such volume was uploaded for this system.
-    async fn delete_volume(&self, calls: &StepCalls<'_>, volume: &Name, only_check: bool) -> Result<bool, Failure> {
-        let (pool, volume, if_uploaded_for) = (self.plan.pool.clone(), volume.clone(), Some(self.uid));
-        let request = DeleteVolumeRequest { pool, volume, if_exists: false, only_check, if_uploaded_for };
-        Ok(optional(calls.acp.call::<DeleteVolume>(STORAGE, request).await)?.is_some())
     }
 }

@@ -1,15 +1,21 @@
-//! Creates and starts a system. One that does not start is kept, with its log.
+//! Creates and starts a system. One whose guest has started is kept, with its log.
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::Connection;
 use acp_core_storage::{Reference, image_pool};
 use acp_io_daemon::new_uid;
 use acp_wire_api::{
+    Empty,
+    cluster::{Protect, ProtectionRequest},
+    storage::ReadCatalogue,
+};
+use acp_wire_api::{
     cluster::{Create, CreateRequest},
     orchestrator::LaunchSystemRequest,
     plan::Plan,
     storage::{DeleteImage, ImageRequest, ImportImage, ImportImageRequest},
 };
+use acp_wire_model::system::{ExitReason, SystemState};
 use acp_wire_model::{Kind, Object};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -20,25 +26,21 @@ use crate::{
     steps::Step,
 };
 
+/// Similarity from which a name is suggested for an unknown one, between 0 and 1.
+const LIKENESS_MIN: f64 = 0.85;
+
+/// Output of a job whose new system could not be started.
+const NOT_STARTED: &str = "not_started";
+
 /// Path of the image in the spec of a system.
 const IMAGE: &str = "/disks/root/image";
 
 pub(crate) async fn prepare(acp: Connection, request: LaunchSystemRequest) -> Result<Procedure, Failure> {
-    let LaunchSystemRequest { name, mut spec, timeout_ms } = request;
-    let mut fetch = None;
-    if let Some(text) = spec.pointer(IMAGE).and_then(Value::as_str).filter(|text| Reference::is_one(text)) {
-        let (reference, pool) = (Reference::parse(text)?, image_pool(&spec));
-        let images = acp.objects().list(Kind::Image, Vec::new()).await?;
-        match reference.find(&images, pool.as_ref()) {
-            Some(found) => spec["disks"]["root"]["image"] = json!(found.name),
-            None => fetch = Some(Fetch::new(&reference, pool, &images)?),
-        }
-        // Programs of such images expect a network.
-        if spec.get("nics").is_none() {
-            spec["nics"] = json!({ "default": {} });
-        }
-    }
-    let new = NewSystem { uid: new_uid(), name: name.clone(), spec, is_kept: true, summary: String::new() };
+    let LaunchSystemRequest { name, mut spec, defaults, no_start, delete_on_failure, protect, timeout_ms } = request;
+    let fetch = find_image(&acp, &mut spec).await?;
+    let summary = format!("system {name} is created");
+    let new =
+        NewSystem { defaults, is_kept: !delete_on_failure, summary, ..NewSystem::new(new_uid(), name.clone(), spec) };
     let mut plan = match &fetch {
         Some(fetch) => {
             check_free(&acp, Kind::System, &name).await?;
@@ -48,20 +50,59 @@ pub(crate) async fn prepare(acp: Connection, request: LaunchSystemRequest) -> Re
         }
         None => new.plan(&acp).await?,
     };
-    plan.effects.push(format!("system {name} is started"));
-    let start = FirstStart { system: new.uid, is_placed: new.spec["node"].is_null(), timeout_ms };
-    Ok(Procedure {
-        verb: "system-launch",
-        object: (Kind::System, name.to_string()),
-        objects: vec![new.uid],
-        steps: fetch
-            .map(Step::FetchImage)
-            .into_iter()
-            .chain([Step::CreateSystem(new), Step::StartNewSystem(start)])
-            .collect(),
-        undone: None,
-        plan: plan.without_checking("whether its guest starts"),
-    })
+    if !no_start {
+        plan.effects.push(format!("system {name} is started"));
+        plan = plan.without_checking("whether its guest starts");
+    }
+    let system = new.uid;
+    let start = FirstStart { system, is_placed: new.spec["node"].is_null(), is_kept: new.is_kept, timeout_ms };
+    let steps = fetch.map(Step::FetchImage).into_iter().chain([Step::CreateSystem(new)]);
+    let steps =
+        steps.chain((!no_start).then_some(Step::StartNewSystem(start))).chain(protect.then_some(Step::Protect(system)));
+    let object = (Kind::System, name.to_string());
+    Ok(Procedure { verb: "system-launch", object, objects: vec![system], steps: steps.collect(), undone: None, plan })
+}
+
+/// Replaces a reference in a spec by the name of its image. Returns the step that fetches an image which is missing.
+async fn find_image(acp: &Connection, spec: &mut Value) -> Result<Option<Fetch>, Failure> {
+    let Some(text) = spec.pointer(IMAGE).and_then(Value::as_str).map(str::to_owned) else { return Ok(None) };
+    let (pool, is_reference) = (image_pool(spec), Reference::is_one(&text));
+    if !is_reference && optional(acp.objects().get(Kind::Image, &text).await)?.is_some() {
+        return Ok(None);
+    }
+    let images = acp.objects().list(Kind::Image, Vec::new()).await?;
+    if is_reference {
+        let reference = Reference::parse(&text)?;
+        // Programs of such images expect a network.
+        if spec.get("nics").is_none() {
+            spec["nics"] = json!({ "default": {} });
+        }
+        let Some(found) = reference.find(&images, pool.as_ref()) else {
+            return Fetch::new(&reference, pool, &images).map(Some);
+        };
+        spec["disks"]["root"]["image"] = json!(found.name);
+        return Ok(None);
+    }
+    let catalogue = acp.call::<ReadCatalogue>(STORAGE, Empty {}).await?.images;
+    if let Some(known) = catalogue.iter().find(|known| known.name.as_str() == text) {
+        return Ok(Some(Fetch { url: None, name: known.name.clone(), pool }));
+    }
+    // A bare word is never sent to a registry: a typing error could fetch the image of a stranger.
+    let names = images.iter().map(|image| image.name.as_str()).chain(catalogue.iter().map(|known| known.name.as_str()));
+    let likeness = |name: &str| strsim::jaro_winkler(name, &text);
+    let nearest = names
+        .filter(|name| likeness(name) >= LIKENESS_MIN)
+        .max_by(|one, other| likeness(one).total_cmp(&likeness(other)));
+    let guess = nearest.map(|name| format!(" (the nearest name is {name})")).unwrap_or_default();
+    Err(Failure::not_found(format!(
+        "there is no image {text}{guess}; for a container from a registry, write {text}:latest; to list images: acpctl image search"
+    )))
+}
+
+/// Protects a new system against deletion.
+pub(crate) async fn protect(calls: &StepCalls<'_>, system: Uid) -> Result<(), Failure> {
+    let request = ProtectionRequest { kind: Kind::System, name: system.to_string(), node: None };
+    calls.acp.service("cluster")?.of_controller().call::<Protect>(request).await.map(drop)
 }
 
 /// Fails if the name is already used.
@@ -75,11 +116,12 @@ pub(super) async fn check_free(acp: &Connection, kind: Kind, name: &Name) -> Res
     }
 }
 
-/// Fetches the current version of an image from a registry. Its output `image` is an older image if that has the same
+/// Fetches an image of the catalogue, or the current version of one in a registry. Its output `image` is an older image if that has the same
 /// content. The image stays after a failure.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Fetch {
-    url: String,
+    /// URL in a registry; absent: the name is in the catalogue.
+    url: Option<String>,
     name: Name,
     pool: Option<Name>,
 }
@@ -87,24 +129,46 @@ pub(crate) struct Fetch {
 impl Fetch {
     pub(super) fn new(reference: &Reference, pool: Option<Name>, images: &[Object]) -> Result<Self, Failure> {
         let name = reference.free_name(|name| images.iter().any(|image| image.name == name))?;
-        Ok(Self { url: reference.url().to_owned(), name, pool })
+        Ok(Self { url: Some(reference.url().to_owned()), name, pool })
     }
 
     pub(super) fn plan(&self) -> Plan {
-        let effect = format!("{} is fetched", self.url.trim_start_matches("docker://"));
-        Plan::effect(effect).without_checking("whether the registry has the image")
+        Plan::effect(format!("{} is fetched", self.source())).without_checking("whether the server has the image")
+    }
+
+    fn source(&self) -> &str {
+        self.url.as_deref().map_or(self.name.as_str(), |url| url.trim_start_matches("docker://"))
+    }
+
+    /// Runs the import. If another caller is importing the same image of the catalogue, waits for that.
+    async fn import(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
+        let (acp, Self { url, name, pool }) = (&calls.acp, self.clone());
+        let request =
+            ImportImageRequest { name, pool, url, volume: None, source: None, checksum: None, allow_local: false };
+        let id = match calls.start_child::<ImportImage>(acp, STORAGE, request).await {
+            Err(failure) if self.url.is_none() && matches!(failure.code, Code::Conflict | Code::AlreadyExists) => {
+                let jobs = acp.call::<acp_wire_api::jobs::List>(STORAGE, Empty {}).await?.jobs;
+                let is_it =
+                    |job: &&acp_wire_model::job::Job| job.object_name == self.name.as_str() && !job.state.is_final();
+                let Some(job) = jobs.iter().find(is_it) else {
+                    return optional(acp.objects().get_consistent(Kind::Image, self.name.as_str()).await)?
+                        .map(drop)
+                        .ok_or(failure);
+                };
+                job.id
+            }
+            started => started?,
+        };
+        result_of(&calls.follow(acp, STORAGE, id).await?)
     }
 
     pub(crate) async fn run(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
-        let (acp, reference) = (&calls.acp, Reference::parse(&self.url)?);
-        let (name, pool, url) = (self.name.clone(), self.pool.clone(), Some(self.url.clone()));
-        let request =
-            ImportImageRequest { name, pool, url, volume: None, source: None, checksum: None, allow_local: false };
-        let fetched = async {
-            let id = calls.start_child::<ImportImage>(acp, STORAGE, request).await?;
-            result_of(&calls.follow(acp, STORAGE, id).await?)
+        self.import(calls).await.map_err(|failure| failure.context(format!("cannot fetch {}", self.source())))?;
+        let Some(url) = &self.url else {
+            calls.run.set_output("image", &self.name);
+            return Ok(());
         };
-        fetched.await.map_err(|failure| failure.context(format!("cannot fetch {reference}")))?;
+        let (acp, reference) = (&calls.acp, Reference::parse(url)?);
         let new = optional(acp.objects().get_consistent(Kind::Image, self.name.as_str()).await)?;
         let images = acp.objects().list(Kind::Image, Vec::new()).await?;
         let Some(new) = new else {
@@ -139,11 +203,20 @@ pub(crate) struct NewSystem {
     /// Whether the system stays after a failure.
     pub(crate) is_kept: bool,
     pub(super) summary: String,
+    /// See [`CreateRequest`].
+    pub(super) defaults: bool,
+    pub(super) reassign: bool,
 }
 
 impl NewSystem {
+    /// Returns the step for a system with exactly this spec, which stays after a failure.
+    pub(super) const fn new(uid: Uid, name: Name, spec: Value) -> Self {
+        Self { uid, name, spec, is_kept: true, summary: String::new(), defaults: false, reassign: false }
+    }
+
     fn request(&self) -> CreateRequest {
-        CreateRequest { kind: Kind::System, name: self.name.clone(), uid: Some(self.uid), spec: self.spec.clone() }
+        let request = CreateRequest::new(Kind::System, self.name.clone(), Some(self.uid), self.spec.clone());
+        CreateRequest { defaults: self.defaults, reassign: self.reassign, ..request }
     }
 
     pub(super) async fn plan(&self, acp: &Connection) -> Result<Plan, Failure> {
@@ -173,6 +246,9 @@ impl NewSystem {
     /// Deletes the system, unless somebody has started it.
     pub(crate) async fn delete(&self, calls: &StepCalls<'_>) -> Result<bool, Failure> {
         let Some(system) = System::find(&calls.acp, &self.uid).await? else { return Ok(true) };
+        if calls.is_marked(NOT_STARTED) {
+            return calls.delete_system(&system, true).await.map(|()| true);
+        }
         let (created_ms, since_ms) =
             (calls.run.output("created_ms").as_u64(), system.status.as_ref().map(|status| status.since_ms));
         if system.is_on() || (created_ms.is_some() && created_ms != since_ms) {
@@ -189,21 +265,37 @@ pub(crate) struct FirstStart {
     system: Uid,
     /// Whether the cluster has chosen its node.
     is_placed: bool,
+    /// Whether the system stays if it cannot be started.
+    is_kept: bool,
     timeout_ms: Option<u64>,
 }
 
 impl FirstStart {
     pub(super) const fn of(system: Uid) -> Self {
-        Self { system, is_placed: false, timeout_ms: None }
+        Self { system, is_placed: false, is_kept: true, timeout_ms: None }
     }
+    async fn start(&self, calls: &StepCalls<'_>, name: &Name) -> Result<(), Failure> {
+        let Err(failure) = calls.start(self.system).await else { return Ok(()) };
+        let System { status, spec, .. } = calls.system(self.system).await?;
+        // The output of a container says why its program cannot run.
+        let has_run = status.is_some_and(|status| match status.exit {
+            None | Some(ExitReason::StartFailed) => matches!(status.state, SystemState::Running | SystemState::Paused),
+            Some(_exit) => spec.is_container() || status.state != SystemState::Failed,
+        });
+        if self.is_kept || has_run {
+            return Err(failure.context(format!("system {name} is created, but not started")));
+        }
+        if failure.retry == acp_base::Retry::Never || failure.code == Code::ResourceExhausted {
+            calls.mark(NOT_STARTED)?;
+        }
+        Err(failure.context(format!("cannot start {name}")))
+    }
+
     pub(crate) async fn run(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         let System { name, spec, status, .. } = calls.system(self.system).await?;
         // An earlier attempt may have run the program of a container to its end.
         if !status.is_some_and(|status| acp_core_system::dependency::is_completed(&status)) {
-            calls
-                .start(self.system)
-                .await
-                .map_err(|failure| failure.context(format!("system {name} is created, but not started")))?;
+            self.start(calls, &name).await?;
         }
         let state = match spec.is_container() {
             true => calls.wait_until_ready(self.system, self.timeout_ms).await,

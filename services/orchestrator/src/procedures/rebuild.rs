@@ -173,6 +173,7 @@ impl Rebuild {
             let [pool, volume] =
                 ["pool", "volume"].map(|field| to_name(self.new_disk()[field].as_str().unwrap_or_default()));
             let request = DeleteVolumeRequest {
+                purge: true,
                 pool: pool?,
                 volume: volume?,
                 if_exists: true,

@@ -368,7 +368,7 @@ impl Update {
         while is_on_trial && calls.run.wait(async { Ok(pause.until(until).await) }).await? {
             if state(&calls.system(self.system).await?) != state(&before) {
                 return Err(Failure::precondition(format!(
-                    "its program has ended; to see its output: acpctl system log {}",
+                    "its program has ended; to see its output: acpctl logs {}",
                     before.name
                 )));
             }

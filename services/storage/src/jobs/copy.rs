@@ -107,6 +107,7 @@ async fn carry(api: &Api, job: &JobHandle, detail: &CopyDetail) -> Result<(), Fa
     let (reply, from) = api.await_reply(&detail.pool, worker.upgrade::<Read>(request)).await?;
     let request = ReadFirmwareRequest { pool: detail.pool.clone(), volume: detail.volume.clone(), restore_point: None };
     let request = WriteVolumeRequest {
+        has_files: false,
         firmware: firmware::read(api.clone(), request).await?.firmware,
         system: None,
         pool: detail.target_pool.clone(),

@@ -345,7 +345,7 @@ async fn declare(api: &Api, detail: &ImportDetail) -> Result<(), Failure> {
         template: detail.template.clone(),
     };
     let spec = serde_json::to_value(spec).map_err(|error| Failure::internal(format!("the image's spec: {error}")))?;
-    let request = CreateRequest { kind: Kind::Image, name: detail.name.clone(), uid: Some(detail.uid), spec };
+    let request = CreateRequest::new(Kind::Image, detail.name.clone(), Some(detail.uid), spec);
     api.cluster().call::<Create>(request).await?;
     Ok(point("storage.import.declared")?)
 }

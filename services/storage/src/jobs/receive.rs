@@ -129,6 +129,7 @@ pub(crate) async fn start_receive(
 
 async fn begin(api: &Api, request: &WriteVolumeRequest) -> Result<JobHandle, Failure> {
     let name = format!("{}/{}", api.pool_name(&request.pool), request.volume);
+    crate::trash::check_present(api, &request.pool, &request.volume)?;
     if api.fresh_pool(&request.pool).await?.volume(&request.volume).is_some() {
         return Err(Failure::new(Code::AlreadyExists, format!("volume {name} already exists: choose another name")));
     }
@@ -165,7 +166,9 @@ async fn write_volume(api: &Api, job: &JobHandle, request: &WriteVolumeRequest, 
         allow_local: false,
         sha256: None,
         checksum: None,
-        owner: request.job.map(copied_by).or_else(|| Some(VolumeOwner::new(request.system?, None, None))),
+        owner: request.job.map(copied_by).or_else(|| {
+            Some(VolumeOwner { has_files: request.has_files, ..VolumeOwner::new(request.system?, None, None) })
+        }),
     };
     write(api, job, &request.pool, "receiving", order, vec![from]).await.map(drop)
 }

@@ -1,5 +1,6 @@
 //! Sends a file of the pool in pieces, without its holes.
 
+use std::os::fd::OwnedFd;
 use std::{fs::File, pin::Pin, sync::Arc};
 
 use acp_base::ByteSize;
@@ -56,13 +57,43 @@ impl Worker {
         Ok((reply, rest))
     }
 
-    /// Opens an image as it is. A volume with layers is converted to a single file first.
+    /// Converts a received qcow2 file to the raw disk of a container.
+    pub(super) async fn to_raw(&self, staged: StagedFile, directory: &Directory) -> Result<StagedFile, WorkerError> {
+        self.converted(vec![(staged.descriptor()?, DiskFormat::Qcow2)], DiskFormat::Raw, directory).await
+    }
+
+    /// Converts layers to one new file. `qemu-img` does not respect the reserve of the pool, so it is stopped there.
+    async fn converted(
+        &self,
+        layers: Vec<(OwnedFd, DiskFormat)>,
+        format: DiskFormat,
+        directory: &Directory,
+    ) -> Result<StagedFile, WorkerError> {
+        let staged = stage(directory).await?;
+        tokio::select! {
+            done = tool::convert(layers, &staged, OutputFormat::Disk(format), self.config.copy_limit(), |_percent| {}) => done?,
+            error = super::images::registry::full(directory) => return Err(error),
+        }
+        Ok(staged)
+    }
+
+    /// Opens an image as it is. A snapshot, or a volume with layers, is converted to a single file first.
     async fn source(&self, directory: &Directory, place: &PoolFile) -> Result<Source, WorkerError> {
         if matches!(place, PoolFile::Image(_)) {
             let format = self.inventory(directory).await?.info(place)?.format;
             return source(open_file(directory, place, format, OFlags::RDONLY).await?, format, None).await;
         }
         let _using = self.use_files().await?;
+        if matches!(place, PoolFile::Layer(..)) {
+            let inventory = self.inventory(directory).await?;
+            let chain = inventory.files.chain(place)?;
+            inventory.check_kept(place)?;
+            self.check_space(directory, Some(inventory.allocated(&chain))).await?;
+            let staged = self.converted(open_layers(directory, &chain).await?, DiskFormat::Qcow2, directory).await?;
+            let duplicate = || staged.file().try_clone().map_err(WorkerError::io("duplicate a descriptor"));
+            let (file, kept) = (duplicate()?, duplicate()?);
+            return source(file, DiskFormat::Qcow2, Some((staged, kept))).await;
+        }
         let changing = self.change().await?;
         let inventory = self.inventory(directory).await?;
         let chain = inventory.files.chain(place)?;

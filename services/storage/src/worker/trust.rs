@@ -55,7 +55,7 @@ fn is_trusted(directory: &Directory, file: &PoolFile) -> Result<bool, WorkerErro
 fn refusal(file: &PoolFile) -> WorkerError {
     WorkerError::Invalid(format!(
         "{file} cannot be the disk of a container: its content was uploaded or copied, or a virtual machine has used it, \
-         and the kernel of the node would mount it; to copy the files instead, see acpctl system copy --help; \
+         and the kernel of the node would mount it; to copy the files instead, see acpctl cp --help; \
          an admin can allow it: acpctl volume trust POOL/VOLUME"
     ))
 }

@@ -99,6 +99,7 @@ impl Node {
 
     pub(crate) async fn delete_volume(&self, volume: &str, if_exists: bool) -> Result<(), Failure> {
         let request = api::DeleteVolumeRequest {
+            purge: true,
             pool: name("default"),
             volume: name(volume),
             if_exists,

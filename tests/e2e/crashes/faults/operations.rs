@@ -28,15 +28,15 @@ pub(super) struct Operation {
 
 const CREATE: &[&str] = &["system", "create", "faulty", "--image", IMAGE, "--memory", "64MiB", "--network", "default"];
 const START: &[&str] = &["system", "start", "faulty"];
-const STOP: &[&str] = &["--yes", "system", "stop", "faulty"];
-const DELETE: &[&str] = &["--yes", "system", "delete", "faulty"];
+const STOP: &[&str] = &["--yes", "system", "stop", "--force", "faulty"];
+const DELETE: &[&str] = &["--yes", "system", "delete", "--purge", "faulty"];
 const IMPORT: &[&str] = &["image", "import", "faulty2", "FILE"];
 const DELETE_IMAGE: &[&str] = &["--yes", "image", "delete", "faulty2"];
 const MAKE_SOURCE: &[&str] = &["volume", "create", "default/source", "--size", "1MiB"];
-const DELETE_SOURCE: &[&str] = &["--yes", "volume", "delete", "default/source"];
-const DELETE_CLONE: &[&str] = &["--yes", "volume", "delete", "default/clone"];
+const DELETE_SOURCE: &[&str] = &["--yes", "volume", "delete", "--purge", "default/source"];
+const DELETE_CLONE: &[&str] = &["--yes", "volume", "delete", "--purge", "default/clone"];
 const MAKE_RAW: &[&str] = &["volume", "create", "default/raw", "--size", "1MiB", "--format", "raw"];
-const DELETE_RAW: &[&str] = &["--yes", "volume", "delete", "default/raw"];
+const DELETE_RAW: &[&str] = &["--yes", "volume", "delete", "--purge", "default/raw"];
 const MAKE_NETWORK: &[&str] = &["network", "create", "faulty", "--address", "10.79.0.1/24"];
 const DELETE_NETWORK: &[&str] = &["--yes", "network", "delete", "faulty"];
 

@@ -45,11 +45,16 @@ impl Client<'_> {
     }
 
     pub(super) fn act(&self, verb: &str, name: &str) -> Outcome {
+        let (flags, request): (&[&str], _) = match verb {
+            "stop" => (&["--force"], json!({ "name": name })),
+            "delete" => (&["--purge"], json!({ "name": name, "purge": true })),
+            _ => (&[], json!({ "name": name })),
+        };
         if self.is_program {
-            return self.program(&["--yes", "system", verb, name]);
+            return self.program(&[&["--yes", "system", verb, name], flags].concat());
         }
         let (first, rest) = verb.split_at(1);
-        self.socket(&format!("{}{rest}System", first.to_uppercase()), json!({ "name": name }))
+        self.socket(&format!("{}{rest}System", first.to_uppercase()), request)
     }
 
     fn program(&self, arguments: &[&str]) -> Outcome {

@@ -163,7 +163,7 @@ impl HalfDone {
                 return Ok(copying);
             }
         }
-        world.node.run(&["--yes", "volume", "delete", Self::COPY])?;
+        world.node.run(&["--yes", "volume", "delete", "--purge", Self::COPY])?;
         bail!("it was made before it was seen")
     }
 
@@ -215,7 +215,7 @@ impl HalfDone {
         let images = world.node.json(&["image", "list"])?;
         ensure!(!images.to_string().contains(Self::IMAGE), "an image was declared that is not whole: {images}");
         for volume in [Self::COPY, Self::SOURCE] {
-            world.node.run(&["--yes", "volume", "delete", volume])?;
+            world.node.run(&["--yes", "volume", "delete", "--purge", volume])?;
         }
         Ok(())
     }

@@ -102,7 +102,7 @@ fn write(world: &World) -> Result<Vec<TracedCall>> {
     client.wait("storage", &job["job"])?;
     let mut storage = Conversation::open(&world.node.socket("storage"))?;
     for volume in ["copied", "traced"] {
-        let request = json!({ "pool": "default", "volume": volume });
+        let request = json!({ "pool": "default", "volume": volume, "purge": true });
         client.call(&mut storage, "storage", "acp.storage.DeleteVolume", volume, request, &[VOLUME_GONE])?;
     }
     let node = client.call(&mut cluster, "cluster", "acp.cluster.GetStatus", "{}", json!({}), &[])?["node"].take();
@@ -119,7 +119,7 @@ fn write(world: &World) -> Result<Vec<TracedCall>> {
     };
     hypervisor("acp.hypervisor.StartSystem", json!({}), &[SYSTEM_JOB, INTENT])?;
     hypervisor("acp.hypervisor.StopSystem", json!({}), &[SYSTEM_JOB, INTENT])?;
-    hypervisor("acp.hypervisor.DeleteSystem", json!({}), &[SYSTEM_JOB, INTENT])?;
+    hypervisor("acp.hypervisor.DeleteSystem", json!({ "purge": true }), &[SYSTEM_JOB, INTENT])?;
     Ok(client.made)
 }
 

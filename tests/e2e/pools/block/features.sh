@@ -35,9 +35,9 @@ for _ in 1 2; do a backup create nas/scribe; done
 a backup restore nas/scribe --as restored --on n2 --start
 a system clone scribe twin
 a system start twin
-for name in restored twin; do wait_for prints 'scribe: found [1-9]' system log $name; a system stop $name; a system delete $name; done
+for name in restored twin; do wait_for prints 'scribe: found [1-9]' system log $name; a system stop --force $name; a system delete --purge $name; done
 written=$(last wrote)
-a system stop scribe
+a system stop --force scribe
 a system revert scribe five
 a system start scribe
 wait_for is_below wrote "$written"
@@ -49,7 +49,7 @@ install -d -m 777 "$lab/n1/run/failpoints"
 for point in log.written reserve.allocated remove.removed; do
     echo kill >"$lab/n1/run/failpoints/block-pool.$point"
     wait_for a volume create san/short --size 1MiB
-    wait_for a volume delete san/short
+    wait_for a volume delete --purge san/short
     wait_for test -e "$lab/n1/run/failpoints/block-pool.$point.fired"
 done
 
@@ -71,7 +71,7 @@ done
 has_lost_nothing
 
 step "a pinned guest's disk grows without a quorum"
-a system stop scribe
+a system stop --force scribe
 a system move scribe n1
 wait_for a system set scribe --unset floating
 a system start scribe
@@ -94,7 +94,7 @@ a system create box --on n1 --image box --command 'busybox sleep 3600' --disk a,
 inside 'echo first >/a/word'
 a system snapshot box first
 inside 'echo second >/a/word'
-a system stop box
+a system stop --force box
 a system revert box first
 a system start box
 [ "$(inside 'busybox cat /a/word')" = first ] || fail "the container has lost its file"
@@ -109,7 +109,7 @@ wait_for inside 'busybox dd if=/a/word of=/a/copy conv=fsync'
 a system restart scribe
 if prints 'has restarted' -o json system show scribe; then fail "the warning has stayed"; fi
 if prints 'bare.*killed' event list; then fail "a container without a disk in the pool was killed"; fi
-a system delete bare --force
+a system delete --purge bare --force
 
 step "a reserved disk has its space, and all space returns"
 a system create thick --on n1 --firmware uefi --disk root,size=700MiB,pool=san,reserve=yes --start
@@ -117,7 +117,7 @@ has_size +699M || fail "no space is reserved"
 a system set thick --disk root,reserve=no
 a system snapshot thick first --memory
 wait_for has_no_size +699M
-for name in thick box scribe; do a system stop $name; a system delete $name; done
+for name in thick box scribe; do a system stop --force $name; a system delete --purge $name; done
 a image delete box
 wait_for has_volumes 2
 a pool delete san

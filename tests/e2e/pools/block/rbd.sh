@@ -37,7 +37,7 @@ wait_for is_ready san
 
 failover '/dev/rbd[0-9]*'
 rescue 'rbd --id acp export --no-progress vms/acp/$volume $path'
-a system delete scribe
+a system delete --purge scribe
 host_ignores_guest_data
 wait_for has_images 4
 takeover --driver rbd --source vms/acp

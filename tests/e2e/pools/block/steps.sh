@@ -68,13 +68,13 @@ failover() {
 host_ignores_guest_data() {
     step "the host does not look into a raw disk"
     on n1 'mkfs.ext4 -qF -L guest /run/raw 8M; acpctl volume upload /run/raw san/raw; udevadm trigger --settle --subsystem-match block
-        test ! -e /dev/disk/by-label/guest; acpctl --yes volume delete san/raw'
+        test ! -e /dev/disk/by-label/guest; acpctl --yes volume delete --purge san/raw'
 }
 
 has_lost_nothing() {
     writes_on
     written=$(last wrote)
-    a system stop scribe
+    a system stop --force scribe
     wait_for a system start scribe
     wait_for is_at_least found "$written"
 }
@@ -83,7 +83,7 @@ has_lost_nothing() {
 rescue() {
     step "the disks can be read without ACP"
     written=$(last wrote) list=$lab/n1/state/block-pool/*/volumes.txt
-    a system stop scribe
+    a system stop --force scribe
     # The layer of the deleted snapshot must not be merged during the copy.
     wait_for on n1 "grep -c scribe-data $list | grep -x 2"
     on n1 "mkdir -p /run/disk/volumes; cd /run/disk; grep scribe-data $list | while read -r volume _ _ path; do $1; done

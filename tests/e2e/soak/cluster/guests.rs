@@ -156,8 +156,8 @@ impl Guests {
     pub(super) fn end(&self, five: &Five) -> Result<()> {
         for guest in &self.guests {
             *guest.process.lock() = None;
-            five.run(guest.home, &["--yes", "system", "stop", &guest.name])?;
-            five.run(guest.home, &["--yes", "system", "delete", &guest.name])?;
+            five.run(guest.home, &["--yes", "system", "stop", "--force", &guest.name])?;
+            five.run(guest.home, &["--yes", "system", "delete", "--purge", &guest.name])?;
         }
         Ok(())
     }

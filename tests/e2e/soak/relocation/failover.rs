@@ -161,12 +161,12 @@ fn uid(cluster: &Cluster, guest: &Guest) -> Result<String> {
 /// Ends the guest, and compares its disk with its output.
 fn end(cluster: &Cluster, guest: &Guest) -> Result<()> {
     let last = last_tick(cluster, guest.home, &guest.name)?;
-    cluster.run(guest.home, &["--yes", "system", "stop", &guest.name])?;
+    cluster.run(guest.home, &["--yes", "system", "stop", "--force", &guest.name])?;
     let boots = storage::check(cluster, guest.home, &guest.name, last)?;
     ensure!(
         boots <= u64::try_from(guest.starts)? + 1,
         "it has booted {boots} times, and started elsewhere {}",
         guest.starts
     );
-    cluster.run(guest.home, &["--yes", "system", "delete", &guest.name]).map(drop)
+    cluster.run(guest.home, &["--yes", "system", "delete", "--purge", &guest.name]).map(drop)
 }

@@ -157,13 +157,13 @@ pub(super) fn run(cluster: &Cluster, is_block: bool, rounds: u64, random: &mut R
     ensure!(schedule["spec"]["systems"] == NAME, "the schedule has lost its system: {schedule}");
     cluster.run(home, &["--yes", "schedule", "delete", SCHEDULE])?;
     let last = last_tick(cluster, home, NAME)?;
-    cluster.run(home, &["--yes", "system", "stop", NAME])?;
+    cluster.run(home, &["--yes", "system", "stop", "--force", NAME])?;
     let booted = match is_block {
         true => storage::check(cluster, home, NAME, last)?,
         false => records::check(&volume(cluster, home, DATA)?.context("its disk is there")?, last)?,
     };
     ensure!(booted <= boots, "it has booted {booted} times, and {boots} were to be expected");
-    cluster.run(home, &["--yes", "system", "delete", NAME])?;
+    cluster.run(home, &["--yes", "system", "delete", "--purge", NAME])?;
     Ok(format!("{rounds} rounds, {moved} times on another node, {last} records"))
 }
 

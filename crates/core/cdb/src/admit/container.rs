@@ -169,9 +169,7 @@ pub(super) fn admit_dependencies(state: &State, name: &Name, spec: &SystemSpec) 
 fn long_text(field: &str, text: &str) -> Result<(), Refusal> {
     let reason = match text {
         CONCEALED => "*** is shown in place of a secret: give the secret itself".to_owned(),
-        _ if text.contains('\0') => {
-            "it contains a zero byte; for binary data, see acpctl system copy --help".to_owned()
-        }
+        _ if text.contains('\0') => "it contains a zero byte; for binary data, see acpctl cp --help".to_owned(),
         _ if text.len() > TEXT_BYTES_MAX => format!("it has {} bytes; the maximum is {TEXT_BYTES_MAX}", text.len()),
         _ => return Ok(()),
     };

@@ -27,12 +27,23 @@ pub(crate) fn complete(
         new.runtime = patched(state, &new.runtime, patch).map_err(|refusal| refusal.at("runtime"))?;
     }
     let Spec::System(spec) = &new.spec else {
-        let others = Runtime { maintenance_failure: None, last_upgrade_turn: None, ..new.runtime.clone() };
-        return match if new.kind == Kind::Node { others.is_empty() } else { new.runtime.is_empty() } {
+        let mut others = Runtime { protected: false, ..new.runtime.clone() };
+        match new.kind {
+            Kind::Node => (others.maintenance_failure, others.last_upgrade_turn) = (None, None),
+            Kind::Pool => (others.volumes, others.purged_early_ms) = (Vec::new(), None),
+            _ => {}
+        }
+        return match others.is_empty() {
             true => Ok(new),
             false => Err(Refusal::invalid(format!("runtime: {} has no such field", new.kind.one()))),
         };
     };
+    if let Some((old, Spec::System(before))) = old.map(|old| (old, &old.spec)) {
+        let is_kept = |volume: &Name| spec.disks.0.values().any(|disk| disk.volume.as_ref() == Some(volume));
+        let detached =
+            before.disks.0.iter().find(|(_name, disk)| disk.volume.as_ref().is_some_and(|volume| !is_kept(volume)));
+        detached.map_or(Ok(()), |(name, _disk)| old.check_unprotected(&format!("detach or replace disk {name} of")))?;
+    }
     let runtime = &mut new.runtime;
     if !spec.is_container() && (runtime.hold || runtime.previous_image.is_some()) {
         return Err(Refusal::invalid(format!(

@@ -52,7 +52,7 @@ impl State {
     }
 
     fn grant(&mut self, system: Uid, node: Uid) -> Result<EntryEffects, Refusal> {
-        let record = self.get(system).filter(|record| record.kind == Kind::System);
+        let record = self.get(system).filter(|record| record.kind == Kind::System && !record.is_deleted());
         let record = record.ok_or_else(|| Refusal::new(Code::NotFound, format!("no system with the uid {system}")))?;
         let Spec::System(spec) = &record.spec else {
             return Err(Refusal::new(Code::NotFound, format!("no system with the uid {system}")));

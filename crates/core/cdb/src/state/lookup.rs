@@ -44,8 +44,13 @@ impl State {
         record.changed(record.version, |spec| spec.refer(uid)).refer_in_runtime(uid)
     }
 
-    /// Returns the objects of a kind, sorted by name.
+    /// Returns the objects of a kind that are not in the recycle bin, sorted by name.
     pub fn objects(&self, kind: Kind) -> impl Iterator<Item = &Arc<Record>> {
+        self.all_objects(kind).filter(|record| !record.is_deleted())
+    }
+
+    /// Returns all objects of a kind, sorted by name.
+    pub fn all_objects(&self, kind: Kind) -> impl Iterator<Item = &Arc<Record>> {
         self.objects.of_kind(kind)
     }
 
@@ -85,6 +90,9 @@ impl State {
     /// Returns the kind and name of an object for messages, such as `system "a"`.
     pub(crate) fn describe(&self, uid: Uid) -> String {
         match self.get(uid) {
+            Some(record) if record.is_deleted() => {
+                format!("{} {:?} in the recycle bin", record.kind, record.known_name().as_str())
+            }
             Some(record) => format!("{} {:?}", record.kind, record.name.as_str()),
             None => format!("the object {uid}"),
         }

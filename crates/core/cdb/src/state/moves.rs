@@ -27,7 +27,7 @@ impl State {
         replica: Option<Uid>,
         is_migration: bool,
     ) -> Result<EntryEffects, Refusal> {
-        let old = Arc::clone(self.living(Kind::System, system)?);
+        let old = Arc::clone(self.present(Kind::System, system)?);
         let (source, target) = (self.node_of(from)?.name.clone(), self.node_of(to)?.name.clone());
         if old.version != version {
             let (object, now) = (self.describe(system), old.version);

@@ -22,7 +22,7 @@ impl State {
     /// created.
     pub fn on_node(&self, node: &Name) -> impl Iterator<Item = &Arc<Record>> {
         let kinds = Kind::DECLARED.iter().filter(|kind| **kind != Kind::Node);
-        let objects = kinds.flat_map(|kind| self.objects(*kind));
+        let objects = kinds.flat_map(|kind| self.all_objects(*kind));
         // Objects that are on no node stay with the cluster.
         objects.filter(|record| {
             let is_here =
@@ -74,7 +74,7 @@ impl State {
                 if kind == Kind::System
                     && there.nodes.is_only(node)
                     && into.cluster() != self.cluster()
-                    && there.runtime.is_empty()
+                    && (there.runtime.is_empty() || (there.is_deleted() && *there.known_name() == there.name))
                 {
                     actions.extend(recreation(moved).into_iter().skip(1));
                     continue;
@@ -127,6 +127,7 @@ impl State {
         // The objects were written at this feature level.
         let level = Some(self.header.level).filter(|level| *level > 0).map(|level| Action::FeatureLevel { level });
         let known = self.get(node).filter(|record| record.kind == Kind::Node);
+        let keep = self.header.trash_keep_ms.map(|keep_ms| Action::TrashSettings { keep_ms });
         let describe = known.map(|record| {
             let (patch, runtime) = (Value::clone(&record.value), Some(serde_json::json!(record.runtime)));
             Action::Update { kind: Kind::Node, uid: node, patch, runtime, if_version: None }
@@ -150,7 +151,7 @@ impl State {
             recreation(moved)
         });
         let mut state = Self::default();
-        for action in [genesis].into_iter().chain(level).chain(describe).chain(declare) {
+        for action in [genesis].into_iter().chain(level).chain(keep).chain(describe).chain(declare) {
             let (index, time) = (state.header.index + 1, self.header.time);
             let entry = Entry { index, epoch, time, actor: "root".to_owned(), request: String::new(), action };
             // The objects were accepted under the same rules, so no replica of this version rejects them.

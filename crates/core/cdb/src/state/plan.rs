@@ -2,6 +2,7 @@
 //!
 //! The state is copied only if a later step needs the result of an earlier one, or for a rename.
 
+use acp_wire_model::deletion::DeletionChange;
 use std::{borrow::Cow, sync::Arc};
 
 use acp_base::{Name, Uid};
@@ -38,7 +39,11 @@ impl State {
             match (&preview.before, &preview.after) {
                 _ if at + 1 == steps.len() || preview.before == preview.after => {}
                 (_, Some(after)) => drop(state.to_mut().insert(Record::clone(after))),
-                (Some(before), None) => state.to_mut().remove(before),
+                (Some(before), None) => match state.after_deletion(before, &DeletionChange::Trash, "") {
+                    // A system in the recycle bin still needs its pools and images.
+                    Ok(deleted) if state.trash_keep_ms() > 0 => drop(state.to_mut().insert(deleted)),
+                    Ok(_) | Err(_) => state.to_mut().remove(before),
+                },
                 (None, None) => {}
             }
             previews.push(preview);
@@ -69,6 +74,10 @@ impl State {
                 self.may_come_or_go(*kind)?;
                 admit::release(self, before)?;
                 (Some(Arc::clone(before)), None)
+            }
+            Action::Deletion { kind, uid, volume, change } => {
+                let (before, after) = self.deletion_changed(*kind, *uid, volume.as_ref(), change, "")?;
+                (Some(before), Some(Arc::new(after)))
             }
             _ => return Ok(None),
         };

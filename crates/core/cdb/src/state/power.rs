@@ -25,7 +25,8 @@ impl State {
         intent: PowerIntent,
         report: Option<PowerReport>,
     ) -> Result<EntryEffects, Refusal> {
-        let old = Arc::clone(self.living(Kind::System, system)?);
+        let find = if intent == PowerIntent::On { Self::present } else { Self::living };
+        let old = Arc::clone(find(self, Kind::System, system)?);
         let object = self.describe(system);
         let Some(power) = old.runtime.power.filter(|_| self.floats(system)) else {
             return Err(Refusal::precondition(format!("{object} is pinned, so only its node can start or stop it")));

@@ -4,6 +4,7 @@
 //! was changed later, so an undo never reverts a later change.
 
 use acp_base::{Code, Name, Uid};
+use acp_wire_model::deletion::DeletionChange;
 use acp_wire_model::{
     Kind,
     entry::{Action, Entry},
@@ -39,6 +40,21 @@ impl State {
                 entry.index,
                 entry.index - 1
             ))),
+            Action::Deletion { kind, uid, volume, change } => {
+                let change = match change {
+                    DeletionChange::Protect => DeletionChange::Unprotect,
+                    DeletionChange::Unprotect => DeletionChange::Protect,
+                    DeletionChange::Trash => DeletionChange::Untrash { name: None, reassign: false },
+                    DeletionChange::Untrash { .. } => DeletionChange::Trash,
+                    DeletionChange::Purge { .. } | DeletionChange::Forget => {
+                        return Err(Refusal::precondition(format!(
+                            "entry {} cannot be undone: it has purged data",
+                            entry.index
+                        )));
+                    }
+                };
+                Ok(Action::Deletion { kind: *kind, uid: *uid, volume: volume.clone(), change })
+            }
             Action::Move { system, from, .. } => {
                 let name =
                     |uid, unknown: &str| self.get(uid).map_or_else(|| unknown.to_owned(), |it| it.name.to_string());
@@ -71,7 +87,10 @@ impl State {
             );
             return Err(Refusal::new(Code::Conflict, message));
         }
-        Ok(Action::Delete { kind, uid })
+        Ok(match kind {
+            Kind::System => Action::Deletion { kind, uid, volume: None, change: DeletionChange::Trash },
+            _ => Action::Delete { kind, uid },
+        })
     }
 
     fn undo_rename(

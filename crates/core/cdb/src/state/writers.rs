@@ -39,7 +39,9 @@ impl State {
                 merge(&mut after, patch);
                 self.check_open(&record.name, &self.read(*kind, &after)?)
             }
-            Action::Rename { kind, uid, .. } | Action::Delete { kind, uid } => {
+            Action::Rename { kind, uid, .. }
+            | Action::Delete { kind, uid }
+            | Action::Deletion { kind, uid, volume: None, .. } => {
                 self.living(*kind, *uid).and_then(|record| self.check_open(&record.name, &record.spec))
             }
             _ => Ok(()),

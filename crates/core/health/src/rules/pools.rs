@@ -48,3 +48,34 @@ pub(super) fn space(known: &RuleInput<'_>) -> Vec<Finding> {
     }
     found
 }
+
+/// A pool has purged its recycle bin early.
+const PURGED: Rule = rule("purged", 0, [2, 10]);
+
+/// Time for which an early purge is a problem: long enough to be seen after a night.
+const PURGE_SHOWN_MS: u64 = 24 * 3600 * 1000;
+
+pub(super) fn purged(wall: acp_base::WallTime, known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
+    known.subjects.values().filter_map(move |pool| {
+        let at_ms = pool.purged_early_ms.filter(|at_ms| wall.0.saturating_sub(*at_ms) < PURGE_SHOWN_MS)?;
+        Some(Finding {
+            rule: PURGED,
+            strength: Strength::Raises,
+            kind: Kind::Pool,
+            name: pool.name.clone(),
+            uid: pool.uid,
+            node: None,
+            text: "it has purged the recycle bin early, because it was nearly full; the events name what is gone"
+                .to_owned(),
+            since_ms: Some(at_ms),
+            about: None,
+            lies_on: Vec::new(),
+            remedy: vec![acp_wire_api::remedy::view(
+                "Show volumes",
+                (Kind::Pool, Some(&pool.name)),
+                acp_base::RemedyView::Volumes,
+                &format!("volume list --where pool={}", pool.name),
+            )],
+        })
+    })
+}

@@ -13,7 +13,7 @@ fn a_killed_guest_is_a_problem_for_a_day() {
         let status = json!({"state": "running", "intent": "on", "node": "n2", "since_ms": START, "killed": killed});
         world.put(Kind::System, 50, "db", json!({"node": "n2"}), "hypervisor@n2", status);
         let said = world.says(10);
-        let is_named = said.contains("the kernel has killed it") && said.contains("acpctl system log db");
+        let is_named = said.contains("the kernel has killed it") && said.contains("acpctl logs db");
         assert_eq!(is_named, is_shown, "after {age_s} s: {said}");
     }
 }

@@ -45,12 +45,11 @@ fn a_paused_job_offers_to_resume_to_roll_back_and_to_give_up() {
 #[test]
 fn a_guest_cannot_suggest_a_remedy_for_other_objects() {
     let mut world = World::new(1);
-    let reason =
-        "its program keeps ending: x; to fix it: acpctl system restart db; to see its output: acpctl system log web";
+    let reason = "its program keeps ending: x; to fix it: acpctl system restart db; to see its output: acpctl logs web";
     world.system(9, "web", "n1", "running", reason);
     let remedies = only_problem(&mut world).remedies;
     let remedies: Vec<_> = remedies.iter().map(|remedy| (remedy.r#type, remedy.command.as_str())).collect();
-    assert_eq!(remedies, [(RemedyType::View, "acpctl system log web")]);
+    assert_eq!(remedies, [(RemedyType::View, "acpctl logs web")]);
 }
 
 #[test]

@@ -41,7 +41,7 @@ impl<'a> Raw<'a> {
             ByHand::like(pid, &directory).map(ByHand::running_at_once)
         };
         let sides = [side(1)?, side(2)?];
-        cluster.run(1, &["--yes", "system", "stop", NAME])?;
+        cluster.run(1, &["--yes", "system", "stop", "--force", NAME])?;
         let certificates = Certificates::make(&cluster.dir().join("certificates"))?;
         let far = cluster.member(2)?;
         let server = Server::start(&certificates, &far.layout.namespace(), SocketAddr::from((far.address(), PORT)))?;

@@ -1,5 +1,11 @@
 //! Handlers of the fake cluster service.
 
+use acp_io_daemon::PreparedCall;
+use acp_wire_api::{
+    cluster::{ForgetVolume, Retention, Trash, TrashRequest},
+    plan::Plan,
+};
+use acp_wire_model::deletion::{DeletionChange, VolumeKey};
 use std::{collections::BTreeSet, future::ready};
 
 use acp_base::{Failure, Name, Uid};
@@ -31,7 +37,7 @@ impl ClusterStandIn {
         routes.stream::<Watch, _>(|own, call, sink| own.watch(call.request, sink));
         routes.once::<Publish, _>(|own, call| ready(own.publish(reporter, call.request)));
         routes.once::<Create, _>(|own, call| {
-            let CreateRequest { kind, name, uid, spec } = call.request;
+            let CreateRequest { kind, name, uid, spec, .. } = call.request;
             let uid = uid.unwrap_or_else(new_uid);
             own.write::<Create>(uid, Action::Create { kind, name, uid, spec })
         });
@@ -63,6 +69,23 @@ impl ClusterStandIn {
         routes.once::<Delete, _>(|own, call| async move {
             let DeleteRequest { kind, uid } = call.request;
             Ok(DeleteReply { index: own.write::<Delete>(uid, Action::Delete { kind, uid }).await?.index })
+        });
+        routes.planned::<Trash, _>(|own, call| async move {
+            let TrashRequest { uid, volume, purge } = call.request;
+            let change = if purge {
+                DeletionChange::Purge { full_pool: None, is_from_bin: false }
+            } else {
+                DeletionChange::Trash
+            };
+            let action = deletion(uid, volume, change);
+            own.database.lock().state().preview(&action)?;
+            let keep_ms = if purge { 0 } else { own.database.lock().state().trash_keep_ms() };
+            let plan = Plan::default().with_details::<Trash>(&Retention { keep_ms });
+            Ok(PreparedCall::new(plan, async move { own.write::<Trash>(uid, action).await.map(|_reply| Empty {}) }))
+        });
+        routes.once::<ForgetVolume, _>(|own, call| async move {
+            let action = deletion(call.request.pool, Some(call.request.volume), DeletionChange::Forget);
+            own.write::<ForgetVolume>(call.request.pool, action).await.map(|_reply| Empty {})
         });
         routes.once::<Note, _>(|own, call| ready(own.note(&call.context.by, call.request)));
         router
@@ -158,7 +181,14 @@ impl ClusterStandIn {
     async fn watch(self, request: WatchRequest, sink: Sink<Watch>) -> Result<WatchReply, Failure> {
         let mut changed = self.changes();
         let WatchRequest { kinds, without_stats, local: here, on_node, uids, .. } = request;
-        let filter = WatchFilter { kinds, without_stats, here, on_node: on_node.then_some(Self::NODE), uids };
+        let filter = WatchFilter {
+            with_deleted: true,
+            kinds,
+            without_stats,
+            here,
+            on_node: on_node.then_some(Self::NODE),
+            uids,
+        };
         let event = |change, view: &View| WatchEvent { change, object: Some(view.to_object(boot_now())) };
         let (views, mut position) = self.database.lock().watch_state(&filter);
         let mut events: Vec<WatchEvent> = views.iter().map(|view| event(WatchChange::Put, view)).collect();
@@ -190,5 +220,16 @@ impl ClusterStandIn {
             }
             position = reached;
         }
+    }
+}
+
+/// Returns the entry for a system, or for a volume of a pool on this node.
+fn deletion(uid: Uid, volume: Option<Name>, change: DeletionChange) -> Action {
+    let kind = if volume.is_some() { Kind::Pool } else { Kind::System };
+    Action::Deletion {
+        kind,
+        uid,
+        volume: volume.map(|name| VolumeKey { node: Some(ClusterStandIn::NODE), name }),
+        change,
     }
 }

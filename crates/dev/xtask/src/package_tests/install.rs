@@ -10,8 +10,7 @@ use super::{
 use crate::{command::workspace, image, out, programs};
 
 /// Fails with an explanation unless the guest's page is reachable at the guest's latest address.
-pub(super) const PAGE: &str =
-    "address=$(acpctl system log web | sed -n 's/.*web is up at \\([0-9.]*\\).*/\\1/p' | tail -n 1)
+pub(super) const PAGE: &str = "address=$(acpctl logs web | sed -n 's/.*web is up at \\([0-9.]*\\).*/\\1/p' | tail -n 1)
     curl --silent --show-error --fail --max-time 5 \"http://$address/\"";
 
 /// Installs a package.

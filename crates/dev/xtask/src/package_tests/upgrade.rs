@@ -88,7 +88,7 @@ fn story(machine: &Machine) -> Result<()> {
     let create = "acpctl image import demo /mnt/demo.qcow2
         acpctl system create web --image demo --network default
         acpctl system start web
-        acpctl system snapshot web before";
+        acpctl snapshot create web before";
     step("a guest is created", create)?;
     wait("it runs", PAGE)?;
     let guest = machine.run("pgrep qemu-system")?;
@@ -104,7 +104,7 @@ fn story(machine: &Machine) -> Result<()> {
     };
     step("upgraded from a file", &format!("{START} --package /mnt/acp_0.1.0~test2_amd64.deb"))?;
     has("test2")?;
-    step("the new version writes data", "acpctl system snapshot web after; acpctl system create new")?;
+    step("the new version writes data", "acpctl snapshot create web after; acpctl system create new")?;
     step("rolled back", "acpctl --yes upgrade rollback; acpctl snapshot list | grep after; acpctl system show new")?;
     has("test1")?;
     let said = step("a faulty package", &format!("not {START} --package /mnt/acp_0.1.0~test3_amd64.deb 2>&1"))?;

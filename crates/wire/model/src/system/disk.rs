@@ -68,6 +68,11 @@ impl DiskSpec {
         self.restoring.is_some()
     }
 
+    /// Whether its volume is created for the system, and deleted with it. Other volumes are only attached.
+    pub const fn is_own(&self) -> bool {
+        self.size_bytes.is_some() || self.snapshot.is_some()
+    }
+
     /// Whether it is connected to a SATA controller.
     pub fn is_sata(&self) -> bool {
         self.bus == Some(DiskBus::Sata)

@@ -1,10 +1,10 @@
-//! `acpctl system copy`: copies files into a container or out of it, as a tar archive.
+//! `acpctl cp`: copies files into a container or out of it, as a tar archive. Virtual machines are in `guest/copy.rs`.
 //!
 //! **Invariant**: a container cannot choose where its files are written. They are unpacked in a new directory, and only
 //! the requested one is moved to its place.
 
+use crate::commands::guest::copy::{Machine, place_at};
 use std::{
-    fs,
     io::{self, BufWriter},
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
@@ -29,12 +29,21 @@ const STREAM: &str = "-";
 pub(crate) async fn run(session: &mut Session, from: &str, to: &str, keeps_owners: bool) -> Result<u8, Failure> {
     let inside =
         |text: &str| text.split_once(':').and_then(|(name, path)| Some((name.parse::<Name>().ok()?, path.to_owned())));
+    let no_stream = || Failure::invalid("only a container accepts - for a tar archive; give a path");
     match (inside(from), inside(to)) {
-        (None, Some((name, path))) => upload(session, &name, Path::new(from), &path, keeps_owners).await?,
-        (Some((name, path)), None) => download(session, &name, &path, Path::new(to)).await?,
+        (None, Some((name, path))) => match Machine::find(session, &name).await? {
+            Some(_machine) if from == STREAM => return Err(no_stream()),
+            Some(machine) => machine.upload(Path::new(from), &path, keeps_owners).await?,
+            None => upload(session, &name, Path::new(from), &path, keeps_owners).await?,
+        },
+        (Some((name, path)), None) => match Machine::find(session, &name).await? {
+            Some(_machine) if to == STREAM => return Err(no_stream()),
+            Some(machine) => machine.download(&path, Path::new(to)).await?,
+            None => download(session, &name, &path, Path::new(to)).await?,
+        },
         (None, None) | (Some(_), Some(_)) => {
-            let text = "exactly one of the two paths must be in a container, like web:/etc/app.ini; to copy a whole \
-                        system: acpctl system clone NAME NEW";
+            let text = "exactly one of the two paths must be in a system, like web:/etc/app.ini; to copy a whole \
+                        system: acpctl clone NAME NEW";
             return Err(Failure::invalid(text));
         }
     }
@@ -76,7 +85,7 @@ async fn download(session: &mut Session, name: &Name, path: &str, to: &Path) -> 
     let unpacked = remote.and_then(|()| local.map_err(unwritable))?;
     let Some(directory) = unpacked else { return Ok(()) };
     let target = if to.is_dir() { to.join(&top) } else { to.to_owned() };
-    fs::rename(directory.path().join(top), target).map_err(unwritable)
+    place_at(&directory.path().join(top), &target).map_err(unwritable)
 }
 
 fn pack(from: &Path, mut archive: UnixStream) -> io::Result<()> {
@@ -128,6 +137,15 @@ async fn transfer<T: Send + 'static>(
         failure
     })?;
     let (_empty, stream) = monitor.upgrade::<AttachProgram>(Program { copy: Some(copy), ..Program::default() }).await?;
+    exchange(name, stream, work).await
+}
+
+/// Exchanges frames with a system, while `work` writes or reads the data in its own thread.
+pub(crate) async fn exchange<T: Send + 'static>(
+    name: &Name,
+    stream: UpgradedStream,
+    work: impl FnOnce(UnixStream) -> io::Result<T> + Send + 'static,
+) -> Result<(io::Result<T>, Result<(), Failure>), Failure> {
     let pair = UnixStream::pair().and_then(|(near, far)| {
         near.set_nonblocking(true)?;
         Ok((tokio::net::UnixStream::from_std(near)?, far))

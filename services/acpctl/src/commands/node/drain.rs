@@ -98,7 +98,7 @@ async fn conclude(session: &mut Session, node: &Name, version: u64, how: DrainOp
     let (running, off): (Vec<_>, Vec<_>) = unmovable.into_iter().partition(|stay| stay.is_on);
     if !running.is_empty() {
         return Err(Failure::precondition(format!(
-            "some systems can neither leave {node} nor were they shut down:\n  {}\nto power one off at once: acpctl system stop NAME",
+            "some systems can neither leave {node} nor were they shut down:\n  {}\nto power one off at once: acpctl stop NAME --force",
             reason(&running)
         )));
     }

@@ -16,9 +16,11 @@ pub(super) async fn check(acp: &Connection, plan: &mut ImportPlan) -> Result<(),
     if find(acp, Kind::System, name.as_str()).await?.is_some() {
         problems.push(format!("system {name} already exists; choose another name with --as NAME"));
     } else {
-        for disk in &*disks {
-            let volume = format!("{pool}/{}", disk.volume);
-            if find(acp, Kind::Volume, &volume).await?.is_some() {
+        for disk in disks {
+            let (volume, exists) = super::volumes::unreserved(acp, pool, disk.volume.as_str()).await?;
+            disk.volume.clone_from(&volume);
+            if exists {
+                let volume = format!("{pool}/{volume}");
                 problems.push(format!("volume {volume} already exists; delete it, or use --as NAME"));
             }
         }

@@ -161,6 +161,11 @@ impl Worker {
             return Err(WorkerError::NoCopy);
         }
         let format = found.as_ref().map_or(DiskFormat::Raw, |found| found.content.format());
+        let (staged, format) =
+            match request.owner.as_ref().is_some_and(|owner| owner.has_files) && format == DiskFormat::Qcow2 {
+                true => (self.to_raw(staged, &directory).await?, DiskFormat::Raw),
+                false => (staged, format),
+            };
         let mut staged = finish(staged, &place, format).await?;
         staged.set_owner(request.owner);
         staged.set_firmware(request.firmware);

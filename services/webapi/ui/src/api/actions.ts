@@ -103,7 +103,7 @@ const creation = (kind: DeclaredKind, name: string, spec: object): Action => ({
   command: ["acpctl", kind, "create", word(name || "NAME"), ...flagsOf(spec)].join(" "),
   method: "POST",
   path: LISTS[kind],
-  body: { name, spec } satisfies Record<Exclude<keyof NewSystem, "start">, unknown>,
+  body: { name, spec } satisfies Record<Exclude<keyof NewSystem, "start" | "defaults">, unknown>,
   scope: scopeOf(kind),
 });
 const update = ({ kind, name, uid, version }: Resource, patch: object): Action => ({

@@ -307,7 +307,7 @@ impl Translator<'_> {
         }
         if let Some(holder) = holder {
             return Err(format!(
-                "it is a disk of {}, which a second service cannot mount; use a new volume, and move the files: see acpctl system copy --help",
+                "it is a disk of {}, which a second service cannot mount; use a new volume, and move the files: see acpctl cp --help",
                 holder.name
             ));
         }

@@ -1,0 +1,136 @@
+//! Lists the recycle bin, and decides which entry is purged next.
+
+use acp_base::{Code, Name, Uid, WallTime};
+use acp_wire_model::{
+    Kind,
+    deletion::{Deletion, DeletionChange, VolumeKey},
+    entry::Action,
+};
+
+use super::{Record, State};
+use crate::{Refusal, Spec};
+
+/// Time after which a purge that has not ended no longer delays the next one, in milliseconds. Its node may be offline.
+const PURGE_PATIENCE_MS: u64 = 60_000;
+
+/// Minimum length of the end of an ID that selects an entry.
+const ID_DIGITS_MIN: usize = 6;
+
+/// A system or a volume in the recycle bin.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TrashEntry {
+    /// ID of the system, or of the record of the volume.
+    pub uid: Uid,
+    /// Name of the system, or `POOL/VOLUME`.
+    pub name: String,
+    /// Its node; `None` for a volume in a shared pool.
+    pub node: Option<Name>,
+    /// IDs of the pools with its data.
+    pub pools: Vec<Uid>,
+    /// The volume, if it is not a system.
+    pub volume: Option<VolumeKey>,
+    /// The deletion.
+    pub deletion: Deletion,
+}
+
+/// A pool in which less than twice the reserve is free.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LowPool {
+    /// ID of the pool.
+    pub pool: Uid,
+    /// The node on which that is so; `None` for a shared pool.
+    pub node: Option<Name>,
+}
+
+impl LowPool {
+    /// Whether an entry has data in this pool.
+    pub fn holds(&self, entry: &TrashEntry) -> bool {
+        entry.pools.contains(&self.pool) && (self.node.is_none() || self.node == entry.node)
+    }
+}
+
+impl TrashEntry {
+    /// Returns the log entry that makes this change.
+    pub fn action(&self, change: DeletionChange) -> Action {
+        match self.volume.clone().zip(self.pools.first()) {
+            Some((volume, pool)) => Action::Deletion { kind: Kind::Pool, uid: *pool, volume: Some(volume), change },
+            None => Action::Deletion { kind: Kind::System, uid: self.uid, volume: None, change },
+        }
+    }
+
+    /// Returns the log entry that begins its purge.
+    pub fn purge(&self, full_pool: Option<Uid>) -> Action {
+        self.action(DeletionChange::Purge { full_pool, is_from_bin: true })
+    }
+}
+
+impl State {
+    /// Lists the recycle bin, the oldest entry first.
+    pub fn trash(&self) -> Vec<TrashEntry> {
+        let records = self.all_objects(Kind::System).chain(self.objects(Kind::Pool));
+        let mut entries: Vec<_> = records.flat_map(|record| self.trash_of(record)).collect();
+        entries.sort_by_key(|entry| (entry.deletion.at_ms, entry.uid));
+        entries
+    }
+
+    /// Lists the entries in a record: the system itself, or the volumes of a pool.
+    pub fn trash_of(&self, record: &Record) -> Vec<TrashEntry> {
+        if let (Spec::System(spec), Some(deletion)) = (&record.spec, &record.runtime.deleted) {
+            let pools = spec.disks.0.values().filter(|disk| disk.is_own()).filter_map(|disk| disk.place());
+            return vec![TrashEntry {
+                uid: record.uid,
+                name: deletion.name.to_string(),
+                node: Some(spec.node.clone()),
+                pools: pools.filter_map(|(pool, _volume)| Some(self.objects.named(Kind::Pool, pool)?.uid)).collect(),
+                volume: None,
+                deletion: deletion.clone(),
+            }];
+        }
+        let volumes = record.runtime.volumes.iter().filter_map(|one| {
+            Some(TrashEntry {
+                deletion: one.deleted.clone()?,
+                uid: one.uid,
+                name: format!("{}/{}", record.name, one.volume.name),
+                node: one.volume.node.and_then(|node| Some(self.get(node)?.name.clone())),
+                pools: vec![record.uid],
+                volume: Some(one.volume.clone()),
+            })
+        });
+        volumes.collect()
+    }
+
+    /// Returns the newest entry with this name, or the entry whose ID ends with this text.
+    ///
+    /// # Errors
+    /// `NotFound`, or `InvalidArgument` if several IDs end like this.
+    pub fn find_in_trash(&self, text: &str) -> Result<TrashEntry, Refusal> {
+        let mut entries = self.trash();
+        let named = entries.iter().filter(|entry| entry.name == text);
+        if let Some(newest) = named.max_by_key(|entry| !entry.deletion.is_purging) {
+            return Ok(newest.clone());
+        }
+        entries.retain(|entry| text.len() >= ID_DIGITS_MIN && entry.uid.to_string().ends_with(text));
+        match (entries.pop(), entries.is_empty()) {
+            (Some(only), true) => Ok(only),
+            (Some(_one), false) => Err(Refusal::invalid(format!("several IDs end with {text}: give the whole ID"))),
+            (None, _) => {
+                Err(Refusal::new(Code::NotFound, format!("{text:?} is not in the recycle bin; see: acpctl trash list")))
+            }
+        }
+    }
+}
+
+/// Returns the next purge: of the oldest entry in a pool that lacks space, or else of an entry whose time is over.
+/// `entries` begins with the oldest. Pools wait for each purge, because it may free enough.
+pub fn next_purge(entries: &[TrashEntry], low: &[LowPool], now: WallTime, may_expire: bool) -> Option<Action> {
+    let is_kept = |entry: &&TrashEntry| !entry.deletion.is_purging;
+    let is_ending =
+        |entry: &TrashEntry| entry.deletion.is_purging && now.0.abs_diff(entry.deletion.until_ms) < PURGE_PATIENCE_MS;
+    let for_space = low.iter().find_map(|pool| {
+        let mut held = entries.iter().filter(|entry| pool.holds(entry));
+        let is_waiting = held.clone().any(is_ending);
+        held.find(is_kept).filter(|_| !is_waiting).map(|oldest| oldest.purge(Some(pool.pool)))
+    });
+    let expired = || entries.iter().filter(is_kept).find(|entry| may_expire && entry.deletion.until_ms <= now.0);
+    for_space.or_else(|| Some(expired()?.purge(None)))
+}

@@ -1,0 +1,206 @@
+//! `acpctl export`: writes a system to one file, from a snapshot.
+//!
+//! **Invariant**: the file gets its name only when it is complete and on disk. The snapshot expires by itself if this
+//! program is killed.
+
+use std::{
+    fs::File,
+    io::{self, Write},
+    path::Path,
+    time::Duration,
+};
+
+use acp_base::{Code, Failure, Name, Uid};
+use acp_io_rpc::UpgradedStream;
+use acp_io_sparse_transfer::PlainReader;
+use acp_wire_api::{
+    hypervisor::{TakeSnapshot, TakeSnapshotRequest},
+    storage::{
+        DeleteSnapshot, DeleteSnapshotRequest, ExportImage, ExportVolume, ExportVolumeRequest, ImageRequest, PACK_MAX,
+    },
+};
+use acp_wire_model::{Kind, Object, system::SystemSpec};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use super::{BLOCK_BYTES, IMAGE, SUMS, SYSTEM, disk_member, firmware_member, hex};
+use crate::{
+    args::ExportArgs,
+    commands::{guest, import::interruption, summary},
+    error,
+    output::{now_ms, yaml},
+    progress::Progress,
+    session::Session,
+};
+
+/// Lifetime of the snapshot: enough for 8 TiB over a slow link.
+const KEEP_MS: u64 = 7 * 24 * 3_600_000;
+
+/// Timeout for a node that sends nothing.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// A tar archive that is being written, with the checksums of its members.
+struct Writer<'a> {
+    file: &'a File,
+    path: &'a Path,
+    sums: String,
+}
+
+pub(crate) async fn run(session: &mut Session, ExportArgs { name, file, snapshot }: ExportArgs) -> Result<u8, Failure> {
+    if file.symlink_metadata().is_ok() {
+        return Err(Failure::new(
+            Code::AlreadyExists,
+            format!("{} exists already: choose another file", file.display()),
+        ));
+    }
+    session.go_to_system(&name).await?;
+    let system = session.get(Kind::System, name.as_str()).await?;
+    let spec = guest::spec_of(&system)?;
+    let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+    let temporary = tempfile::Builder::new()
+        .prefix(".acp-export.")
+        .tempfile_in(directory)
+        .map_err(|error| unwritable(&file, &error))?;
+    let own: Name = format!("export-{}", Uid::from(uuid::Uuid::now_v7()).tail(12)).parse().expect("it is a name");
+    let is_taken = snapshot.is_none() && spec.has_volumes();
+    let written = async {
+        if is_taken {
+            let request = TakeSnapshotRequest {
+                name: name.clone(),
+                snapshot: own.clone(),
+                keep_ms: Some(KEEP_MS),
+                memory: false,
+            };
+            session.call_patiently::<TakeSnapshot>("hypervisor", request).await?;
+        }
+        let mut writer = Writer { file: temporary.as_file(), path: &file, sums: String::new() };
+        writer.system(session, &system, &spec, snapshot.as_ref().unwrap_or(&own)).await
+    };
+    let written = tokio::select! {
+        biased;
+        failure = interruption() => Err(failure),
+        written = written => written,
+    };
+    if is_taken
+        && let Err(failure) = session
+            .call_patiently::<DeleteSnapshot>(
+                "storage",
+                DeleteSnapshotRequest { system: name.clone(), snapshot: own.clone() },
+            )
+            .await
+        && failure.code != Code::NotFound
+    {
+        error::say(&format!("note: snapshot {name}/{own} stays for 7 days: {failure}"));
+    }
+    written.map_err(|failure| failure.context(format!("cannot export {name}")))?;
+    let stored =
+        temporary.as_file().sync_all().and_then(|()| temporary.persist_noclobber(&file).map_err(|error| error.error));
+    let length = stored
+        .and_then(|stored| File::open(directory)?.sync_all().and(stored.metadata()))
+        .map_err(|error| unwritable(&file, &error))?
+        .len();
+    if !spec.shares.is_empty() && session.out.is_for_people() {
+        error::say("note: the file does not contain the data of its shares");
+    }
+    let sentence = format!("Exported {name} to {} ({}).", file.display(), summary::size(length));
+    session.out.done(&sentence, &json!({ "name": name, "file": file, "size_bytes": length })).map(|()| crate::DONE)
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Failure {
+    Failure::invalid(format!("cannot write {}: {error}", path.display()))
+}
+
+impl Writer<'_> {
+    async fn system(
+        &mut self,
+        session: &Session,
+        system: &Object,
+        spec: &SystemSpec,
+        snapshot: &Name,
+    ) -> Result<(), Failure> {
+        let (storage, progress) =
+            (session.service("storage")?.bulk().deadline(session.timeout().unwrap_or(PACK_MAX)), Progress::new());
+        let mut described = system.spec.clone();
+        for (name, disk) in spec.disks.0.iter().filter(|(_name, disk)| disk.size_bytes.is_none()) {
+            // An attached volume becomes a disk of the new system.
+            let Some((pool, volume)) = disk.place() else { continue };
+            let volume = session.get(Kind::Volume, &format!("{pool}/{volume}")).await?;
+            described["disks"][name.as_str()]["size_bytes"] =
+                volume.status().map(|status| status.data["size_bytes"].clone()).into();
+        }
+        self.bytes(
+            SYSTEM,
+            yaml::render(&json!({ "kind": Kind::System, "name": system.name, "spec": described })).as_bytes(),
+        )?;
+        if let Some(image) = spec.image().filter(|_| spec.is_container()) {
+            let (reply, stream) = storage.upgrade::<ExportImage>(ImageRequest { name: image.clone() }).await?;
+            self.stream(IMAGE, reply.file_bytes.0, stream, &progress).await?;
+        }
+        for (name, (pool, volume)) in spec.disks.0.iter().filter_map(|(name, disk)| Some((name, disk.place()?))) {
+            progress.say(&format!("packing disk {name}"));
+            let request =
+                ExportVolumeRequest { pool: pool.clone(), volume: volume.clone(), snapshot: snapshot.clone() };
+            let (reply, stream) = storage.upgrade::<ExportVolume>(request).await?;
+            progress.say("");
+            self.stream(&disk_member(name), reply.file_bytes.0, stream, &progress).await?;
+            for content in &reply.firmware {
+                let bytes =
+                    content.bytes().ok_or_else(|| Failure::internal("the node has sent an invalid firmware state"))?;
+                self.bytes(&firmware_member(name, content.file), &bytes)?;
+            }
+        }
+        self.bytes(SUMS, self.sums.clone().as_bytes())?;
+        self.write(&[0; 2 * BLOCK_BYTES])
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        self.file.write_all(bytes).map_err(|error| unwritable(self.path, &error))
+    }
+
+    fn begin(&mut self, member: &str, length: u64) -> Result<(), Failure> {
+        let mut header = tar::Header::new_gnu();
+        header.set_path(member).map_err(|error| unwritable(self.path, &error))?;
+        header.set_size(length);
+        header.set_mode(0o600);
+        header.set_mtime(now_ms() / 1000);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_cksum();
+        self.write(header.as_bytes())
+    }
+
+    fn end(&mut self, member: &str, length: u64, digest: Sha256) -> Result<(), Failure> {
+        self.sums.push_str(&format!("{}  {member}\n", hex(&digest.finalize())));
+        let padding = usize::try_from(length.next_multiple_of(BLOCK_BYTES as u64) - length).unwrap_or_default();
+        self.write(&[0; BLOCK_BYTES][..padding])
+    }
+
+    fn bytes(&mut self, member: &str, bytes: &[u8]) -> Result<(), Failure> {
+        self.begin(member, bytes.len() as u64)?;
+        self.write(bytes)?;
+        self.end(member, bytes.len() as u64, Sha256::new_with_prefix(bytes))
+    }
+
+    async fn stream(
+        &mut self,
+        member: &str,
+        length: u64,
+        stream: UpgradedStream,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let (mut reader, mut digest, mut done) = (PlainReader::new(stream, SILENCE_MAX), Sha256::new(), 0);
+        let broken =
+            |reason: String| Failure::unavailable(format!("the transfer of {member} was interrupted: {reason}"));
+        self.begin(member, length)?;
+        while let Some(piece) = reader.next().await.map_err(|error| broken(error.to_string()))? {
+            digest.update(&piece);
+            self.write(&piece)?;
+            done += piece.len() as u64;
+            progress.count(member, done, length);
+        }
+        if done != length {
+            return Err(broken(format!("{done} of {length} bytes have arrived")));
+        }
+        self.end(member, length, digest)
+    }
+}
