@@ -114,7 +114,7 @@ pub(crate) enum Message {
     /// Result of hot-plugging the changes of this version of the spec.
     Plugged { uid: Uid, run: Option<Uid>, version: u64, result: Result<HotplugResult, Failure> },
     /// Result of changing the limits of a container.
-    Resized { uid: Uid, resized: resize::Resized },
+    Resized { uid: Uid, resized: resize::NewLimits },
     /// Request to take a snapshot, to revert to one, or to merge layers, from a user (`is_wanted`) or a schedule.
     ChangeLayers { name: Name, deed: LayerOperation, is_wanted: bool, reply: snapshots::SnapshotReply },
     /// An operation has ended.

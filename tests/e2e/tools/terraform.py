@@ -75,6 +75,41 @@ def objects_come_and_go(work):
     work.apply(1, 2, 0, says=["1 added, 1 changed"])
 
 
+def a_saved_plan_overwrites_no_later_change(work):
+    work.run("plan -var cpus=2 -out saved")
+    acpctl("system set shop --disk late,size=1MiB")
+    work.run("apply saved", status=1, says=["spec.disks.late was changed after the plan was made"])
+    spec = show("system", "shop")["spec"]
+    assert spec["cpus"] == 1 and "late" in spec["disks"]
+    work.apply(0, 1, 0, says=["is detached from data"])
+    acpctl("volume delete --purge default/shop-late")
+
+
+def a_changed_label_loses_no_data(work):
+    def system(label, more):
+        work.write(SHOP + ADOPTED.replace('" "adopted" {', f'" "{label}" {{\n  {more}'))
+
+    system("first", "protected = true")
+    work.apply(1, 0, 0)
+    uid = show("system", "adopted")["uid"]
+    for plan in ("plan -destroy", "plan -replace acp_system.first"):
+        work.run(plan, status=1, says=["is protected against deletion"])
+    system("second", "")
+    work.run("plan", status=1, says=["is protected against deletion"])
+    system("first", "protected = false")
+    work.apply(0, 1, 0)
+    work.write(SHOP)
+    work.apply(0, 0, 1)
+    acpctl("undelete adopted")
+    assert show("system", "adopted")["uid"] == uid
+    system("second", "purge_on_destroy = true")
+    work.run("import acp_system.second adopted")
+    work.apply(0, 1, 0)
+    work.write(SHOP)
+    work.apply(0, 0, 1)
+    acpctl(f"undelete {uid}", status=2)
+
+
 def connections_are_verified(work, proxy):
     url, fingerprint, certificate = proxy
     work.is_settled(ACP_URL=url, ACP_FINGERPRINT=fingerprint.upper())
@@ -93,6 +128,8 @@ for program in PROGRAMS:
         changes_happen_in_place(work)
         drift_is_found(work)
         objects_come_and_go(work)
+        a_saved_plan_overwrites_no_later_change(work)
+        a_changed_label_loses_no_data(work)
         connections_are_verified(work, proxy)
         work.set(running="false")
         work.apply(0, 1, 0)
@@ -105,3 +142,4 @@ for program in PROGRAMS:
         work.run("destroy -auto-approve -refresh=false")
         acpctl("rule delete shop")
         acpctl("system show shop", status=2)
+        acpctl("trash purge --all")

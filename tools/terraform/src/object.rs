@@ -1,5 +1,7 @@
 //! Requests about the objects of one kind. They accept and return fields, see [`crate::state`].
 
+use crate::schema::{PROTECTED, VERSION};
+use crate::state::overwritten;
 use acp_base::{Code, Failure, Name};
 use acp_wire_model::{Kind, notes::without_notes, resource::KindInfo};
 use hyper::Method;
@@ -29,6 +31,8 @@ fn fields(object: &Value) -> Value {
     let mut fields = spec(&object["spec"]);
     fields[own_field(ID)] = object["uid"].clone();
     fields[own_field(NAME)] = object["name"].clone();
+    fields[own_field(VERSION)] = object["version"].clone();
+    fields[own_field(PROTECTED)] = json!(object["runtime"]["protected"] == true);
     fields[own_field(RUNNING)] = json!(object["status"]["intent"].as_str().map(|intent| intent == "on"));
     fields
 }
@@ -80,8 +84,43 @@ impl Objects<'_> {
         self.api.send(Method::POST, &self.path(uid, "/rename")?, Some(&json!({ "name": name }))).await.map(drop)
     }
 
-    pub(crate) async fn replace(self, uid: &str, given: &Value) -> Result<Value, Failure> {
-        self.api.send(Method::PUT, &self.path(uid, "")?, Some(&spec(given))).await.map(|object| fields(&object))
+    /// Returns the version of an object. Fails if the `given` spec would overwrite a change that was made since it was `seen`.
+    pub(crate) async fn check_unchanged(self, uid: &str, seen: &Value, given: &Value) -> Result<u64, Failure> {
+        let now = fields(&self.api.send(Method::GET, &self.path(uid, "")?, None).await?);
+        if let Some(path) = overwritten(&spec(seen), &spec(&now), given).filter(|_path| !seen.is_null()) {
+            return Err(Failure::new(
+                Code::Conflict,
+                format!("spec{path} was changed after the plan was made; plan again"),
+            ));
+        }
+        Ok(now[own_field(VERSION)].as_u64().unwrap_or_default())
+    }
+
+    /// Replaces the spec of an object, if it still has this version.
+    pub(crate) async fn replace(self, uid: &str, version: u64, given: &Value) -> Result<Value, Failure> {
+        let path = self.path(uid, &format!("?if_version={version}"))?;
+        self.api.send(Method::PUT, &path, Some(&spec(given))).await.map(|object| fields(&object))
+    }
+
+    /// Sets or clears the protection of an object, if its fields say which.
+    pub(crate) async fn protect(self, given: &Value) -> Result<(), Failure> {
+        let Some(is_protected) = given[own_field(PROTECTED)].as_bool() else { return Ok(()) };
+        let body = json!({ "kind": self.about.kind, "name": given[own_field(NAME)] });
+        self.api.send(Method::POST, if is_protected { "protect" } else { "unprotect" }, Some(&body)).await.map(drop)
+    }
+
+    /// Fails if an object exists and is protected against deletion.
+    pub(crate) async fn check_unprotected(self, name_or_uid: &str) -> Result<(), Failure> {
+        match self.read(name_or_uid).await? {
+            Some(object) if object[own_field(PROTECTED)] == true => {
+                let (kind, name) = (self.about.kind, object[own_field(NAME)].as_str().unwrap_or_default());
+                Err(Failure::precondition(format!(
+                    "{kind} {name} exists and is protected against deletion; to keep it under another address, use a moved \
+                     block; to allow its deletion, apply protected = false, or: acpctl unprotect {kind}/{name}"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Starts a system, or asks its guest to shut down.
@@ -89,9 +128,11 @@ impl Objects<'_> {
         self.api.send(Method::POST, &self.path(uid, if is_on { "/start" } else { "/shutdown" })?, None).await.map(drop)
     }
 
-    /// Deletes an object, if it still exists. A running system is powered off.
-    pub(crate) async fn delete(self, uid: &str) -> Result<(), Failure> {
-        let path = self.path(uid, if self.about.kind == Kind::System { "?force=true" } else { "" })?;
+    /// Deletes an object, if it still exists. A system is powered off, and moved to the recycle bin unless it is purged.
+    pub(crate) async fn delete(self, uid: &str, is_purged: bool) -> Result<(), Failure> {
+        let query =
+            if self.about.kind == Kind::System { format!("?force=true&purge={is_purged}") } else { String::new() };
+        let path = self.path(uid, &query)?;
         match self.api.send(Method::DELETE, &path, None).await {
             Err(failure) if failure.code == Code::NotFound && self.read(uid).await?.is_none() => Ok(()),
             other => other.map(drop),

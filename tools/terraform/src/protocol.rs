@@ -86,6 +86,16 @@ pub(crate) struct SchemaReply {
     pub(crate) resources: BTreeMap<String, Schema>,
     #[prost(btree_map = "string, message", tag = "3")]
     pub(crate) data_sources: BTreeMap<String, Schema>,
+    #[prost(message, optional, tag = "6")]
+    pub(crate) capabilities: Option<Capabilities>,
+}
+
+/// Optional parts of the protocol that the provider supports.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Capabilities {
+    /// Terraform also asks for the plan of a deletion.
+    #[prost(bool, tag = "1")]
+    pub(crate) plan_destroy: bool,
 }
 
 /// Request of `ConfigureProvider`.

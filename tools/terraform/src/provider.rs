@@ -1,5 +1,7 @@
 //! The calls of Terraform.
 
+use crate::protocol::Capabilities;
+use crate::schema::{PROTECTED, PURGE};
 use std::{error::Error, sync::OnceLock};
 
 use acp_base::{Code, Failure};
@@ -121,6 +123,7 @@ impl Provider {
             provider: Some(Shape::Object(SETTINGS.map(setting).into()).schema("Objects of an ACP cluster.", false)),
             resources: resources.map(|ty| schema(ty, false)).collect(),
             data_sources: self.types.iter().map(|ty| schema(ty, true)).collect(),
+            capabilities: Some(Capabilities { plan_destroy: true }),
         }
     }
 
@@ -149,9 +152,11 @@ impl Provider {
         let imported = |_none| Baseline { given: Value::Null, seen: defaults(ty.about.kind, &actual) };
         let Baseline { given, seen } = serde_json::from_slice(&request.private).unwrap_or_else(imported);
         let mut new = state::refresh(&ty.shape, &old, &given, &seen, &actual);
-        // The power only counts if the configuration sets it, and if the system's node has reported it.
-        let running = &actual[own_field(RUNNING)];
-        new[RUNNING] = if old[RUNNING].is_null() || running.is_null() { &old[RUNNING] } else { running }.clone();
+        // These only count if the configuration sets them, and the power only if the system's node has reported it.
+        for name in [RUNNING, PROTECTED] {
+            let now = &actual[own_field(name)];
+            new[name] = if old[name].is_null() || now.is_null() { &old[name] } else { now }.clone();
+        }
         let private = serde_json::to_vec(&Baseline { given, seen: actual })?;
         Ok(ReadReply { state: encode(&ty.shape, &new), diagnostics: vec![], private })
     }
@@ -189,6 +194,15 @@ impl Provider {
             private: request.private.clone(),
             diagnostics,
         };
+        // Terraform plans the second half of a replacement like a new object.
+        let affected =
+            if config.is_null() { prior[ID].as_str() } else { config[NAME].as_str().filter(|_| prior.is_null()) };
+        if let Some(name_or_uid) = affected
+            && let Err(failure) = objects.check_unprotected(name_or_uid).await
+        {
+            let (verb, object) = if config.is_null() { ("destroy", &prior) } else { ("create", &config) };
+            return Ok(reply(&|_path| true, ty.error(verb, object, &failure)));
+        }
         if config.is_null() || state::plan(&ty.shape, "", &config, &prior, &|_path| false) == prior {
             return Ok(reply(&|_path| false, vec![]));
         }
@@ -219,17 +233,18 @@ impl Provider {
         let (ty, objects) = self.objects(&request.type_name)?;
         let (prior, planned) = (decode(request.prior.as_ref())?, decode(request.planned.as_ref())?);
         let given = state::fields(&ty.shape, &decode(request.config.as_ref())?);
+        let Baseline { seen, .. } = serde_json::from_slice(&request.private).unwrap_or_default();
         // The next refresh finds the parts of a failed change that were made.
         let failed =
             |diagnostics| ApplyReply { state: request.prior.clone(), private: request.private.clone(), diagnostics };
         let (actual, diagnostics) = match prior[ID].as_str() {
             Some(uid) if planned.is_null() => {
-                return Ok(match objects.delete(uid).await {
+                return Ok(match objects.delete(uid, prior[PURGE] == true).await {
                     Ok(()) => ApplyReply { state: request.planned.clone(), ..ApplyReply::default() },
                     Err(failure) => failed(ty.error("delete", &prior, &failure)),
                 });
             }
-            Some(uid) => match change(objects, uid, &prior, &given).await {
+            Some(uid) => match change(objects, uid, &prior, &seen, &given).await {
                 Ok(actual) => (actual, vec![]),
                 Err(failure) => return Ok(failed(ty.error("change", &prior, &failure))),
             },
@@ -256,21 +271,31 @@ async fn find(objects: Objects<'_>, name_or_uid: &str) -> Result<Value, Failure>
 /// Waits for a new object, and starts it if it is a system that should run.
 async fn complete(objects: Objects<'_>, actual: &Value, given: &Value) -> Result<(), Failure> {
     let uid = actual[own_field(ID)].as_str().unwrap_or_default();
+    objects.protect(given).await?;
     objects.settle(uid).await?;
     if given[own_field(RUNNING)] == true { objects.power(uid, true).await } else { Ok(()) }
 }
 
 /// Changes an object in place. A system shuts down before its spec changes, and starts afterwards.
-async fn change(objects: Objects<'_>, uid: &str, prior: &Value, given: &Value) -> Result<Value, Failure> {
+async fn change(objects: Objects<'_>, uid: &str, prior: &Value, seen: &Value, given: &Value) -> Result<Value, Failure> {
     let (name, running) = (&given[own_field(NAME)], &given[own_field(RUNNING)]);
     let power = running.as_bool().filter(|_| *running != prior[RUNNING]);
+    objects.check_unchanged(uid, seen, given).await?;
     if *name != prior[NAME] {
         objects.rename(uid, name).await?;
     }
     if power == Some(false) {
         objects.power(uid, false).await?;
     }
-    let actual = objects.replace(uid, given).await?;
+    // A protected system cannot lose a disk, so the protection is cleared first, and set last.
+    let is_protected = given[own_field(PROTECTED)] == true;
+    if !is_protected {
+        objects.protect(given).await?;
+    }
+    let actual = objects.replace(uid, objects.check_unchanged(uid, seen, given).await?, given).await?;
+    if is_protected {
+        objects.protect(given).await?;
+    }
     if power == Some(true) {
         objects.power(uid, true).await?;
     }

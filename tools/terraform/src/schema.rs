@@ -15,10 +15,14 @@ use crate::protocol::{self, Block, LIST, MAP, NestedType, SINGLE, Schema};
 pub(crate) const ID: &str = "id";
 pub(crate) const NAME: &str = "name";
 pub(crate) const RUNNING: &str = "running";
+pub(crate) const PROTECTED: &str = "protected";
+pub(crate) const PURGE: &str = "purge_on_destroy";
+/// Not an attribute, because it would change with every apply.
+pub(crate) const VERSION: &str = "version";
 
 /// Names that a field of a spec cannot have in a resource. Such a field gets its kind as a prefix.
-const RESERVED: [&str; 9] =
-    [ID, NAME, RUNNING, "connection", "count", "depends_on", "for_each", "lifecycle", "provider"];
+const RESERVED: [&str; 10] =
+    [ID, NAME, RUNNING, PROTECTED, "connection", "count", "depends_on", "for_each", "lifecycle", "provider"];
 
 /// Type of a value.
 #[derive(Clone, Debug)]
@@ -109,7 +113,12 @@ impl Shape {
         if about.kind == Kind::System {
             let about = "Whether the system should run. Default: it is neither started nor shut down.";
             all.push(Attribute::new(RUNNING, about, Self::Bool, Origin::Optional));
+            let about = "Whether destroying the system also deletes its disks, which needs the scope admin. Default: it is \
+                moved to the recycle bin.";
+            all.push(Attribute::new(PURGE, about, Self::Bool, Origin::Optional));
         }
+        let protected = "Whether the object is protected against deletion. Default: its protection is left as it is.";
+        all.push(Attribute::new(PROTECTED, protected, Self::Bool, Origin::Optional));
         for mut attribute in attributes(about, "", about.spec) {
             if RESERVED.contains(&attribute.name.as_str()) {
                 attribute.name = format!("{}_{}", about.kind, attribute.name);

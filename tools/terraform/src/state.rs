@@ -113,6 +113,21 @@ pub(crate) fn resolve(planned: &Value, actual: &Value) -> Value {
     }
 }
 
+/// Returns the path of a field that has changed from `seen` to `now`, and that the `given` fields would overwrite. Comparing
+/// versions is not enough: the same run can change an object by renaming another one that it refers to.
+pub(crate) fn overwritten(seen: &Value, now: &Value, given: &Value) -> Option<String> {
+    match (seen, now) {
+        _ if seen == now || now == given => None,
+        (Value::Object(old), Value::Object(new)) => old
+            .keys()
+            .chain(new.keys())
+            .find_map(|key| overwritten(&seen[key], &now[key], &given[key]).map(|below| format!(".{key}{below}"))),
+        // The cluster keeps such a field, or the plan has shown its removal.
+        (Value::String(_), Value::String(_)) if given.is_null() => None,
+        _ => Some(String::new()),
+    }
+}
+
 /// Returns the state after a read. A value keeps its spelling, or stays omitted, while its field is as it was `seen`.
 pub(crate) fn refresh(shape: &Shape, state: &Value, given: &Value, seen: &Value, actual: &Value) -> Value {
     let is_same = actual == seen || (*actual == CONCEALED && !seen.is_null());

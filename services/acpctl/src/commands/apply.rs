@@ -7,10 +7,10 @@
 //! leaves no object that `--prune` does not know.
 
 mod compose;
-mod files;
+pub(super) mod files;
 mod stack;
 mod steps;
-pub(super) mod yaml;
+mod yaml;
 
 use std::{collections::BTreeSet, fmt::Write as _};
 

@@ -25,7 +25,7 @@ const STALE_MS: u64 = 30_000;
 
 /// The other objects that belong to a system.
 #[derive(Debug, Default)]
-struct Related {
+struct RelatedObjects {
     volumes: Vec<Object>,
     snapshots: Vec<Object>,
     backups: Vec<Object>,
@@ -40,7 +40,7 @@ pub(super) async fn print(session: &mut Session, name: &Name) -> Result<u8, Fail
         listed.ok().and_then(Result::ok).unwrap_or_default()
     };
     let (volumes, snapshots, backups) = tokio::join!(list(Kind::Volume), list(Kind::Snapshot), list(Kind::Backup));
-    let text = render(&system, &guest::spec_of(&system)?, &Related { volumes, snapshots, backups }, now_ms());
+    let text = render(&system, &guest::spec_of(&system)?, &RelatedObjects { volumes, snapshots, backups }, now_ms());
     // The reason can contain text from a guest.
     session.out.writer().text(&text.replace(|c: char| c.is_control() && c != '\n', " ")).map(|()| crate::DONE)
 }
@@ -64,7 +64,7 @@ pub(super) fn login(name: &str, spec: &SystemSpec) -> String {
     format!("acpctl {verb} {name}")
 }
 
-fn render(system: &Object, spec: &SystemSpec, related: &Related, now_ms: u64) -> String {
+fn render(system: &Object, spec: &SystemSpec, related: &RelatedObjects, now_ms: u64) -> String {
     let (name, view) = (&system.name, acp_client::view(system));
     let status: Option<SystemStatus> = serde_json::from_value(view["status"].clone()).ok();
     let runs = status.as_ref().is_some_and(|status| matches!(status.state, SystemState::Running | SystemState::Paused));

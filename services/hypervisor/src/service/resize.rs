@@ -10,7 +10,7 @@ use crate::guest::container::memory_limit;
 
 /// Result of a change of the limits.
 #[derive(Debug)]
-pub(crate) struct Resized {
+pub(crate) struct NewLimits {
     /// Version of the spec, and the process of the container.
     version: u64,
     process: Option<u32>,
@@ -56,14 +56,14 @@ impl Owner {
                 framework.call::<SetMemoryLimit>(request).await
             }
             .await;
-            let resized = Resized { version, process, result: result.map(|_empty| Box::new(run)) };
+            let resized = NewLimits { version, process, result: result.map(|_empty| Box::new(run)) };
             // The owner task may have ended.
             drop(inbox.send(Message::Resized { uid, resized }).await);
         });
         true
     }
 
-    pub(super) fn resized(&mut self, uid: Uid, Resized { version, process, result }: Resized) {
+    pub(super) fn resized(&mut self, uid: Uid, NewLimits { version, process, result }: NewLimits) {
         let is_same_run = process.is_some() && self.qemu_pid(uid) == process;
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         entry.end_work(Work::Plug);

@@ -30,10 +30,14 @@ options:
     type: bool
     default: false
   state:
-    description: Whether the object should exist. Deleting a system powers it off, and deletes its disks.
+    description: Whether the object should exist. Deleting a system powers it off, and moves it to the recycle bin.
     type: str
     choices: [present, absent]
     default: present
+  purge:
+    description: Whether a system is deleted with its disks, without the recycle bin. This needs the scope admin.
+    type: bool
+    default: false
 """
 
 EXAMPLES = """
@@ -87,7 +91,8 @@ def delete(module, api, found):
     kind, name = module.params["kind"], module.params["name"]
     if not found:
         return {"changed": False, "restart": [], "data_loss": []}
-    path, force = path_of(kind, found["uid"]), {"force": "true"} if kind == "system" else {}
+    path = path_of(kind, found["uid"])
+    force = {"force": "true", "purge": str(module.params["purge"]).lower()} if kind == "system" else {}
     plan = plan_of(api, "DELETE", path, **force)
     if not module.check_mode:
         api.send("DELETE", path, **force)
@@ -126,6 +131,7 @@ def main():
         "secrets": {"type": "dict", "default": {}, "no_log": True},
         "replace": {"type": "bool", "default": False},
         "state": {"type": "str", "choices": ["present", "absent"], "default": "present"},
+        "purge": {"type": "bool", "default": False},
     }
     module = AnsibleModule({**OPTIONS, **options}, supports_check_mode=True)
     kind, name = module.params["kind"], module.params["name"]

@@ -118,7 +118,7 @@ fn files_below(directory: &Path, depth_left: usize) -> Result<Vec<PathBuf>, Fail
 }
 
 /// Returns the objects of a file. Each document is an object or a list of objects.
-fn objects_in(text: &str) -> Result<Vec<(Kind, Name, Value)>, Failure> {
+pub(crate) fn objects_in(text: &str) -> Result<Vec<(Kind, Name, Value)>, Failure> {
     let mut documents = yaml::read(text).map_err(Failure::invalid)?;
     documents.retain(|document| !document.is_null());
     if documents.is_empty() {

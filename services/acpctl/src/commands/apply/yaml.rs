@@ -40,7 +40,7 @@ struct Reader {
 ///
 /// # Errors
 /// The line and the problem.
-pub(crate) fn read(text: &str) -> Result<Vec<Value>, String> {
+pub(super) fn read(text: &str) -> Result<Vec<Value>, String> {
     let mut reader = Reader::default();
     for event in Parser::new_from_str(text.trim_start_matches('\u{feff}')) {
         let (event, span) = event.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;

@@ -31,7 +31,7 @@ use tokio::io::AsyncReadExt;
 use super::{IMAGE, SUMS, SYSTEM, disk_member, firmware_member, hex};
 use crate::{
     args::ImportArgs,
-    commands::{apply::yaml, image, import, procedure, run::free_name},
+    commands::{apply::files, image, import, procedure, run::free_name},
     error,
     progress::Progress,
     session::Session,
@@ -199,11 +199,10 @@ impl Archive {
         {
             return Err(format!("the archive is damaged: the checksum of {name:?} is wrong or missing"));
         }
-        let described =
-            yaml::read(&text(SYSTEM)?).map_err(|reason| format!("{SYSTEM}: {reason}"))?.pop().unwrap_or_default();
-        let name =
-            serde_json::from_value(described["name"].clone()).map_err(|error| format!("{SYSTEM}: name: {error}"))?;
-        let given = described["spec"].clone();
+        let objects = files::objects_in(&text(SYSTEM)?).map_err(|failure| format!("{SYSTEM}: {failure}"))?;
+        let Ok([(Kind::System, name, given)]) = <[_; 1]>::try_from(objects) else {
+            return Err(format!("{SYSTEM} must describe exactly one system"));
+        };
         let spec = serde_json::from_value(without_notes(&given).into_owned())
             .map_err(|error| format!("{SYSTEM}: spec: {error}"))?;
         let archive = Self { file, members, name, given, spec };
