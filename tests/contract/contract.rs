@@ -105,7 +105,7 @@ const WITHOUT_PLAN: [(&str, &str); 8] = [
         "they carry a stream",
         "agent.Measure agent.RequestJoin backup.ReadFiles orchestrator.UploadImportPart cluster.UploadPackage \
         storage.ReadVolume storage.UploadImage storage.UploadPart storage.WriteVolume vmm.AttachConsole vmm.AttachDisplay \
-        vmm.AttachProgram vmm.Execute telemetry.Send",
+        vmm.AttachProgram vmm.Execute vmm.TransferFile network.OpenTunnel storage.ExportImage storage.ExportVolume telemetry.Send",
     ),
     ("they only read", "backup.ListFiles hub.Backup"),
     (

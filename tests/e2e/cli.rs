@@ -1,6 +1,7 @@
 //! Tests of the parts of `acpctl` that programs rely on.
 
 mod apply;
+mod daily;
 
 use std::net::{Ipv4Addr, SocketAddr};
 

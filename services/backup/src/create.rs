@@ -41,6 +41,9 @@ use crate::{
 
 pub(crate) const VERB: &str = "backup-create";
 
+/// Beginning of the failure of a backup that another operation on its system has ended.
+pub(crate) const GAVE_WAY: &str = "the backup has given way; it is repeated later";
+
 /// File with the system as an object.
 pub(crate) const SYSTEM_FILE: &str = "system.json";
 /// File with the objects to which the system refers.
@@ -215,7 +218,7 @@ impl Attempt<'_> {
         };
         tokio::select! {
             stored = store => stored,
-            failure = freezing::ended(&mut hold) => Err(failure.context("the backup has given way; it is repeated later")),
+            failure = freezing::ended(&mut hold) => Err(failure.context(GAVE_WAY)),
         }
     }
 

@@ -201,7 +201,8 @@ impl Repository {
         match result {
             Ok(()) => drop(failures.remove(&system)),
             Err(failure) => {
-                let reason = if failure.code == Code::Cancelled { String::new() } else { failure.message.clone() };
+                let is_wanted = failure.code == Code::Cancelled || failure.message.contains(crate::create::GAVE_WAY);
+                let reason = if is_wanted { String::new() } else { failure.message.clone() };
                 failures.insert(system, LastFailure { at: wall_now(), reason });
             }
         }

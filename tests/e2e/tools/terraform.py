@@ -81,6 +81,10 @@ def a_saved_plan_overwrites_no_later_change(work):
     work.run("apply saved", status=1, says=["spec.disks.late was changed after the plan was made"])
     spec = show("system", "shop")["spec"]
     assert spec["cpus"] == 1 and "late" in spec["disks"]
+    work.write(SHOP.replace("  cpus         = var.cpus", "  cpus = 2\n  lifecycle { ignore_changes = [disks] }"))
+    work.apply(0, 1, 0)
+    assert "late" in show("system", "shop")["spec"]["disks"]
+    work.write(SHOP)
     work.apply(0, 1, 0, says=["is detached from data"])
     acpctl("volume delete --purge default/shop-late")
 

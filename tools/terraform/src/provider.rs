@@ -149,15 +149,15 @@ impl Provider {
                 return Ok(ReadReply { state: request.value, diagnostics, private: request.private });
             }
         };
-        let imported = |_none| Baseline { given: Value::Null, seen: defaults(ty.about.kind, &actual) };
-        let Baseline { given, seen } = serde_json::from_slice(&request.private).unwrap_or_else(imported);
+        let imported = |_none| Baseline { given: Value::Null, seen: defaults(ty.about.kind, &actual), planned: None };
+        let Baseline { given, seen, .. } = serde_json::from_slice(&request.private).unwrap_or_else(imported);
         let mut new = state::refresh(&ty.shape, &old, &given, &seen, &actual);
         // These only count if the configuration sets them, and the power only if the system's node has reported it.
         for name in [RUNNING, PROTECTED] {
             let now = &actual[own_field(name)];
             new[name] = if old[name].is_null() || now.is_null() { &old[name] } else { now }.clone();
         }
-        let private = serde_json::to_vec(&Baseline { given, seen: actual })?;
+        let private = serde_json::to_vec(&Baseline { given, seen: actual, planned: None })?;
         Ok(ReadReply { state: encode(&ty.shape, &new), diagnostics: vec![], private })
     }
 
@@ -189,9 +189,12 @@ impl Provider {
     async fn plan(&self, request: ChangeRequest) -> Result<PlanReply, ProtocolError> {
         let (ty, objects) = self.objects(&request.type_name)?;
         let (config, prior) = (decode(request.config.as_ref())?, decode(request.prior.as_ref())?);
+        let baseline: Baseline = serde_json::from_slice(&request.private).unwrap_or_default();
+        let planned = Some(state::fields(&ty.shape, &config)).filter(|_| !has_unknown(&config));
+        let private = serde_json::to_vec(&Baseline { planned, ..baseline })?;
         let reply = |may_change: &dyn Fn(&str) -> bool, diagnostics| PlanReply {
             planned: encode(&ty.shape, &state::plan(&ty.shape, "", &config, &prior, may_change)),
-            private: request.private.clone(),
+            private: private.clone(),
             diagnostics,
         };
         // Terraform plans the second half of a replacement like a new object.
@@ -232,8 +235,8 @@ impl Provider {
     async fn apply(&self, request: ChangeRequest) -> Result<ApplyReply, ProtocolError> {
         let (ty, objects) = self.objects(&request.type_name)?;
         let (prior, planned) = (decode(request.prior.as_ref())?, decode(request.planned.as_ref())?);
-        let given = state::fields(&ty.shape, &decode(request.config.as_ref())?);
-        let Baseline { seen, .. } = serde_json::from_slice(&request.private).unwrap_or_default();
+        let Baseline { seen, planned: given, .. } = serde_json::from_slice(&request.private).unwrap_or_default();
+        let given = given.unwrap_or(state::fields(&ty.shape, &decode(request.config.as_ref())?));
         // The next refresh finds the parts of a failed change that were made.
         let failed =
             |diagnostics| ApplyReply { state: request.prior.clone(), private: request.private.clone(), diagnostics };
@@ -257,7 +260,11 @@ impl Provider {
             },
         };
         let state = encode(&ty.shape, &state::resolve(&planned, &state::whole(&ty.shape, &actual)));
-        Ok(ApplyReply { state, private: serde_json::to_vec(&Baseline { given, seen: actual })?, diagnostics })
+        Ok(ApplyReply {
+            state,
+            private: serde_json::to_vec(&Baseline { given, seen: actual, planned: None })?,
+            diagnostics,
+        })
     }
 }
 

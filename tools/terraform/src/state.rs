@@ -21,6 +21,9 @@ pub(crate) struct Baseline {
     pub(crate) given: Value,
     /// The fields of the object when the state was written.
     pub(crate) seen: Value,
+    /// The fields that the plan was made for. Terraform applies `ignore_changes` to them, but not to the configuration of the apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) planned: Option<Value>,
 }
 
 /// Returns the fields that a configuration gives.

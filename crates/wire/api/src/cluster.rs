@@ -81,7 +81,7 @@ interface! {
     /// Removes the record of a purged volume whose file is gone.
     Once ForgetVolume(ForgetVolumeRequest) -> Empty, Internal, ["storage"];
     /// Lists the systems and volumes in the recycle bin.
-    Once ListTrash(Empty) -> ListTrashReply, Read, [], rows => GET listTrash "/trash" "trash list";
+    Once ListTrash(Empty) -> ListTrashReply, Read, [], rows => GET listTrash "/trash";
     /// Takes a system or a volume out of the recycle bin. A system is stopped then. If there are conflicts, the error names all.
     Once Undelete(UndeleteRequest) -> TrashItem | Empty, Write, [], cluster => POST undelete "/trash/{name}/undelete";
     /// Deletes the data of an entry of the recycle bin.

@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(instead("start"), "acpctl system start");
         assert_eq!(instead("migrate"), "acpctl system move");
         assert_eq!(instead("evacuate"), "acpctl node drain");
-        assert!(instead("destroy").contains("acpctl system stop NAME"));
+        assert_eq!([instead_of("destroy"), instead_of("purge")], [None, None]);
         assert_eq!(instead_of("frobnicate"), None);
     }
 }

@@ -71,7 +71,7 @@ pub(crate) fn short(command: &Command, path: &[&str]) -> String {
         command.get_arguments().filter(|arg| !arg.is_hide_set() && !arg.is_global_set()).collect();
     if rows.iter().any(|arg| arg.get_id() == "disks") && rows.iter().any(|arg| arg.get_id() == "size") {
         let place = |arg: &Arg| OF_SYSTEMS.iter().position(|long| arg.get_long() == Some(long));
-        rows.retain(|arg| place(arg).is_some());
+        rows.retain(|arg| arg.is_positional() || place(arg).is_some());
         rows.sort_by_key(|arg| place(arg));
     }
     rows.sort_by_key(|arg| (!arg.is_positional(), !arg.is_required_set()));

@@ -242,7 +242,9 @@ mod tests {
     fn template_flag_resets_omitted_fields() {
         assert_eq!(
             template("cpus=2,memory=2GiB"),
-            Ok(json!({"cpus": 2, "memory_bytes": 2_u64 << 30, "firmware": null, "cpu_model": null}))
+            Ok(
+                json!({"cpus": 2, "memory_bytes": 2_u64 << 30, "firmware": null, "cpu_model": null, "login": null, "size_bytes": null})
+            )
         );
         assert_eq!(template(""), Ok(Value::Null));
         assert!(template("colour=red").expect_err("unknown").contains("KEY is one of cpus, memory, firmware"));

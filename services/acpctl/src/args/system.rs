@@ -128,7 +128,7 @@ pub enum SystemVerb {
     /// Copy a file or a directory into a running system, or out of it
     #[command(name = "cp")]
     Copy {
-        /// A local path or NAME:PATH; DIR/. is the content of DIR; for a container also - for a tar archive
+        /// A local path or NAME:PATH. `DIR/.` is the content of DIR. For a container also - for a tar archive
         from: String,
         /// NAME:PATH or a local path; for a container also - for a tar archive
         to: String,

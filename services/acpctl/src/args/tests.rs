@@ -1,6 +1,7 @@
 //! Tests of valid and invalid command lines.
 
 mod advice;
+mod screens;
 
 use clap::error::ErrorKind;
 

@@ -235,6 +235,8 @@ fn diff(step: &PlanStep, plan: &ObjectPlan) -> String {
         lines.push("exists, and is added to the manifest".to_owned());
     }
     lines.extend((!plan.restart.is_empty()).then(|| format!("needs a restart: {}", plan.restart.join(", "))));
+    let is_kept = step.kind == Kind::System && step.action == PlanAction::Delete && plan.data_loss.is_empty();
+    lines.extend(is_kept.then(|| "goes to the recycle bin".to_owned()));
     lines.extend(plan.data_loss.iter().map(|data| format!("loses {data}")));
     lines.iter().fold(format!("{sign} {} {}\n", step.kind, step.name), |mut text, line| {
         writeln!(text, "    {line}").expect("a string takes any text");

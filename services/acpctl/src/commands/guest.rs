@@ -124,6 +124,20 @@ async fn connect(session: &Session, name: &Name, port: u16) -> Result<UpgradedSt
     session.at_home(name, open).await.map(|(_acp, (_empty, stream))| stream)
 }
 
+/// Copies a stream with plain reads and writes. `io::copy` would use splice(2), which locks a pipe while it waits for a socket,
+/// so that the program at the other end of the pipe hangs.
+pub(super) fn pump(mut from: impl io::Read, mut to: impl io::Write) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        match from.read(&mut buffer) {
+            Ok(0) => return to.flush(),
+            Ok(count) => to.write_all(&buffer[..count])?,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
 /// Connects standard input and output to a port. Ends when the guest closes the connection.
 pub(super) async fn tunnel(session: &Session, name: &Name, port: u16) -> Result<u8, Failure> {
     let (from_guest, mut to_guest) = tokio::io::split(connect(session, name, port).await?);
@@ -133,12 +147,12 @@ pub(super) async fn tunnel(session: &Session, name: &Name, port: u16) -> Result<
     let (mut input, mut output) = (far.try_clone().map_err(broken)?, far);
     let mut near = near.set_nonblocking(true).and_then(|()| tokio::net::UnixStream::from_std(near)).map_err(broken)?;
     std::thread::spawn(move || {
-        drop(io::copy(&mut io::stdin().lock(), &mut input));
+        drop(pump(io::stdin().lock(), &mut input));
         drop(input.shutdown(std::net::Shutdown::Write));
     });
     let mut stdout = std::fs::File::from(std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned().map_err(broken)?);
     let printing = tokio::task::spawn_blocking(move || {
-        let copied = io::copy(&mut io::BufReader::with_capacity(BUFFER_BYTES, &mut output), &mut stdout);
+        let copied = pump(&mut output, &mut stdout);
         drop(output.shutdown(std::net::Shutdown::Read));
         copied
     });

@@ -307,6 +307,7 @@ fn sentence(id: &str, kind: &str, object: &str, request: &Fields) -> String {
     let done = match verb {
         "set" | "reset" => verb.to_owned(),
         "take" => "taken".to_owned(),
+        "revert" => "restored".to_owned(),
         "start" | "resume" => "running".to_owned(),
         "restart" => "running again".to_owned(),
         "stop" | "shutdown" => "stopped".to_owned(),

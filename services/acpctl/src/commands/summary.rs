@@ -149,9 +149,8 @@ fn addresses(spec: &SystemSpec) -> Vec<String> {
         let address =
             if known.is_empty() { format!("MAC {}", nic.mac.as_deref().unwrap_or_default()) } else { known.join(", ") };
         let ports = nic.forwards.0.values().map(|forward| {
-            let given = serde_json::json!(forward);
             let protocol = if forward.protocol() == "tcp" { String::new() } else { format!("/{}", forward.protocol()) };
-            format!("; port {} -> {}{protocol}", forward.port, given["to"].as_u64().unwrap_or(forward.port.into()))
+            format!("; port {} -> {}{protocol}", forward.port, forward.to)
         });
         format!("{address} on {}{}", nic.network.as_ref().unwrap_or(name), ports.collect::<String>())
     };

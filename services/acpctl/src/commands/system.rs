@@ -113,9 +113,7 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
         SystemVerb::Tunnel { name, port } => guest::tunnel(session, &name, port).await,
         SystemVerb::Export(args) => archive::export::run(session, args).await,
         SystemVerb::Import(args) if archive::is_one(&args.file) => archive::import::run(session, *args).await,
-        SystemVerb::Import(args) if args.trust => {
-            Err(Failure::invalid("--trust is only for a file of `acpctl export`"))
-        }
+        SystemVerb::Import(args) if args.trust => Err(Failure::invalid("--trust is only for an exported system")),
         SystemVerb::Import(args) => import::run(session, *args).await,
         SystemVerb::Console { name, screen: true, .. } => console::print(session, &name).await,
         SystemVerb::Console { name, backlog, .. } => console::run(session, &name, backlog).await,

@@ -120,7 +120,7 @@ async fn root_key_is_used_for_remote_calls_and_an_explicit_key_for_all_calls() {
 #[tokio::test]
 async fn trace_shows_every_step_of_a_call() {
     let pair = Pair::start();
-    let run = pair.here.run("--node n2 --trace system show far").await;
+    let run = pair.here.run("--node n2 --trace system show far --all").await;
     let steps: Vec<Vec<&str>> = run.err.lines().map(|line| line.split_whitespace().collect()).collect();
     let of_get = steps.iter().position(|words| words.get(1) == Some(&"acp.cluster.Get")).expect("it is told of");
     let seen: Vec<_> = steps[of_get + 1..].iter().map(|words| words[..words.len() - 2].join(" ")).collect();
@@ -247,11 +247,11 @@ async fn remote_image_import_uploads_files_and_passes_urls_through() {
 async fn system_create_sets_the_node_only_if_one_is_named() {
     let pair = Pair::start();
     pair.nodes.script().hub = "n1".into();
-    let made = pair.here.run("system create s --image i --no-wait -o json").await.json();
-    assert_eq!(made["spec"], json!({ "disks": { "root": { "image": "i" } } }), "the cluster is free to choose");
-    let made = pair.here.run("system create s --image i --on n2 --no-wait -o json").await.json();
-    assert_eq!(made["spec"], json!({ "node": "n2", "disks": { "root": { "image": "i" } } }));
-    let made = pair.here.run("--node n2 system create s --image i --no-wait -o json").await.json();
+    let made = pair.here.run("system create s --cpus 1 --no-wait -o json").await.json();
+    assert_eq!(made["spec"], json!({ "cpus": 1 }), "the cluster is free to choose");
+    let made = pair.here.run("system create s --cpus 1 --on n2 --no-wait -o json").await.json();
+    assert_eq!(made["spec"], json!({ "node": "n2", "cpus": 1 }));
+    let made = pair.here.run("--node n2 system create s --cpus 1 --no-wait -o json").await.json();
     assert_eq!(made["spec"]["node"], "n2");
 }
 

@@ -69,19 +69,16 @@ async fn destructive_commands_require_confirmation() {
     let counts = Counts::default();
     let mut router = Router::new();
     let mut routes = router.with(&counts);
-    routes.once::<DeleteSystem, _>(|counted, _call| {
-        *counted.lock().expect("no panic").entry("delete").or_default() += 1;
-        std::future::ready(Ok(StartedJob::default()))
+    routes.planned::<DeleteSystem, _>(|counted, _call| {
+        std::future::ready(Ok(acp_io_daemon::PreparedCall::new(acp_wire_api::plan::Plan::default(), async move {
+            *counted.lock().expect("no panic").entry("delete").or_default() += 1;
+            Ok(StartedJob::default())
+        })))
     });
     node.add("hypervisor", acp_wire_api::hypervisor::interface(), &[DeleteSystem::NAME], router);
-    for line in [
-        "system delete demo",
-        "system stop demo",
-        "system reset demo",
-        "network delete n",
-        "image delete i",
-        "volume delete default/v",
-    ] {
+    for line in
+        ["system delete demo", "system reset demo", "network delete n", "image delete i", "volume delete default/v"]
+    {
         let run = node.run(line).await;
         assert_eq!(run.status, Some(64), "{line}");
         assert!(run.err.contains("give --yes"), "{line}: {}", run.err);

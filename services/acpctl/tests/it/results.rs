@@ -30,7 +30,7 @@ async fn list_is_printed_as_json_table_and_yaml() {
 
     let yaml = node.run("-o yaml system show demo").await.success();
     assert!(yaml.contains("\nname: demo\n") && yaml.contains("\n  memory_bytes: 268435456\n"), "{yaml}");
-    let shown = node.run("system show demo").await.success();
+    let shown = node.run("system show demo --all").await.success();
     assert!(shown.contains("\n  Memory: 256MiB\n"), "{shown}");
     let shown = node.run("system show demo --output json").await.json();
     assert_eq!(shown["uid"], "00000000-0000-0000-0000-000000000001");
@@ -43,7 +43,7 @@ async fn create_is_sent_to_a_controller_and_waits_for_the_nodes() {
     let mut node = Node::of(&nodes, "n1");
     let objects = node.add_cluster(vec![member("n1")]);
     let line = "network create lan --address 10.1.0.1/24 --nat=no";
-    assert_eq!(node.run(line).await.success(), "network lan is created\n");
+    assert_eq!(node.run(line).await.success(), "network lan is created with the address 10.1.0.1/24\n");
     let own = node.run("network create own --address 10.2.0.1/24 -o json").await.json();
     assert_eq!((&own["name"], &own["version"]), (&json!("own"), &json!(7)));
     let asked = || objects.lock().expect("no panic").iter().map(|object| object.spec.clone()).collect::<Vec<_>>();
@@ -104,8 +104,6 @@ async fn help_version_and_completion_need_no_node() {
     assert!(node.run("help system create").await.success().contains("--memory"));
     for shell in ["bash", "zsh", "fish"] {
         let script = node.run(&format!("completion {shell}")).await.success();
-        for word in ["acpctl", "recover", "readdress", "verify", "consistent", "fingerprint", "floating"] {
-            assert!(script.contains(word), "{shell}: {word}");
-        }
+        assert!(script.contains("ACP_COMPLETE"), "{shell}: {script}");
     }
 }

@@ -40,7 +40,9 @@ pub(super) fn annotate(document: &mut Value, operations: &[Operation]) {
 }
 
 fn hints(operation: &Operation) -> Value {
-    let is_local = LOCAL_TAGS.contains(&operation.tag()) || LOCAL_IDS.split(' ').any(|id| id == operation.id);
+    // The log records the deletion of a volume.
+    let is_local = (LOCAL_TAGS.contains(&operation.tag()) && operation.id != "deleteVolume")
+        || LOCAL_IDS.split(' ').any(|id| id == operation.id);
     json!({
         "x-scope": operation.scope,
         "x-needs-quorum": !is_local,

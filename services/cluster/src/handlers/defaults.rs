@@ -4,7 +4,6 @@ use std::{fs::File, io::Read, net::Ipv4Addr};
 
 use acp_base::{ByteSize, Failure, Uid};
 use acp_core_cdb::{Key, Spec};
-use acp_io_daemon::new_uid;
 use acp_wire_model::{Kind, cidr::Cidr};
 use serde_json::Value;
 
@@ -16,11 +15,11 @@ const ROUTES_BYTES_MAX: u64 = 1 << 20;
 impl App {
     pub(super) async fn with_defaults(&self, kind: Kind, mut spec: Value) -> Result<Value, Failure> {
         let used = if kind == Kind::Network { self.used_subnets().await? } else { Vec::new() };
-        let chance = u32::from_str_radix(&new_uid().tail(8), 16).unwrap_or_default();
+
         let completed = self.database.look(move |state| {
             match kind {
                 Kind::System => state.add_system_defaults(&mut spec),
-                Kind::Network => state.add_network_defaults(&mut spec, &used, chance)?,
+                Kind::Network => state.add_network_defaults(&mut spec, &used)?,
                 _ => {}
             }
             Ok(spec)

@@ -189,7 +189,7 @@ impl App {
         let kind = if *kind == Kind::System { Kind::System } else { Kind::Volume };
         Err(Failure::precondition(format!(
             "cannot move {kind} {name} to the recycle bin: pool {pool} is nearly full, and would purge it at once; to delete its \
-             data, as an admin: acpctl {kind} delete {name} --purge"
+             data, an admin can add --purge"
         )))
     }
 
@@ -203,29 +203,28 @@ impl App {
             Some(volume) => (Kind::Volume, volume.name.clone(), format!("volume {}/{}", record.name, volume.name)),
             None => (kind, record.known_name().clone(), format!("{kind} {}", record.known_name())),
         };
+        let deletion = |data_loss| {
+            vec![ObjectPlan {
+                kind,
+                name,
+                action: PlanAction::Delete,
+                after: None,
+                changes: vec![],
+                restart: vec![],
+                data_loss,
+            }]
+        };
         Ok(match change {
             DeletionChange::Protect => Plan::effect(format!("{object} is protected against deletion")),
             DeletionChange::Unprotect => Plan::effect(format!("{object} can be deleted again")),
             DeletionChange::Untrash { .. } => Plan::effect(format!("{object} is taken out of the recycle bin")),
-            DeletionChange::Trash if keep_ms > 0 => {
-                Plan::effect(format!("{object} is moved to the recycle bin for {}", keep_in_words(keep_ms)))
-            }
+            DeletionChange::Trash if keep_ms > 0 => Plan {
+                changes: deletion(vec![]),
+                ..Plan::effect(format!("{object} is moved to the recycle bin for {}", keep_in_words(keep_ms)))
+            },
             DeletionChange::Trash | DeletionChange::Purge { .. } | DeletionChange::Forget => {
-                let data_loss =
-                    vec![KindInfo::of(kind).map_or("its data and its snapshots", |about| about.data_loss).to_owned()];
-                let (action, after) = (PlanAction::Delete, None);
-                Plan {
-                    changes: vec![ObjectPlan {
-                        kind,
-                        name,
-                        action,
-                        after,
-                        changes: vec![],
-                        restart: vec![],
-                        data_loss,
-                    }],
-                    ..Plan::default()
-                }
+                let data = KindInfo::of(kind).map_or("its data and its snapshots", |about| about.data_loss);
+                Plan { changes: deletion(vec![data.to_owned()]), ..Plan::default() }
             }
         })
     }

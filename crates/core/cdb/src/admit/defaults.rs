@@ -71,19 +71,20 @@ impl State {
     }
 
     /// Gives a new network without an address or an uplink a subnet that overlaps neither another network nor `routes`.
-    /// `chance` is a random number, so that nodes with their own networks rarely overlap when they join each other.
+    /// The search begins at a place that depends on the cluster, so that nodes rarely overlap when they join each other.
     ///
     /// # Errors
     /// `ResourceExhausted` if no subnet was found.
-    pub fn add_network_defaults(&self, spec: &mut Value, routes: &[Cidr], chance: u32) -> Result<(), Refusal> {
+    pub fn add_network_defaults(&self, spec: &mut Value, routes: &[Cidr]) -> Result<(), Refusal> {
         if !spec.is_object() || ["address", "uplink", "trunk"].iter().any(|field| !spec[field].is_null()) {
             return Ok(());
         }
         let networks =
             self.objects(Kind::Network).filter_map(|network| network.value["address"].as_str()?.parse().ok());
         let used: Vec<Cidr> = networks.chain(routes.iter().copied()).collect();
+        let start = u32::from_str_radix(&self.cluster().tail(8), 16).unwrap_or_default();
         let mut subnets = RANGES.into_iter().flat_map(|(first, count)| {
-            let numbers = (0..TRIES).map(move |step| chance.wrapping_add(step * STRIDE) % count);
+            let numbers = (0..TRIES).map(move |step| start.wrapping_add(step * STRIDE) % count);
             numbers
                 .filter_map(move |number| Cidr::new(Ipv4Addr::from_bits(first.to_bits() + (number << 8) + 1), 24).ok())
         });

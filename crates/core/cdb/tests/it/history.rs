@@ -2,6 +2,7 @@
 
 use acp_base::Code;
 use acp_core_cdb::{Outcome, State, decode};
+use acp_wire_model::deletion::DeletionChange;
 use acp_wire_model::{Kind, entry::Action};
 use serde_json::json;
 
@@ -59,7 +60,10 @@ fn undoing_a_create_deletes_the_object_unless_it_was_changed() {
     let mut world = World::of_two();
     let a = world.create(Kind::System, "a", guest("n1", "a")).expect("free").record.uid;
     let made = world.state().index();
-    assert_eq!(undo(&world, made), Ok(Action::Delete { kind: Kind::System, uid: a }));
+    assert_eq!(
+        undo(&world, made),
+        Ok(Action::Deletion { kind: Kind::System, uid: a, volume: None, change: DeletionChange::Trash })
+    );
     world.update(Kind::System, a, json!({"cpus": 2})).expect("valid");
     assert_eq!(undo(&world, made).expect_err("changed since").code, Code::Conflict);
     world.delete(Kind::System, a).expect("unused");

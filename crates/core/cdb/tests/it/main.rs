@@ -3,6 +3,7 @@
 mod allocation;
 mod cluster;
 mod containers;
+mod defaults;
 mod field_pointers;
 mod fuzz;
 mod golden;
@@ -22,6 +23,7 @@ mod rules;
 mod sites;
 mod slots;
 mod subnets;
+mod trash;
 mod verdicts;
 mod watch;
 mod world;

@@ -105,6 +105,10 @@ fn problem(command: &mut Command, Advice { text, form, .. }: &Advice) -> Option<
         let read = command.try_get_matches_from_mut(words);
         read.and_then(|mut matches| Cli::read(&mut matches)).err()
     };
+    // The program answers these before it parses them.
+    if text.starts_with("acpctl help all") {
+        return None;
+    }
     let written = words(text);
     let names: Vec<usize> = (0..written.len()).filter(|place| written[*place] == NAME).collect();
     let mut first = None;
@@ -212,6 +216,16 @@ fn value(name: &str) -> &'static str {
 /// Returns the commands in help texts.
 fn of_help() -> Vec<Advice> {
     let mut all = Vec::new();
+    for (path, screen) in super::screens::all() {
+        // A comment follows after several spaces.
+        let examples = screen.lines().filter_map(|line| line.strip_prefix("  acpctl ")?.split("  ").next());
+        let place = format!("the example of {path}");
+        all.extend(examples.map(|text| Advice {
+            place: place.clone(),
+            text: format!("acpctl {text}"),
+            form: Form::Exact,
+        }));
+    }
     let mut commands = vec![super::command()];
     while let Some(command) = commands.pop() {
         let place = format!("the help of {}", command.get_name());

@@ -83,7 +83,7 @@ async fn import_archive(session: &mut Session, args: &ImportArgs) -> Result<u8, 
         || !args.disks.is_empty()
     {
         return Err(Failure::invalid(
-            "a file of `acpctl export` only accepts a name, --pool and --trust; change the system afterwards",
+            "an exported system only accepts a name, --pool and --trust; change the system afterwards",
         ));
     }
     let file = File::open(&args.file).map_err(|error| image::file_failure(&args.file.to_string_lossy(), &error))?;

@@ -21,7 +21,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
 use super::spec_of;
-use crate::{console, session::Session};
+use crate::{commands::guest::pump, console, session::Session};
 
 /// Path that stands for standard input or output.
 const STREAM: &str = "-";
@@ -90,7 +90,7 @@ async fn download(session: &mut Session, name: &Name, path: &str, to: &Path) -> 
 
 fn pack(from: &Path, mut archive: UnixStream) -> io::Result<()> {
     if from == Path::new(STREAM) {
-        return io::copy(&mut io::stdin(), &mut archive).map(drop);
+        return pump(io::stdin(), &mut archive);
     }
     let is_content = from.as_os_str().as_encoded_bytes().ends_with(b"/.");
     let top = from.file_name().filter(|_| !is_content).unwrap_or(".".as_ref());
@@ -109,7 +109,7 @@ fn pack(from: &Path, mut archive: UnixStream) -> io::Result<()> {
 /// Unpacks an archive in a new directory on the file system of `to`.
 fn unpack(mut archive: UnixStream, to: &Path) -> io::Result<Option<tempfile::TempDir>> {
     if to == Path::new(STREAM) {
-        return io::copy(&mut archive, &mut io::stdout()).map(|_count| None);
+        return pump(&mut archive, io::stdout()).map(|()| None);
     }
     let beside =
         if to.is_dir() { to } else { to.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")) };

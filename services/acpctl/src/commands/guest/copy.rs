@@ -217,7 +217,7 @@ fn words(script: &str, arguments: &[&str]) -> Vec<String> {
 
 fn pack(from: &Path, name: &str, mut stream: UnixStream) -> io::Result<()> {
     if !from.is_dir() {
-        return io::copy(&mut File::open(from)?, &mut stream).map(drop);
+        return super::pump(File::open(from)?, &mut stream);
     }
     let mut builder = tar::Builder::new(BufWriter::with_capacity(BUFFER_BYTES, stream));
     builder.follow_symlinks(false);
@@ -242,7 +242,7 @@ fn unpack(stream: impl Read, place: &Path) -> io::Result<()> {
     let mode =
         u32::from_str_radix(head.trim_end(), 8).map_err(|_error| io::Error::other("the guest has sent no file"))?;
     let mut file = File::create_new(place)?;
-    io::copy(&mut stream, &mut file)?;
+    super::pump(&mut stream, &mut file)?;
     file.set_permissions(Permissions::from_mode(mode & 0o777))
 }
 

@@ -16,7 +16,11 @@ use acp_wire_model::{
     Kind, Object,
     system::{SystemSpec, SystemState, SystemStatus},
 };
-use tokio::{process::Command, time::Instant};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncReadExt, BufReader},
+    process::Command,
+    time::Instant,
+};
 
 use crate::{
     args::{SshArgs, quoted},
@@ -27,8 +31,13 @@ use crate::{
     session::Session,
 };
 
-/// Time after its start in which a guest may still be booting. Under emulation, that takes minutes.
+/// Time after its start in which a guest may still be booting: with KVM, and under emulation.
 const BOOT_TIME: Duration = Duration::from_secs(300);
+const EMULATED_BOOT_TIME: Duration = Duration::from_secs(1_200);
+
+/// Time for one attempt to log in, and the maximum length of its output that is read.
+const PROBE_TIME: Duration = Duration::from_secs(90);
+const PROBE_BYTES_MAX: u64 = 4_096;
 
 /// Pause between two attempts while it boots.
 const BOOT_PAUSE: Duration = Duration::from_millis(500);
@@ -44,6 +53,8 @@ const OTHER_USER: &str = "Please login as the user \"";
 pub(crate) struct Login {
     host: String,
     user: String,
+    /// Whether the user is known, and no guess.
+    is_chosen: bool,
     /// Options of OpenSSH with their values.
     options: Vec<(&'static str, String)>,
 }
@@ -52,7 +63,10 @@ pub(crate) async fn run(session: &mut Session, SshArgs { target, config, command
     let (user, name) = target.rsplit_once('@').map_or((None, target.as_str()), |(user, name)| (Some(user), name));
     let name: Name = name.parse().map_err(|error| Failure::invalid(format!("{name:?}: {error}")))?;
     let (system, _spec) = super::find(session, &name).await?;
-    let login = Login::wait(session, &system, user).await?;
+    let login = match Login::find(session, &system, user).await {
+        Ok(login) if config && login.is_chosen => login,
+        _ => Login::wait(session, &system, user).await?,
+    };
     if !config {
         return login.interact(&command);
     }
@@ -92,7 +106,26 @@ pub(crate) async fn own_key() -> Result<String, Failure> {
     fs::read_to_string(directory.join(public)).map(|key| key.trim().to_owned()).map_err(failed)
 }
 
+/// Returns the file with the user of a system, and the start of the guest in which a login has worked.
+fn memo(system: &Object) -> Result<PathBuf, Failure> {
+    Ok(directory()?.join(format!("{}.login", system.uid)))
+}
+
 impl Login {
+    /// Finds the way to a guest, without connecting to it.
+    async fn find(session: &Session, system: &Object, user: Option<&str>) -> Result<Self, Failure> {
+        let spec = super::spec_of(system)?;
+        let image = match spec.image().filter(|_| user.is_none()) {
+            Some(image) => session.get(Kind::Image, image.as_str()).await.ok(),
+            None => None,
+        };
+        let of_image = image.as_ref().and_then(|image| image.spec["template"]["login"].as_str());
+        let known = fs::read_to_string(memo(system)?).unwrap_or_default();
+        let chosen = user.or(of_image).or_else(|| known.split_whitespace().next());
+        let (user, options) = (chosen.unwrap_or("root").to_owned(), options(session, system, &spec).await?);
+        Ok(Self { host: system.name.clone(), user, is_chosen: chosen.is_some(), options })
+    }
+
     /// Finds the way to a running guest, and waits until it has booted.
     pub(super) async fn wait(session: &Session, system: &Object, user: Option<&str>) -> Result<Self, Failure> {
         let (name, spec) = (&system.name, super::spec_of(system)?);
@@ -101,33 +134,18 @@ impl Login {
             .filter(|status| matches!(status.state, SystemState::Running | SystemState::Starting));
         let off = || Failure::precondition(format!("system {name} is not running; to start it: acpctl start {name}"));
         let since_ms = status.ok_or_else(off)?.since_ms;
-        // The file has the user, and the start of the guest in which a login has worked.
-        let memo = directory()?.join(format!("{}.login", system.uid));
-        let known = fs::read_to_string(&memo).unwrap_or_default();
-        let (known_user, known_run) = known.trim().split_once(' ').unwrap_or_default();
-        let of_image = match spec.image().filter(|_| user.is_none()) {
-            Some(image) => session
-                .get(Kind::Image, image.as_str())
-                .await
-                .ok()
-                .and_then(|image| Some(image.spec["template"]["login"].as_str()?.to_owned())),
-            None => None,
-        };
-        let chosen = user
-            .map(str::to_owned)
-            .or(of_image)
-            .or_else(|| Some(known_user.to_owned()).filter(|user| !user.is_empty()));
-        let (is_chosen, options) = (chosen.is_some(), options(session, system, &spec).await?);
-        let mut login = Self { host: name.clone(), user: chosen.unwrap_or_else(|| "root".to_owned()), options };
-        let booting = session
-            .timeout()
-            .unwrap_or(BOOT_TIME.saturating_sub(Duration::from_millis(now_ms().saturating_sub(since_ms))));
-        if is_chosen && known_run == since_ms.to_string() {
+        let mut login = Self::find(session, system, user).await?;
+        if fs::read_to_string(memo(system)?).is_ok_and(|known| known.ends_with(&format!(" {since_ms}\n"))) {
             return Ok(login);
         }
-        let until = Instant::now() + if super::has_ssh_key(&spec) { booting } else { Duration::ZERO };
+        let node = session.get(Kind::Node, spec.node.as_str()).await?;
+        let is_emulated = node.status().is_some_and(|status| status.data["accelerator"] == "tcg");
+        let booting = if is_emulated { EMULATED_BOOT_TIME } else { BOOT_TIME };
+        let left = booting.saturating_sub(Duration::from_millis(now_ms().saturating_sub(since_ms)));
+        let until =
+            Instant::now() + if super::has_ssh_key(&spec) { session.timeout().unwrap_or(left) } else { Duration::ZERO };
         let (progress, mut pause) = (Progress::new(), acp_io_rpc::Backoff::new(BOOT_PAUSE, BOOT_PAUSE));
-        while let Some(reason) = login.probe(is_chosen).await? {
+        while let Some(reason) = login.probe().await? {
             progress.say(&format!("waiting for {name} to boot"));
             if !pause.until(until).await {
                 let text = format!(
@@ -138,27 +156,38 @@ impl Login {
         }
         if user.is_none() {
             // Without the file, the next command only takes longer.
-            drop(fs::write(memo, format!("{} {since_ms}\n", login.user)));
+            drop(fs::write(memo(system)?, format!("{} {since_ms}\n", login.user)));
         }
         Ok(login)
     }
 
-    /// Tries a login, and learns the user from the answer unless it `is_chosen`. Returns why the guest is not ready yet.
-    async fn probe(&mut self, is_chosen: bool) -> Result<Option<String>, Failure> {
-        let mut ssh = self.command(&["-o", "BatchMode=yes", "-o", "ConnectTimeout=20"]);
-        let ended = ssh.arg("true").stdin(Stdio::null()).output().await.map_err(not_started)?;
-        let said = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+    /// Tries a login, and learns the user from the answer unless it is chosen. Returns why the guest is not ready yet.
+    async fn probe(&mut self) -> Result<Option<String>, Failure> {
+        let mut ssh = self.command(&["-o", "BatchMode=yes", "-o", "ConnectTimeout=60"]);
+        let ssh = ssh.arg("true").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let (mut ssh, mut first, mut errors) = (ssh.spawn().map_err(not_started)?, String::new(), Vec::new());
+        let attempt = async {
+            BufReader::new(ssh.stdout.as_mut()?.take(PROBE_BYTES_MAX)).read_line(&mut first).await.ok()?;
+            // The guest waits ten seconds after this line.
+            if first.contains(OTHER_USER) {
+                return Some(0);
+            }
+            ssh.stderr.as_mut()?.take(PROBE_BYTES_MAX).read_to_end(&mut errors).await.ok()?;
+            ssh.wait().await.ok()?.code()
+        };
+        let code = tokio::time::timeout(PROBE_TIME, attempt).await.ok().flatten();
         let other =
-            said.split_once(OTHER_USER).and_then(|(_before, rest)| rest.split('"').next()?.parse::<Name>().ok());
-        if let Some(other) = other.filter(|other| !is_chosen && other.as_str() != self.user) {
-            self.user = other.to_string();
-            return Box::pin(self.probe(true)).await;
+            first.split_once(OTHER_USER).and_then(|(_before, rest)| rest.split('"').next()?.parse::<Name>().ok());
+        if let Some(other) = other.filter(|_| !self.is_chosen) {
+            (self.user, self.is_chosen) = (other.to_string(), true);
+            return Box::pin(self.probe()).await;
         }
         // OpenSSH itself explains a refused key, and can ask for a passphrase.
-        let has_answered = ended.status.code() != Some(255)
+        let said = String::from_utf8_lossy(&errors);
+        let has_answered = code.is_some_and(|code| code != 255)
             || ["Permission denied", "HOST IDENTIFICATION"].iter().any(|text| said.contains(text));
         let reason =
-            said.lines().next().unwrap_or_default().trim_start_matches("error: ").replace(char::is_control, "");
+            said.lines().next().unwrap_or("no answer").trim_start_matches("error: ").replace(char::is_control, "");
         Ok((!has_answered || said.contains("System is booting up")).then_some(reason))
     }
 

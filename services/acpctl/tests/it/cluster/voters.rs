@@ -17,7 +17,7 @@ async fn voters_are_shown_with_their_lag() {
     let shown = bench.run("hub status").await.success();
     assert!(
         shown.starts_with(
-            "Leader:      n1, term 4\nLog:         epoch 2-0a, index 99 by node n1\nVoters:      2 of 3 wanted\n"
+            "Leader:      n1, term 4\nLog:         epoch 2-0a, index 99 by node n1\nVoters:      2; none may fail\n"
         ),
         "{shown}"
     );
