@@ -24,6 +24,7 @@ cases! {
         a_new_user_opens_a_console_makes_a_change_and_undoes_it: first_run;
     }
     slow {
+        deleted_systems_and_volumes_come_back: trash;
         ended_sessions_are_reported_and_input_is_kept: ends;
         slow_and_interrupted_connections_lose_nothing: slow_connections;
         a_join_request_is_approved: join;
@@ -41,6 +42,11 @@ cases! {
 /// First use of a new node.
 fn first_run(world: &World) -> Result<()> {
     on_node("first_run", world.node.layout(), &[]).map(drop)
+}
+
+/// Protection, the recycle bin, and the Undo button.
+fn trash(world: &World) -> Result<()> {
+    on_node("trash", world.node.layout(), &[]).map(drop)
 }
 
 /// Enforcement of scopes; a server, a key and a certificate that end while a user types.

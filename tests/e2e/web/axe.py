@@ -13,7 +13,7 @@ PAGES = ["/", "/systems", "/systems?show=web", "/systems/new", "/systems/web", "
 PAGES += ["/nodes/n1/pipelines", "/storage", "/storage/default", "/network", "/network/default", "/network?pair=n1,n2", "/events", "/events?at=5", "/jobs", "/sources", "/changes", "/access"]
 PAGES += ["/alarms", "/storage/default?show=n1", "/nodes?show=lose any", "/systems/web/move", "/systems/web?why=yes", "/systems/web/snapshots", "/systems/web?console=screen"]
 PAGES += ["/systems?group=flat&sort=-cpu", "/systems?group=tag", "/systems?view=screens", "/systems?view=screens&wall=yes", "/systems/web/console", "/?lose=n1", "/protection", "/protection?show=web"]
-PAGES += ["/systems/web/snapshots?show=axe", "/account", "/device", "/objects/zone", "/objects/network?show=default", "/objects"]
+PAGES += ["/systems/web/snapshots?show=axe", "/trash", "/account", "/device", "/objects/zone", "/objects/network?show=default", "/objects"]
 WIDTHS = [390, 768, 1440, 2560]
 # Axe takes seconds per page, so it only checks the widths of a phone and of a desktop. There, everything is opened as well.
 LOOKED_AT = (390, 1440)
@@ -103,17 +103,19 @@ def run(*words):
 
 @contextlib.contextmanager
 def protection():
-    """Creates the objects that the dialogs about protection need: a snapshot, a backup, a replica, and a system without a schedule."""
+    """Creates the objects that the dialogs about protection need: a snapshot, a backup, a replica, a system without a schedule, and a deleted one."""
     with tempfile.TemporaryDirectory() as folder:
         os.chmod(folder, 0o777)
         run("repository", "create", "axe", "--location", folder)
-        run("system", "snapshot", "web", "axe")
+        run("snapshot", "create", "web", "axe")
         run("backup", "create", "axe/web")
         run("schedule", "create", "axe", "--systems", "tag=axe", "--backup", "axe")
         run("system", "create", "axe", "--image", "demo", "--on", "n3", "--memory", "64MiB")
         run("replica", "sync", "n1/axe")
+        run("system", "create", "deleted", "--image", "demo")
+        run("delete", "deleted")
         yield
-        for words in (["replica", "delete", "n1/axe"], ["system", "delete", "--purge", "axe"], ["schedule", "delete", "axe"], ["snapshot", "delete", "web/axe"], ["repository", "delete", "axe"]):
+        for words in (["trash", "purge", "deleted"], ["replica", "delete", "n1/axe"], ["system", "delete", "--purge", "axe"], ["schedule", "delete", "axe"], ["snapshot", "delete", "web/axe"], ["repository", "delete", "axe"]):
             run(*words)
 
 
@@ -166,7 +168,7 @@ with protection(), browsers(node["net"]) as (chromium,):
                         found.append(f"{path}, {theme}, {width}: wider than the window")
             # The dialogs of the new objects must not be missed because a page was slow.
             for look in looks.values():
-                assert {("Browse files", "dialog"), ("Schedule backups", "dialog")} <= look.seen, look.seen
+                assert {("Browse files", "dialog"), ("Schedule backups", "dialog"), ("Purge", "dialog")} <= look.seen, look.seen
             import_dialog(page, looks)
             replicas(page, looks)
 assert not found, f"{len(found)} findings:\n" + "\n".join(found[:60])

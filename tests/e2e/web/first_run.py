@@ -62,7 +62,12 @@ with browsers() as (chromium,), Tab(chromium) as page:
     page.get_by_role("link", name="Create system").click()
     expect(dialog.get_by_title("more-9", exact=True)).to_be_attached()
     page.get_by_label("Search images").fill("-9")
-    expect(dialog.get_by_role("group", name="Image").locator("b")).to_have_text(["demo", "more-9", "Empty disk"])
+    expect(dialog.get_by_role("group", name="Image").locator("b")).to_have_text(["demo", "more-9", "Catalogue", "Empty disk"])
+    dialog.get_by_title("Catalogue").click()
+    expect(dialog).to_contain_text("--image debian-13 --network default")
+    page.get_by_label("Search images").fill("demo")
+    dialog.get_by_title("demo", exact=True).click()
+    expect(dialog.get_by_title("Default")).to_contain_text("256 MiB")
     page.get_by_label("Name", exact=True).fill("web")
     page.evaluate(LISTEN)
     page.get_by_role("button", name="Create and start").click()
@@ -101,12 +106,12 @@ with browsers() as (chromium,), Tab(chromium) as page:
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("Pending restart: memory")).to_be_visible()
     assert spec()["memory_bytes"] == 512 * MIB
-    page.get_by_role("listitem").filter(has_text="memory_bytes 1GiB -> 512MiB").get_by_role("button", name="Undo").click()
+    page.get_by_role("listitem").filter(has_text="memory_bytes 256MiB -> 512MiB").get_by_role("button", name="Undo").click()
     expect(page.get_by_text("Pending restart: memory")).to_have_count(0)
-    assert spec()["memory_bytes"] == 1024 * MIB
+    assert spec()["memory_bytes"] == 256 * MIB
 
     # A running system goes back to a snapshot with one button.
-    acpctl("system", "snapshot", "web", "early")
+    acpctl("snapshot", "create", "web", "early")
     page.locator("li", has_text="early").get_by_role("button", name="Revert").click()
     dialog.get_by_role("button", name="Stop, revert and start").click()
     expect(dialog).to_have_count(0)

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { needsQuorum } from "./action";
 import * as actions from "./actions";
+import { deleteSystem } from "./trash";
 
 test("changes of the configuration need a quorum, and what one node does alone does not", () => {
   const local = [
@@ -15,10 +16,10 @@ test("changes of the configuration need a quorum, and what one node does alone d
   ];
   const logged = [
     actions.create("pool", "fast", {}),
-    actions.remove("system", "web"),
+    deleteSystem("web"),
     actions.moveTo("web", "n2"),
     actions.clone("web", "web-2"),
-    actions.removeRunning("web"),
+    deleteSystem("web", { force: true }),
     actions.drain("n1"),
     actions.undo(7, "system"),
     actions.revokeKey("ci"),

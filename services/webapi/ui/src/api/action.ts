@@ -23,6 +23,8 @@ export interface Action extends ApiRequest {
 
   /** What it interrupts or destroys. Buttons, menus, bulk actions and the search ask for confirmation if it is given. */
   ask?: Consequence;
+  /** Runs after it has succeeded, also if its button has disappeared with its object. */
+  onSuccess?: () => void;
 }
 export interface Consequence {
   title: string;

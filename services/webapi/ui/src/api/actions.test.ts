@@ -3,7 +3,7 @@ import * as actions from "./actions";
 
 test("declared verbs have their request and their command", () => {
   expect(actions.snapshot("web", "a", 7, true)).toMatchObject({
-    command: "acpctl system snapshot web a --keep 168h --memory",
+    command: "acpctl snapshot create web a --keep 168h --memory",
     path: "/v1/systems/web/snapshot",
     body: { snapshot: "a", keep_ms: 604_800_000, memory: true },
     scope: "operate",

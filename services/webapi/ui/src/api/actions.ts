@@ -141,21 +141,12 @@ export function declare<K extends DeclaredKind, S extends Partial<Kinds[K]["inpu
   const patch = patchBack<object>(withFields(resource.spec, fields), resource.spec);
   return Object.keys(patch).length ? update(resource, patch) : "No changes yet.";
 }
-export const remove = (kind: DeclaredKind, name: string): Action => ({
-  ask:
-    kind === "mute" || kind === "system"
-      ? undefined
-      : { title: `Delete ${kind} ${name}?`, about: "This cannot be undone." },
+export const remove = (kind: Exclude<DeclaredKind, "system">, name: string): Action => ({
+  ask: kind === "mute" ? undefined : { title: `Delete ${kind} ${name}?`, about: "This cannot be undone." },
   label: "Delete",
   command: `acpctl --yes ${kind} delete ${word(name)}`,
   ...request("DELETE", `${LISTS[kind]}/{name}`, { name }),
   scope: scopeOf(kind),
-  isJob: kind === "system",
-});
-/** Powers a running system off, then deletes it. */
-export const removeRunning = (name: string): Action => ({
-  ...act("deleteSystem", "Delete", { name, force: true }),
-  ...request("DELETE", "/v1/systems/{name}", { name, force: true }),
 });
 
 /** `on`: whether it works from now on. */
@@ -186,12 +177,14 @@ export const snapshot = (name: string, as: string, keepDays?: number, memory?: b
     memory: memory || undefined,
   });
 /** `isRunning`: the guest is powered off first, and started when its disks are reverted. */
-export const revert = (name: string, to: string, isRunning: boolean): Action =>
-  act("revertSystem", isRunning ? "Stop, revert and start" : "Revert", {
+export const revert = (name: string, to: string, isRunning: boolean): Action => ({
+  ...act("revertSystem", isRunning ? "Stop, revert and start" : "Revert", {
     name,
     snapshot: to,
     restart: isRunning || undefined,
-  });
+  }),
+  command: `acpctl snapshot restore ${word(name)} ${word(to)}`,
+});
 /** `from`: a snapshot; absent: the disks as they are now. */
 export const clone = (name: string, to: string, from?: string): Action => ({
   label: "Clone",
@@ -438,8 +431,6 @@ export const deleteImage = (name: string, on: string): Action => ({
   },
 });
 /** `name`: with its pool. */
-
-export const deleteVolume = (name: string, on: string): Action => act("deleteVolume", "Delete", splitVolume(name), on);
 export const resetTpm = (name: string, on: string): Action => act("resetTpm", "Reset TPM", splitVolume(name), on);
 export const createVolume = (on: string, pool: string, name: string, bytes: number): Action =>
   act("createVolume", "Create", { pool, volume: name, size_bytes: bytes }, on);

@@ -34,6 +34,27 @@ test("the watch writes only the lists that have changed, four times a second at 
   expect(list("alarm")).toBe(alarms);
 });
 
+test("a deleted system and its successor with the same name are told apart by their IDs", () => {
+  vi.useFakeTimers();
+  vi.stubGlobal("document", { hidden: false });
+  const watch = vi.spyOn(connection, "watch").mockReturnValue(() => {});
+  watchResources();
+  const [, take, begin] = watch.mock.calls[0]!;
+  begin();
+  take("synced", {});
+  const listAfter = (...events: string[]) => {
+    for (const [event = "", name, uid] of events.map((one) => one.split(" ")))
+      take(event, { kind: "system", name, uid });
+    vi.advanceTimersByTime(250);
+    return queryClient.getQueryData(resourceQuery("system").queryKey)?.resources.map((one) => `${one.name} ${one.uid}`);
+  };
+  expect(listAfter("put web a")).toEqual(["web a"]);
+  expect(listAfter("delete web a", "put web b")).toEqual(["web b"]);
+  expect(listAfter("put web-old a")).toEqual(["web b", "web-old a"]);
+  expect(listAfter("delete web-old a")).toEqual(["web b"]);
+  expect(listAfter("delete web a"), "the purge").toEqual(["web b"]);
+});
+
 test("a change of the runtime state is shown, although the version stays", () => {
   vi.useFakeTimers();
   vi.stubGlobal("document", { hidden: false });

@@ -28,6 +28,7 @@ import { SignIn } from "../features/access";
 import { useMemberStyle, useScore } from "../features/alarms";
 import { JobCounts, JobsDrawer, Timeline, useJobCounts, useTravel } from "../features/events";
 import { exposedOf } from "../features/protection";
+import { UndoNotice } from "../features/trash";
 import { useAt } from "../lib/at";
 import { count, span } from "../lib/format";
 import { hostMemory } from "../lib/memory";
@@ -89,6 +90,9 @@ export function Frame() {
         )}
         <Tabs />
       </div>
+      <ErrorBoundary part="The notice" isOver>
+        <UndoNotice />
+      </ErrorBoundary>
       <ErrorBoundary part="The command preview" isOver>
         <CommandHint />
       </ErrorBoundary>

@@ -57,6 +57,7 @@ const PAGES: [string, string, string][] = [
   ["Protection", "/protection", "g p"],
   ["Events", "/events", "g e"],
   ["Jobs", "/jobs", "g j"],
+  ["Recycle bin", "/trash", ""],
   ["Sources", "/sources", ""],
   ["Alarms", "/alarms", "g a"],
   ["Access", "/access", "g k"],

@@ -122,6 +122,7 @@ const ProtectionPage = later("Protection", () =>
 const SnapshotsPage = later("Snapshots", () =>
   import("../features/protection/SnapshotsPage").then((pages) => pages.SnapshotsPage),
 );
+const TrashPage = later("Recycle bin", () => import("../features/trash/TrashPage").then((pages) => pages.TrashPage));
 const ObjectsPage = later("All objects", () =>
   import("../features/objects/ObjectsPage").then((pages) => pages.ObjectsPage),
 );
@@ -137,6 +138,7 @@ const routes = root.addChildren([
   page("/systems/$name/move", SystemPage),
   page("/systems/$name/console", ConsolePage),
   page("/systems/$name/snapshots", SnapshotsPage),
+  page("/trash", TrashPage),
   page("/protection", ProtectionPage),
   page("/nodes", NodesPage),
   page("/nodes/$name", NodePage),

@@ -10,7 +10,7 @@ import { useConnection, useNoQuorum } from "../api/live";
 import { ApiError, inWords, isSavedAnyway } from "../api/problem";
 import { hasField, withQuery } from "../api/request";
 import { placeOn, toResource } from "../api/resource";
-import type { Accepted, Job, JobEvent, Remedy, Scope } from "../api/schema";
+import type { Accepted, ErrorBody, Job, JobEvent, Remedy, Scope } from "../api/schema";
 import { useAt } from "../lib/at";
 import { remediesOf } from "../lib/remedies";
 import { noteAction } from "../lib/script";
@@ -78,6 +78,8 @@ export interface Run {
   /** The current step of its job. */
   step: string;
   refused: string;
+  /** The code of the refusal. */
+  code?: ErrorBody["code"];
   /** Those of the refusal. */
   remedies: Remedy[];
   /** Removes the refusal. */
@@ -150,6 +152,7 @@ export async function perform(
   if (hasField<Accepted>(answer.body, "job") && answer.body.job) await followed(answer.body, tell).finally(refresh);
   // Its command does what follows as well.
   if (isNoted) noteAction(action);
+  action.onSuccess?.();
   return action.next ? perform(action.next, tell, false) : answer;
 }
 
@@ -183,7 +186,15 @@ export function useRun(done?: (answer: ApiResponse) => void): Run {
   const problem = failure instanceof ApiError ? failure.problem : undefined;
   const remedies = remediesOf(problem ? [problem, ...(problem.plan?.obstacles ?? [])] : []);
   const clear = () => setFailure(undefined);
-  return { busy, step: stepOf(job), refused: failure ? inWords(failure) : "", remedies, clear, run };
+  return {
+    busy,
+    step: stepOf(job),
+    refused: failure ? inWords(failure) : "",
+    code: problem?.code,
+    remedies,
+    clear,
+    run,
+  };
 }
 
 /** Why an action has failed, with the remedies of the error. */

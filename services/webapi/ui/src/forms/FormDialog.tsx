@@ -30,7 +30,7 @@ export interface Field {
 }
 export interface Question<Name extends string = string> {
   title: string;
-  about?: React.ReactNode;
+  about?: React.ReactNode | ((values: Record<string, string>) => React.ReactNode);
   fields?: Record<Name, Field>;
   /** What would be done; a text: what is missing or wrong. */
   make(values: Record<Name, string>): Action | string;
@@ -102,6 +102,7 @@ export function Form({ question, close, done, isInline }: Props) {
   if (typeof made !== "string") begun.current = made;
   const set = (name: string, text: string) =>
     setTyped((now) => ({ ...now, [name]: { text, over: now[name]?.over ?? question.fields?.[name]?.value ?? "" } }));
+  const about = typeof question.about === "function" ? question.about(values) : question.about;
   const obstacle = useObstacle();
   const [other, theirs] = overtaken(fields, typed) ?? [];
   const cancel = isInline && (
@@ -122,7 +123,7 @@ export function Form({ question, close, done, isInline }: Props) {
   return (
     // biome-ignore lint/a11y/noStaticElementInteractions: handles the keys of the fields inside
     <div className="stack" onKeyDown={onKey}>
-      {question.about && <div className="s2">{question.about}</div>}
+      {about && <div className="s2">{about}</div>}
       {fields
         .filter(([, { only }]) => !only || only(values))
         .map(([name, field], at) => (

@@ -93,12 +93,13 @@ export function ObjectForm({ kind, uid, initial, variant = "", featured, done, c
   const { create, edit } = info;
   if (!uid && !unapplied && create) {
     const root = newObject(create);
+    const hasDefaults = fieldsBelow(root).some(({ name }) => name === "defaults");
     return (
       <SchemaForm
         {...common}
         id={`new ${kind} ${initial?.name ?? ""} ${variant}`}
         root={root}
-        initial={{ ...initial, spec: initial?.spec ?? {} }}
+        initial={{ ...initial, spec: initial?.spec ?? {}, ...(hasDefaults && { defaults: true }) }}
         action={(value) => creation(info, create, root, value)}
         label="Create"
         hasPlan={create.hasPlan}

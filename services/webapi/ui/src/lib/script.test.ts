@@ -7,6 +7,11 @@ import { linesOf, scriptOf } from "./scriptText";
 const step = (command: string): Step => ({ ms: 0, label: "", command, curl: `curl ${command}` });
 const steps = (...commands: string[]) => commands.map(step).reduce(withStep, [] as Step[]);
 
+test("a system that was undeleted is part of the script again", () => {
+  const all = steps("acpctl system create a", "acpctl system delete a", "acpctl undelete a");
+  expect(all.map((step) => step.omitted)).toEqual([undefined, undefined, undefined]);
+});
+
 test("names that several steps mention become variables", () => {
   const all = steps(
     "acpctl network create stage --nat=yes",

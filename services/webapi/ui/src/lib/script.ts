@@ -80,23 +80,29 @@ export function declarationOf({ method, body, command }: Action): Step["declared
 export const subjectOf = (command: string, verb: string): string | undefined =>
   new RegExp(`^acpctl (?:--yes )?(\\S+) ${verb} (?:--force )?(\\S+)`).exec(command)?.slice(1).join(" ");
 
+const mentions = ({ command }: Step, name = ""): boolean =>
+  command.split(/[\s,=]/).some((one) => one === name || one.split("/").includes(name));
+
 /** What was created and deleted again is left out, and so is what only makes sense in this cluster. */
 export function withStep(before: Step[], step: Step): Step[] {
-  if (/ event undo | job cancel | session end /.test(step.command))
+  if (/ event undo | job cancel | session end | trash purge /.test(step.command))
     return [...before, { ...step, omitted: "only for this cluster" }];
+  const undeleted = /^acpctl undelete (\S+)/.exec(step.command)?.[1];
+  // The steps that created and deleted it are needed again.
+  const isNeeded = (one: Step) => /^(deleted again|created here)$/.test(one.omitted ?? "") && mentions(one, undeleted);
+  if (undeleted) return [...before.map((one) => (isNeeded(one) ? { ...one, omitted: undefined } : one)), step];
   const deleted = subjectOf(step.command, "delete");
   const begin = deleted ? before.findLastIndex((one) => subjectOf(one.command, "create") === deleted) : -1;
   if (begin < 0) return [...before, step];
   const name = deleted!.split(" ")[1]!;
-  const isOf = (one: Step) => one.command.split(/[\s,=/]/).includes(name);
   return [
-    ...before.map((one, at) => (at >= begin && isOf(one) ? { ...one, omitted: "deleted again" } : one)),
+    ...before.map((one, at) => (at >= begin && mentions(one, name) ? { ...one, omitted: "deleted again" } : one)),
     { ...step, omitted: "created here" },
   ];
 }
 
 const VERBS =
-  /^(?:create|delete|start|stop|restart|shutdown|pause|resume|reset|move|snapshot|rename|clone|revert|drain|undrain|park|unpark)$/;
+  /^(?:create|delete|start|stop|restart|shutdown|pause|resume|reset|move|rename|clone|drain|undrain|park|unpark)$/;
 /** `Create network stage`. */
 export function titleOf({ command, label }: Step): string {
   const [, kind = "", verb = "", name = ""] =
@@ -104,6 +110,7 @@ export function titleOf({ command, label }: Step): string {
   const fields = new Set(
     [...command.slice(command.indexOf(" set ")).matchAll(/ --(?:unset )?([a-z-]+)/g)].map((match) => match[1]),
   );
+  if (kind === "snapshot" && verb !== "delete") return `${upper(verb)} snapshot of ${name}`;
   if (verb === "set") return `Change ${kind} ${name}${fields.size ? `: ${[...fields].join(", ")}` : ""}`;
   return VERBS.test(verb) ? `${upper(verb)} ${kind} ${name}` : label;
 }

@@ -11,7 +11,9 @@ function variables(commands: string[]): [variable: string, name: string][] {
   const found: [string, string][] = [];
   for (const command of commands) {
     const [kind, name] = subjectOf(command, "create")?.split(" ") ?? [];
-    if (!kind || !name || !/^[a-z][\w-]*$/.test(name) || found.some((one) => one[1] === name)) continue;
+    // The argument of `snapshot create` is a system.
+    if (!kind || kind === "snapshot" || !name || !/^[a-z][\w-]*$/.test(name) || found.some((one) => one[1] === name))
+      continue;
     if (commands.filter((one) => mentions(name).test(one)).length < 2) continue;
     const alike = found.filter(([variable]) => variable.replace(/_\d+$/, "") === kind).length;
     found.push([alike ? `${kind}_${alike + 1}` : kind, name]);

@@ -25,7 +25,7 @@ export function Undo({ event }: { event: Event }) {
   );
 }
 
-export function who({ actor }: Event): string {
+export function who({ actor }: Pick<Event, "actor">): string {
   if (!actor) return "the cluster";
   return browserSince(actor.replace(/^key (\S+).*/, "$1")) ? "a browser (sign-in link)" : actor;
 }

@@ -1,5 +1,5 @@
 //! The parts of this feature that others use.
 
-export { Lines, useEvents } from "./EventLines";
+export { Lines, useEvents, who } from "./EventLines";
 export { JobCounts, JobProgress, JobsDrawer, useJobCounts } from "./Jobs";
 export { Timeline, useTravel } from "./Timeline";

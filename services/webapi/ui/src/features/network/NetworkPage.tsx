@@ -17,7 +17,7 @@ import { FormMenu, NewButton, ResourceSections } from "../objects";
 import { ConnectivityMatrix } from "./Connectivity";
 import { FirewallPanel } from "./FirewallPanel";
 import { summary } from "./firewall";
-import { freeAddress, guests, NetworkPanel, type Sort, sortOf, useFreeLinks } from "./NetworkPanel";
+import { guests, NetworkPanel, type Sort, sortOf, useFreeLinks } from "./NetworkPanel";
 
 const isOn = ({ spec }: Resource<"network">, node: string): boolean => spec.nodes?.includes(node) ?? true;
 
@@ -180,7 +180,6 @@ function Row({ network, members }: { network: Resource<"network">; members: Node
 /** The button suggests a network with NAT, and the menu the other types. `links`: unused interfaces of the nodes. */
 function NewNetwork({ networks, links }: { networks: Resource<"network">[]; links: string[] }) {
   const navigate = useNavigate();
-  const address = freeAddress(networks);
   const vni = Math.max(0, ...networks.map(({ spec }) => spec.vni ?? 0)) + 1;
   const form = (spec: Spec<"network">, featured: Record<string, string[]>) => ({
     kind: "network" as const,
@@ -191,11 +190,11 @@ function NewNetwork({ networks, links }: { networks: Resource<"network">[]; link
   const others = {
     "New LAN bridge": form({ uplink: links[0] }, { "/spec/uplink": links }),
     "New VLAN": form({}, { "/spec/trunk": [], "/spec/vlan": [] }),
-    "New overlay": form({ address, vni }, { "/spec/vni": [] }),
+    "New overlay": form({ vni }, { "/spec/vni": [] }),
   };
   return (
     <div className="row">
-      <NewButton look="" {...form({ address }, { "/spec/uplink": links, "/spec/trunk": [] })} />
+      <NewButton look="" {...form({}, { "/spec/uplink": links, "/spec/trunk": [] })} />
       <FormMenu label="Other types" look="" forms={others} />
     </div>
   );

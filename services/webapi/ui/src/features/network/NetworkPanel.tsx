@@ -39,13 +39,6 @@ export type Sort = "own" | "overlay" | "wire" | "vlan";
 export const sortOf = ({ uplink, trunk, vni }: NetworkSpec): Sort =>
   uplink ? "wire" : trunk ? "vlan" : vni ? "overlay" : "own";
 
-/** The gateway's address in a subnet that no network has: `10.78.0.1/24`, or the next one. */
-export const freeAddress = (networks: Resource<"network">[]): string | undefined =>
-  Array.from({ length: 256 - FIRST_SUBNET }, (_, at) => `10.${FIRST_SUBNET + at}.0.`)
-    .filter((start) => !networks.some(({ spec }) => spec.address?.startsWith(start)))
-    .map((start) => `${start}1/24`)[0];
-const FIRST_SUBNET = 78;
-
 /** Adds an interface on the network to a system of one of its nodes. */
 function Attach({ network: { name, places } }: { network: Resource<"network"> }) {
   const { resources: systems } = useResourcesAt("system");

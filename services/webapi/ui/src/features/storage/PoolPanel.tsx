@@ -3,15 +3,16 @@
 import { Modal, TextInput } from "@mantine/core";
 import { useState } from "react";
 import { may } from "../../api/action";
-import { copyVolume, createVolume, deleteVolume, expandVolume, resetTpm } from "../../api/actions";
+import { copyVolume, createVolume, expandVolume, resetTpm } from "../../api/actions";
 import { refresh, useApi } from "../../api/client";
 import { useConnection, useMembers, useVolumes } from "../../api/live";
 import { withPage } from "../../api/pageSecret";
 import { type NodeStatus, named, nodeOf, type Resource, splitVolume } from "../../api/resource";
 import { useResourcesAt } from "../../api/resources";
+import { deleteVolume } from "../../api/trash";
 import { sendVolume, volumeFile } from "../../api/upload";
 import { Panel } from "../../app/Page";
-import { followed } from "../../components/ActionButton";
+import { followed, useObstacle } from "../../components/ActionButton";
 import { Said, SystemLink } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { Tags } from "../../components/Tags";
@@ -21,6 +22,7 @@ import { counted, isFull, isShared, PARTS, type Part, usageOf } from "../../lib/
 import { word } from "../../lib/spec";
 import { isOff } from "../../lib/states";
 import { ObjectActions } from "../objects";
+import { DeleteDialog } from "../trash";
 import { Upload, type Uploaded } from "./ImportImage";
 
 const newVolume = (pool: string, node: string): Question =>
@@ -250,6 +252,7 @@ function VolumeMore({
   const { resources: pools } = useResourcesAt("pool");
   const nodes = useMembers().map((one) => one.name);
   const isAllowed = may(useConnection().identity?.scope, "write");
+  const obstacle = useObstacle();
   return (
     <More
       look="quiet s"
@@ -291,9 +294,16 @@ function VolumeMore({
         },
         !isUsed && {
           title: "Delete",
-          about: `Deletes ${name} with ${size(bytes)}. There is no backup.`,
-          make: () => deleteVolume(name, node),
           danger: true,
+          not: obstacle(deleteVolume(name, node)),
+          dialog: (close: () => void) => (
+            <DeleteDialog
+              object={{ name, node }}
+              contents={` with ${size(bytes)}`}
+              remove={(purge) => deleteVolume(name, node, purge)}
+              close={close}
+            />
+          ),
         },
       ]}
     />

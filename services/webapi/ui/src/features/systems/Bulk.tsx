@@ -8,11 +8,13 @@ import { useConnection, useMembers } from "../../api/live";
 import { inWords } from "../../api/problem";
 import { named, nodeOf, type Resource } from "../../api/resource";
 import type { Scope } from "../../api/schema";
+import { deleteSystem, undelete } from "../../api/trash";
 import { Confirm, perform, useObstacle } from "../../components/ActionButton";
 import { listed, size, some } from "../../lib/format";
 import { hasVolumes, isOff, memberStyle } from "../../lib/states";
 import { tagPatch } from "../../lib/tags";
 import { nextName } from "../protection";
+import { keepInWords, useKeepMs } from "../trash";
 
 /** Systems that are worked on at the same time: each needs one of the 64 calls and watches that a browser may have. */
 const AT_ONCE = 32;
@@ -33,6 +35,8 @@ interface Task {
   /** Whether there is nothing to do for a system. */
   isDone?: (system: Resource<"system">, value: string) => boolean;
   about?: (on: Resource<"system">[]) => string;
+  /** The task that reverses it. */
+  undo?: Task;
   /** What has to be chosen or typed first. */
   question?: { label: string; value: string; choices?: string[]; wanted?: string };
 }
@@ -57,15 +61,17 @@ const simple = (make: (name: string) => Action, fits: Task["fits"]): Task => {
   return { label, scope, fits, make: ({ name }) => make(name), about: () => ask?.about ?? "" };
 };
 
-function deletionOf(on: Resource<"system">[]): string {
+function deletionOf(on: Resource<"system">[], keepMs?: number): string {
   // A disk without a size was attached from an existing volume, which is kept.
   const disks = on.flatMap((system) => named(system.spec.disks)).filter((disk) => disk.size_bytes);
   const running = on.filter((system) => !isOff(system)).length;
   const bytes = disks.reduce((sum, disk) => sum + (disk.size_bytes ?? 0), 0);
-  return `${running ? `${some(running, "system is", "systems are")} powered off first. ` : ""}${disks.length ? `${some(disks.length, "disk")} with ${size(bytes)} ${disks.length === 1 ? "is" : "are"} deleted as well. ` : ""}This cannot be undone.`;
+  const first = running ? `${some(running, "system is", "systems are")} powered off first. ` : "";
+  if (keepMs) return `${first}The recycle bin keeps the systems and their disks for ${keepInWords(keepMs)}.`;
+  return `${first}${disks.length ? `${some(disks.length, "disk")} with ${size(bytes)} ${disks.length === 1 ? "is" : "are"} deleted as well. ` : ""}This cannot be undone.`;
 }
 
-const tasks = (nodes: string[]): Task[] => [
+const tasks = (nodes: string[], keepMs?: number): Task[] => [
   simple(actions.start, isOff),
   simple(actions.shutdown, isRunning),
   simple(actions.restart, isRunning),
@@ -102,10 +108,12 @@ const tasks = (nodes: string[]): Task[] => [
   {
     label: "Delete",
     scope: "write",
-    fits: () => true,
-    make: (system) => (isOff(system) ? actions.remove("system", system.name) : actions.removeRunning(system.name)),
-    about: deletionOf,
-    question: { label: "Type delete to confirm", value: "", wanted: "delete" },
+    fits: ({ runtime }) => !runtime.protected,
+    make: (system) => deleteSystem(system.name, { force: !isOff(system) || undefined }),
+    about: (on) => deletionOf(on, keepMs),
+    ...(keepMs
+      ? { undo: { label: "Undelete", scope: "write", fits: () => true, make: (system) => undelete(system) } }
+      : { question: { label: "Type delete to confirm", value: "", wanted: "delete" } }),
   },
 ];
 
@@ -117,7 +125,8 @@ export function Bulk({ systems, clear }: { systems: Resource<"system">[]; clear:
   const nodes = useMembers()
     .filter((one) => memberStyle(one).glyph === "runs")
     .map((one) => one.name);
-  const allowed = tasks(nodes).filter((task) => may(identity?.scope, task.scope));
+  const keepMs = useKeepMs(systems.length > 0);
+  const allowed = tasks(nodes, keepMs).filter((task) => may(identity?.scope, task.scope));
   const obstacle = useObstacle();
   const isBusy = !!outcome && outcome.done < outcome.all;
   if (!systems.length && !outcome) return null;
@@ -139,7 +148,8 @@ export function Bulk({ systems, clear }: { systems: Resource<"system">[]; clear:
     };
     await Promise.all(Array.from({ length: plan.task.atOnce ?? AT_ONCE }, worker));
   };
-  const label = outcome?.task.label;
+  const { label, undo } = outcome?.task ?? {};
+  const succeeded = (undo && outcome?.on.filter((one) => !outcome.failed.some(({ system }) => system === one))) || [];
   return (
     // biome-ignore lint/a11y/useSemanticElements: the styles of sections do not apply to this bar
     <div className="bulk" role="region" aria-label="Selected systems">
@@ -199,6 +209,11 @@ export function Bulk({ systems, clear }: { systems: Resource<"system">[]; clear:
               </li>
             ))}
           </ul>
+          {undo && succeeded.length > 0 && (
+            <button type="button" onClick={() => void run({ task: undo, on: succeeded }, "")}>
+              Undo
+            </button>
+          )}
           {outcome.failed.length > 0 && (
             <button
               type="button"

@@ -2,6 +2,7 @@
 
 import { NativeSelect, SegmentedControl, TextInput } from "@mantine/core";
 import {
+  IconCloudDownload,
   IconDatabase,
   IconDisc,
   IconFileOff,
@@ -13,6 +14,7 @@ import {
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect, useLayoutEffect, useRef, useState } from "react";
 import type { Action } from "../../api/action";
+import { useApi } from "../../api/client";
 import { useMembers } from "../../api/live";
 import { useResources } from "../../api/resources";
 import { ActionButton, useRun } from "../../components/ActionButton";
@@ -25,7 +27,7 @@ import { useIsPhone } from "../../lib/hooks";
 import { readVariables } from "../../lib/spec";
 import { memberStyle } from "../../lib/states";
 import { Cards, IMAGES_WITHOUT_SEARCH, Plan } from "./CreateParts";
-import { type Choice, createAction, nextName } from "./createAction";
+import { type Choice, createAction, nextName, useDefaults } from "./createAction";
 
 const GIB = 1024 ** 3;
 const SIZES = [
@@ -35,6 +37,9 @@ const SIZES = [
   { name: "XL", cpus: 8, memory: 32 * GIB },
 ];
 
+/** The value of the card for the catalogue. No image can have this name. */
+const CATALOGUE = " ";
+
 /** Where the browser keeps the key that was given last. */
 const KEY = "acp.key";
 
@@ -42,7 +47,7 @@ export function Create({ close }: { close: () => void }) {
   const systems = useResources("system").resources;
   const allPools = useResources("pool").resources;
   const allNetworks = useResources("network").resources;
-  const allImages = useResources("image").resources;
+  const { resources: allImages, ready } = useResources("image");
   const allFirewalls = useResources("firewall").resources;
   const members = useMembers();
   const navigate = useNavigate();
@@ -62,6 +67,10 @@ export function Create({ close }: { close: () => void }) {
   const [pools, networks] = [offered(allPools, node), offered(allNetworks, node)];
   // A node copies an image that it lacks from another node.
   const images = allImages.map((one) => one.name);
+  const catalogue = (useApi("/v1/catalogue", {}, { refetchInterval: 60_000 }).data?.items ?? []).filter(
+    (one) => !images.includes(one.name),
+  );
+  const suggested = (catalogue.findLast((one) => /^debian-\d+$/.test(one.name)) ?? catalogue[0])?.name;
   const [image, setImage] = useState<string>();
   const [search, setSearch] = useState("");
   const [picked, setSize] = useState<string>();
@@ -85,14 +94,18 @@ export function Create({ close }: { close: () => void }) {
     image ??
     images.find((one) => !isDisc(one) && specOf(one)?.format !== "oci") ??
     images.find((one) => !isDisc(one)) ??
+    (ready ? suggested : undefined) ??
     "";
   const cd = isDisc(chosenImage) ? chosenImage : "";
   const from = cd ? "" : chosenImage;
-  const template = specOf(from)?.template;
-  const chosen =
-    picked === "image" && !template ? "S" : (picked ?? (template ? "image" : os === "windows" ? "M" : "S"));
-  const fixed = chosen === "image" ? { cpus: undefined, memory: undefined } : SIZES.find((one) => one.name === chosen);
+  const isRemote = catalogue.some((one) => one.name === from);
   const isContainer = specOf(from)?.format === "oci";
+  const isWindows = os === "windows" && !isContainer;
+  const defaults = useDefaults(nextName(systems), isRemote ? "" : chosenImage, isWindows);
+  const wanted = picked ?? "default";
+  const chosen = wanted === "default" && !chosenImage ? (isWindows ? "M" : "S") : wanted;
+  const fixed =
+    chosen === "default" ? { cpus: undefined, memory: undefined } : SIZES.find((one) => one.name === chosen);
   const choice: Choice = {
     name,
     node,
@@ -103,10 +116,10 @@ export function Create({ close }: { close: () => void }) {
     memory: fixed ? fixed.memory : (readSize(memory) ?? 0),
     disk,
     pool: pool || (from ? "" : preferred(pools)),
-    network: network ?? preferred(networks),
+    network: network ?? preferred(networks, "default"),
     floating,
     firmware,
-    isWindows: os === "windows" && !isContainer,
+    isWindows,
     firewall,
     isContainer,
     env: typeof env === "string" ? {} : env,
@@ -136,7 +149,7 @@ export function Create({ close }: { close: () => void }) {
     disk:
       disk && readSize(disk) === undefined
         ? "Enter a size like 20 GiB."
-        : !from && !disk
+        : !chosenImage && !disk
           ? "Enter the size of the empty disk."
           : undefined,
   };
@@ -159,7 +172,7 @@ export function Create({ close }: { close: () => void }) {
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);
   });
-  const imageSize = specOf(from)?.virtual_size_bytes;
+  const diskSize = defaults?.disks?.root?.size_bytes ?? specOf(from)?.virtual_size_bytes;
   const osField = (
     <NativeSelect
       key="os"
@@ -251,8 +264,8 @@ export function Create({ close }: { close: () => void }) {
           )}
           <Cards
             label="Image"
-            value={chosenImage}
-            change={setImage}
+            value={isRemote ? CATALOGUE : chosenImage}
+            change={(value) => setImage(value === CATALOGUE ? suggested : value)}
             cards={[
               ...images
                 .filter((one) => one === chosenImage || one.includes(search.trim().toLowerCase()))
@@ -266,23 +279,39 @@ export function Create({ close }: { close: () => void }) {
                       : size(specOf(value)?.virtual_size_bytes);
                   return { value, title: value, lines: [line], icon: <Icon size={18} stroke={1.75} /> };
                 }),
+              ...(suggested
+                ? [
+                    {
+                      value: CATALOGUE,
+                      title: "Catalogue",
+                      lines: ["download"],
+                      icon: <IconCloudDownload size={18} stroke={1.75} />,
+                    },
+                  ]
+                : []),
               { value: "", title: "Empty disk", lines: ["no image"], icon: <IconFileOff size={18} stroke={1.75} /> },
             ]}
           />
+          {isRemote && (
+            <NativeSelect
+              label="Image to download"
+              value={from}
+              onChange={(event) => setImage(event.target.value)}
+              data={catalogue.map((one) => ({ value: one.name, label: one.description }))}
+            />
+          )}
           {!from && osField}
           <Cards
             label="Size"
             value={chosen}
             change={setSize}
             cards={[
-              ...(template
+              ...(chosenImage
                 ? [
                     {
-                      value: "image",
-                      title: "As image",
-                      lines: [template.cpus ? some(template.cpus, "CPU") : "", size(template.memory_bytes)].filter(
-                        Boolean,
-                      ),
+                      value: "default",
+                      title: "Default",
+                      lines: defaults?.cpus ? [some(defaults.cpus, "CPU"), size(defaults.memory_bytes)] : [],
                     },
                   ]
                 : []),
@@ -314,7 +343,7 @@ export function Create({ close }: { close: () => void }) {
             {!isContainer && (
               <TextInput
                 label="Disk"
-                placeholder={imageSize ? `${size(imageSize)} (image)` : "20 GiB"}
+                placeholder={diskSize ? `${size(diskSize)} (default)` : chosenImage ? "default" : "20 GiB"}
                 value={disk}
                 onChange={(event) => setDisk(event.target.value)}
                 error={disk ? faults.disk : undefined}

@@ -1,14 +1,15 @@
 //! The page of a system: state, console, load, placement, hardware, protection and history.
 
-import { IconHelpCircle } from "@tabler/icons-react";
+import { IconHelpCircle, IconLock, IconLockOpen } from "@tabler/icons-react";
 import { Link, useLocation, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useRef } from "react";
 import { useMembers } from "../../api/live";
 import { nodeOf, type Resource, statusOf } from "../../api/resource";
 import { useResourcesAt } from "../../api/resources";
+import { protect } from "../../api/trash";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
-import { isTyping } from "../../components/ActionButton";
+import { ActionButton, isTyping } from "../../components/ActionButton";
 import { Age, Head, NodeLink, Said, Waiting } from "../../components/basics";
 import { ErrorBoundary } from "../../components/ErrorBoundary";
 import { Glyph } from "../../components/Glyph";
@@ -28,7 +29,7 @@ import { Moved, MovePlan, useMove } from "./MovePlan";
 import { Moving } from "./Moving";
 import { WhyHere } from "./PlacementDetails";
 import { Ports, Program, Restarts } from "./Program";
-import { History, SystemActions } from "./SystemPanel";
+import { History, ProtectedMark, SystemActions } from "./SystemPanel";
 
 export function SystemPage() {
   const { name = "" } = useParams({ strict: false });
@@ -68,6 +69,9 @@ export function SystemPage() {
             </Link>
             <Link to="/events" search={{ of: `system/${name}` }} className="btn">
               History
+            </Link>
+            <Link to="/trash" className="btn">
+              Recycle bin
             </Link>
           </div>
         </div>
@@ -118,6 +122,7 @@ function System({ system }: { system: Resource<"system"> }) {
           )}
         </span>
         {isContainer && <span className="tag">container</span>}
+        <ProtectedMark system={system} />
         {at === undefined && members.length > 1 && (
           <button
             type="button"
@@ -135,6 +140,13 @@ function System({ system }: { system: Resource<"system"> }) {
           </button>
         )}
         {at === undefined && <LaterEditButton resource={system} label="All settings" look="quiet s" />}
+        {at === undefined && (
+          <ActionButton
+            action={protect(name, !system.runtime.protected)}
+            icon={system.runtime.protected ? IconLockOpen : IconLock}
+            look="quiet s"
+          />
+        )}
         {pending && <span className="tag warn wrapped">Pending restart: {listed(pending)}</span>}
         {silent.has(nodeOf(system)) && system.places[0] && (
           <span className="s3">

@@ -1,6 +1,6 @@
 //! The panel with one system, and parts that the page of the system shows as well.
 
-import { IconArrowRight, IconPlayerPlay, IconPower, IconRefresh } from "@tabler/icons-react";
+import { IconArrowRight, IconLock, IconPlayerPlay, IconPower, IconRefresh } from "@tabler/icons-react";
 import { useQuery } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import type { Action } from "../../api/action";
@@ -8,11 +8,12 @@ import { NO_QUORUM } from "../../api/action";
 import * as actions from "../../api/actions";
 import { useMembers, useNoQuorum } from "../../api/live";
 import { named, nodeOf, type Resource, statusOf } from "../../api/resource";
+import { deleteSystem } from "../../api/trash";
 import { ActionButton, useObstacle } from "../../components/ActionButton";
 import { Head, Meter, NodeLink, Said } from "../../components/basics";
 import { Chart, useSeries, valuesOf } from "../../components/Chart";
 import { Tags } from "../../components/Tags";
-import { ask, More, type Question } from "../../forms/FormDialog";
+import { ask, More, type Opener, type Question } from "../../forms/FormDialog";
 import { useAt } from "../../lib/at";
 import { isInternal } from "../../lib/events";
 import { listed, plain, size, some, span, upper } from "../../lib/format";
@@ -21,6 +22,7 @@ import { memoryChart, memoryShare } from "../../lib/memory";
 import { isOff, isRestoring, systemStyle } from "../../lib/states";
 import { Lines, useEvents } from "../events";
 import { copies, TakeSnapshot } from "../protection";
+import { DeleteDialog } from "../trash";
 import { outputQuery } from "./Console";
 import { Parts } from "./Hardware";
 import { useMove } from "./MovePlan";
@@ -46,34 +48,38 @@ function questions(system: Resource<"system">): (Question | false)[] {
       fields: { to: { label: "New name", value: name } },
       make: ({ to }) => (to && to !== name ? actions.rename("system", name, to) : "Enter another name."),
     }),
-    deletion(system),
   ];
 }
 
-/** Deletes data for good, so the name has to be typed. */
-function deletion(system: Resource<"system">): Question {
+/** `obstacle`: why the user cannot delete anything now. */
+function deletion(system: Resource<"system">, obstacle?: string): Opener {
   const { name } = system;
   // A disk without a size was attached from an existing volume, which is kept.
   const disks = named(system.spec.disks).filter((disk) => disk.size_bytes);
   const whole = disks.reduce((sum, disk) => sum + (disk.size_bytes ?? 0), 0);
-  return ask({
+  const force = !isOff(system) || undefined;
+  return {
     title: "Delete",
     danger: true,
-    about: (
-      <>
-        {isOff(system) ? "Deletes" : "Powers off and deletes"} <b>{name}</b>
-        {disks.length ? ` and ${some(disks.length, "disk")} with ${size(whole)}` : ""}. This cannot be undone.
-      </>
+    not: system.runtime.protected ? `${name} is protected against deletion. Unprotect it first.` : obstacle,
+    dialog: (close) => (
+      <DeleteDialog
+        object={system}
+        contents={disks.length ? ` and ${some(disks.length, "disk")} with ${size(whole)}` : ""}
+        isRunning={force}
+        remove={(purge) => deleteSystem(name, { force, purge })}
+        close={close}
+      />
     ),
-    fields: { typed: { label: `Type ${name} to confirm` } },
-    make: ({ typed }) =>
-      typed !== name
-        ? "Type the name to confirm."
-        : isOff(system)
-          ? actions.remove("system", name)
-          : actions.removeRunning(name),
-  });
+  };
 }
+
+export const ProtectedMark = ({ system }: { system: Resource<"system"> }) =>
+  system.runtime.protected && (
+    <span className="tag">
+      <IconLock size={13} stroke={1.75} className="icon" /> Protected against deletion
+    </span>
+  );
 
 /** `isMended`: another button, which fixes a problem, is the primary one. */
 export function SystemActions({
@@ -128,7 +134,7 @@ export function SystemActions({
       {hasSnapshot && (
         <TakeSnapshot system={system} isShort not={down ?? (isMoving ? "The system is being migrated." : restoring)} />
       )}
-      <More questions={questions(system)} />
+      <More questions={[...questions(system), deletion(system, obstacle(deleteSystem(name)))]} />
     </>
   );
 }
@@ -220,7 +226,7 @@ export function SystemPanel({ system, silent }: { system: Resource<"system">; si
   return (
     <>
       <p className="s2">
-        <Sentence system={system} silent={silent} />
+        <Sentence system={system} silent={silent} /> <ProtectedMark system={system} />
       </p>
       <Tags resource={system} />
       {system.reason && (

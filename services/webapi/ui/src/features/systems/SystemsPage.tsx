@@ -1,7 +1,7 @@
 //! The list of systems: filter, groups, selection, bulk actions, and a panel with one system.
 
 import { SegmentedControl } from "@mantine/core";
-import { IconLayoutGrid, IconList, IconUpload } from "@tabler/icons-react";
+import { IconLayoutGrid, IconList, IconTrash, IconUpload } from "@tabler/icons-react";
 import { Link, useLocation, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useMemo, useRef, useState } from "react";
 import { may } from "../../api/action";
@@ -131,6 +131,9 @@ export function SystemsPage() {
           >
             {isWall ? <IconList size={18} stroke={1.75} /> : <IconLayoutGrid size={18} stroke={1.75} />}
           </button>
+          <Link to="/trash" className="btn" aria-label="Recycle bin" title="Recycle bin">
+            <IconTrash size={15} stroke={1.75} className="icon" />
+          </Link>
           {mayImport && (
             <button
               type="button"

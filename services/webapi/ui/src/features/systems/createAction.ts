@@ -2,9 +2,11 @@
 
 import type { Action } from "../../api/action";
 import * as actions from "../../api/actions";
+import { post } from "../../api/request";
 import type { Resource } from "../../api/resource";
-import type { ContainerSpec, NicSpec, SystemSpec, VmSpec } from "../../api/schema";
+import type { ContainerSpec, NewSystem, NicSpec, SystemSpec, VmSpec } from "../../api/schema";
 import { chosenIn, FIRMWARES } from "../../forms/choices";
+import { usePlan } from "../../forms/usePlan";
 import { flagSize, readSize } from "../../lib/format";
 import { flagsOf, word } from "../../lib/spec";
 
@@ -29,7 +31,7 @@ export interface Choice {
   cd: string;
   /** Who may log in to what an image brings. */
   key: string;
-  /** Absent: as the image says. */
+  /** Absent: the default for the image. */
   cpus?: number;
   memory?: number;
   disk: string;
@@ -43,6 +45,13 @@ export interface Choice {
   isContainer: boolean;
   /** What its programs see beside what its image says. */
   env: Record<string, string>;
+}
+
+/** The spec that a new system gets by default. It is unknown for an image that has not been fetched yet. */
+export function useDefaults(name: string, image: string, isWindows: boolean): SystemSpec | undefined {
+  const spec: SystemSpec = { disks: { root: { image } }, vm: isWindows ? { os: "windows" } : undefined };
+  const request = image ? post("/v1/systems", {}, { name, spec, defaults: true }) : undefined;
+  return usePlan(request)?.plan?.changes[0]?.after ?? undefined;
 }
 
 export function createAction(choice: Choice): Action {
@@ -69,7 +78,7 @@ export function createAction(choice: Choice): Action {
     key && `--key ${word(key)}`,
     !!cpus && `--cpus ${cpus}`,
     !!memory && `--memory ${flagSize(memory)}`,
-    network && (firewall ? `--nic ${word(network)},firewall=${word(firewall)}` : `--network ${word(network)}`),
+    network && firewall ? `--nic ${word(network)},firewall=${word(firewall)}` : `--network ${word(network || "none")}`,
     isWindows && "--os windows",
     firmware && `--firmware ${firmware}`,
     floating && "--floating",
@@ -88,6 +97,6 @@ export function createAction(choice: Choice): Action {
     container,
   };
   const command = ["acpctl system create", word(name || "NAME"), ...flags].filter(Boolean).join(" ");
-  const body = { name, spec, start: true };
+  const body = { name, spec, start: true, defaults: true } satisfies NewSystem;
   return { ...actions.create("system", name, spec), body, command, label: "Create and start", isJob: true };
 }
