@@ -14,11 +14,12 @@ use std::{
     process::Command,
 };
 
+use acp_dev_fixtures::python;
 use anyhow::{Context as _, Result};
 
 use crate::{
     command::{output, run, workspace},
-    out,
+    out, packages,
     programs::Build,
     test::cargo_tool,
 };
@@ -28,8 +29,11 @@ const MDBOOK_VERSION: &str = "0.5.2";
 const LYCHEE_VERSION: &str = "0.23.0";
 
 /// Builds the manual, and fails if a link has no target.
-pub(crate) fn docs() -> Result<()> {
+pub(crate) fn docs(with_pictures: bool) -> Result<()> {
     Build::Debug.run()?;
+    if with_pictures {
+        take_pictures()?;
+    }
     let book = build(&Build::Debug.dir())?;
     let mut lychee = Command::new(cargo_tool("lychee", LYCHEE_VERSION)?);
     lychee.args(["--offline", "--include-fragments", "--no-progress", "--root-dir"]).arg(&book);
@@ -38,6 +42,22 @@ pub(crate) fn docs() -> Result<()> {
     out::noisy_step("links", |_note| run(&mut lychee))?;
     out::line(format_args!("open {}, or /docs/ on a running node", book.join("index.html").display()));
     Ok(())
+}
+
+/// Takes the picture of the web interface, in a lab that exists only for this.
+fn take_pictures() -> Result<()> {
+    packages::ensure(&["chromium"])?;
+    let (xtask, python, root) = (std::env::current_exe()?, python::interpreter()?, workspace());
+    let lab = |words: &[&str]| {
+        let mut lab = Command::new(&xtask);
+        lab.args(["lab", "--dir"]).arg(root.join("target/picture-lab")).args(words);
+        lab
+    };
+    let mut script = lab(&["exec", "n1", "--"]);
+    script.arg(python).arg("-B").args(["tests/e2e/web/picture.py", "docs/web.png"].map(|path| root.join(path)));
+    script.env("TEST_KEPT", root.join("target/e2e/web/picture"));
+    let taken = run(&mut lab(&["up", "--nodes", "3"])).and_then(|()| run(&mut script));
+    taken.and(run(&mut lab(&["down", "--purge"])))
 }
 
 /// Builds the manual, with the reference of the programs in this directory. Returns the directory of the manual.

@@ -61,7 +61,11 @@ enum Action {
     /// Builds the manual in target/book, and checks its links.
     ///
     /// Installs mdBook and lychee below target/tools, unless they are in the search path.
-    Docs,
+    Docs {
+        /// First takes docs/web.png again, from a new lab. Needs root.
+        #[arg(long)]
+        pictures: bool,
+    },
     /// Runs the checks and tests that every change must pass, or with --all every test of the project.
     ///
     /// Needs root and Debian, and installs missing packages. Nodes run in network namespaces, which are removed
@@ -128,7 +132,7 @@ fn dispatch(action: Action) -> Result<ExitCode> {
         Action::Web(options) => web::web(&options),
         Action::Build => programs::release().map(drop),
         Action::Dist(options) => dist::dist(&options),
-        Action::Docs => docs::docs(),
+        Action::Docs { pictures } => docs::docs(pictures),
         Action::Test(options) => test::test(&options),
         Action::Check => check::check(),
         Action::Fix => check::fix(),
