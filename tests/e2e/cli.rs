@@ -159,7 +159,7 @@ fn declared(kind: Kind) -> Option<KindExample> {
         Kind::Share => (&["--size", "16MiB"], &["--size", "17MiB"], || {
             (json!({"size_bytes": 16 << 20}), json!({"size_bytes": 17 << 20}))
         }),
-        Kind::System => (&["--memory", "64MiB"], &["--memory", "96MiB"], || {
+        Kind::System => (&["--memory", "64MiB", "--network", "none"], &["--memory", "96MiB"], || {
             (json!({"memory_bytes": 64 << 20}), json!({"memory_bytes": 96 << 20}))
         }),
         Kind::Zone => (&["--domain", "example.org"], &["--record", "www,to=10.0.0.9"], || {

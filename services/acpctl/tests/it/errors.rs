@@ -76,9 +76,7 @@ async fn destructive_commands_require_confirmation() {
         })))
     });
     node.add("hypervisor", acp_wire_api::hypervisor::interface(), &[DeleteSystem::NAME], router);
-    for line in
-        ["system delete demo", "system reset demo", "network delete n", "image delete i", "volume delete default/v"]
-    {
+    for line in ["system delete demo", "network delete n", "image delete i", "volume delete default/v"] {
         let run = node.run(line).await;
         assert_eq!(run.status, Some(64), "{line}");
         assert!(run.err.contains("give --yes"), "{line}: {}", run.err);

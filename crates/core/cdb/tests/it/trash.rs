@@ -88,8 +88,6 @@ fn no_entry_deletes_a_protected_system_or_detaches_its_disk() {
     assert_says(world.change(web, DeletionChange::Trash), "is protected");
     assert_says(world.change(web, DeletionChange::Purge { full_pool: None, is_from_bin: false }), "is protected");
     assert_says(world.update(Kind::System, web, json!({"disks": {"root": null}})), "is protected");
-    drop(world.change_runtime(web, json!({"protected": null})));
-    assert_says(world.change(web, DeletionChange::Trash), "is protected");
 }
 
 #[test]

@@ -49,10 +49,10 @@ export const purge = ({ uid, kind, name }: TrashItem): Action => ({
   },
 });
 
-export const setRetention = (keepMs: number): Action => ({
-  ...act("setRetention", "Save", { keep_ms: keepMs }),
-  command: `acpctl trash set --keep ${keepMs % DAY_MS ? flagTime(keepMs / 1000) : `${keepMs / DAY_MS}d`}`,
-});
+export function setRetention(keepMs: number): Action {
+  const time = keepMs % DAY_MS ? flagTime(keepMs / 1000) : `${keepMs / DAY_MS}d`;
+  return { ...act("setRetention", "Save", { keep_ms: keepMs }), command: `acpctl trash set --keep ${time}` };
+}
 export const DAY_MS = 86_400_000;
 
 export const protect = (name: string, isOn: boolean): Action => ({
