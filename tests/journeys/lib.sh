@@ -176,6 +176,9 @@ keep_logs() {
     echo "The logs are in $logs"
 }
 
+# A journey that starts its nodes in another way replaces this function.
+stop_nodes() { [ ! -e lab ] || lab down --purge; }
+
 # Removes everything that the journey has created. A lab that cannot be taken down fails the journey.
 finish() {
     local status=$? namespace
@@ -184,9 +187,9 @@ finish() {
     exec >&$transcript
     ((status == 0)) || { step "Failure: state of the cluster"; keep_logs; }
     step "Clean up"
+    stop_nodes || status=1
     kill "${servers[@]}" 2>/dev/null
     wait
-    [ ! -e lab ] || lab down --purge || status=1
     for namespace in "${namespaces[@]}"; do
         ip netns delete "$namespace"
     done
