@@ -235,6 +235,17 @@ fn silent_server(release: &Release) -> Result<()> {
         if shown.contains("\"ready\"") { Ok(()) } else { Err(shown) }
     })?;
     crate::backups::on_nfs(&inside, MACHINE_LIMIT)?;
+    inside(
+        "mkfs.ext4 -qF /run/data 8M; acpctl volume upload /run/data nas/data
+        acpctl system create lost --network none --disk root,pool=nas,size=8MiB; acpctl snapshot create lost first
+        acpctl delete lost; acpctl volume delete nas/data; acpctl undelete lost; acpctl undelete nas/data
+        acpctl snapshot restore lost first; acpctl volume download nas/data /run/back; qemu-img compare /run/data /run/back
+        acpctl delete lost; acpctl volume delete nas/data; acpctl --yes trash purge lost nas/data",
+    )?;
+    wait_for("the purged volumes to be removed", MACHINE_LIMIT, || {
+        let listed = inside("acpctl volume list; acpctl trash list").map_err(|error| format!("{error:#}"))?;
+        if listed.contains("lost") || listed.contains("nas/data") { Err(listed) } else { Ok(()) }
+    })?;
     inside("acpctl volume create nas/held --size 64MiB --format raw")?;
     inside(&format!("setsid python3 {own}/hold.py nas held >/run/held 2>&1 </dev/null &"))?;
     wait_for("the disk to be written", MACHINE_LIMIT, || {

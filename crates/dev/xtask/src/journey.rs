@@ -1,6 +1,7 @@
 //! `journey`: runs a script of `tests/journeys`, which does one whole job of a user with real software.
 //!
 //! The first comment of a script describes it. Its lines `# packages:` and `# fixtures:` name what it needs.
+//! With a line `# programs: terraform-provider-acp`, the provider is built too.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -8,7 +9,7 @@ use acp_dev_fixtures::{
     command::{self, workspace},
     image, out, packages,
     programs::Build,
-    recipe,
+    recipe, tools,
 };
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
@@ -46,6 +47,9 @@ pub(crate) fn run(name: &str) -> Result<()> {
     let text = fs::read_to_string(script(name))?;
     packages::install(&[packages::NODE, packages::FEATURES, recipe::declared_packages(&text).as_slice()].concat())?;
     Build::Debug.run()?;
+    if text.lines().any(|line| line == "# programs: terraform-provider-acp") {
+        tools::build_provider()?;
+    }
     image::step()?;
     for fixture in text.lines().filter_map(|line| line.strip_prefix("# fixtures:")).flat_map(str::split_whitespace) {
         recipe::build(fixture)?;

@@ -87,7 +87,14 @@ failover '/dev/dm-[1-9]*'
 rescue 'group=$(vgs --foreign --noheadings -o vg_name | tr -d " ")
     change() { lvchange --config "global/system_id_source=\"lvmlocal\" local/system_id=\"acp\"" --activate $1 $group/$volume; }
     change y; cp /dev/$group/$volume $path; change n'
-a system delete --purge scribe
+
+step "a deleted system comes back with all its data"
+a system delete scribe
+a undelete scribe
+wait_for a system start scribe
+has_lost_nothing
+a system delete --force scribe
+a trash purge scribe
 host_ignores_guest_data
 wait_for has_volumes 10
 takeover --driver lvm --source "$lun" --nodes n1,n2
