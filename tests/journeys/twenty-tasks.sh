@@ -21,7 +21,7 @@ said() { grep --quiet --extended-regexp -- "$2" "$1.log"; }
 # measure COMMAND...: stores the duration of a command in `$ms`.
 measure() {
     local start=${EPOCHREALTIME/[.,]/}
-    "$@"
+    "$@" || return
     ms=$(((${EPOCHREALTIME/[.,]/} - start) / 1000))
 }
 
@@ -199,7 +199,7 @@ table
 median() {
     local _
     for _ in $(seq "$1"); do
-        measure "${@:2}" >measured.log 2>&1 || exit
+        measure "${@:2}" >measured.log 2>&1 || { cat measured.log >&$transcript; exit 1; }
         echo $ms
     done | sort --numeric-sort | sed -n "$((($1 + 1) / 2))p"
 }
