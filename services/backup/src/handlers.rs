@@ -100,6 +100,10 @@ async fn list(api: Api, request: BackupsRequest) -> Result<ListBackupsReply, Fai
 async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedCall<StartedJob>, Failure> {
     let is_admin = call.caller.check(RestoreBackup::NAME, Access { scope: Scope::Admin, callers: &[] }).is_ok();
     let (by, request) = (call.caller.actor(), call.request);
+    // A restore that fails deletes the system with this ID.
+    if request.uid.is_some() && !call.caller.is_delegated() {
+        return Err(Failure::invalid("uid: the cluster chooses the ID of a new system"));
+    }
     let selection = Selection::find(&api, &request).await?;
     if let Some(new) = selection.new.as_ref().filter(|_new| !is_admin) {
         new_system::check_writer(&selection.repository, &selection.backup, new).await?;

@@ -47,7 +47,7 @@ impl Selection {
         };
         let new = name.map(|name| NewSystem {
             name,
-            uid: new_uid(),
+            uid: request.uid.unwrap_or_else(new_uid),
             pool: request.pool.clone(),
             is_copy: request.r#as.is_some(),
             is_isolated: request.isolated,

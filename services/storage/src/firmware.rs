@@ -35,5 +35,6 @@ pub(crate) async fn write(api: Api, request: WriteFirmwareRequest) -> Result<Emp
 pub(crate) async fn reset_tpm(api: Api, VolumeRequest { pool, volume }: VolumeRequest) -> Result<Empty, Failure> {
     api.ready_pool(&pool).await?;
     check_restored(&api, &api.pool_name(&pool), &volume)?;
+    crate::trash::check_tpm_erasable(&api, &pool, &volume).await?;
     api.await_reply(&pool, api.worker(&pool).call::<ResetTpm>(FileRequest { file: volume_file(&volume) })).await
 }

@@ -219,7 +219,9 @@ impl PoolMonitor {
         }
         let worker = self.context.client.instance(template(self.pool.driver), &self.pool.uid.simple());
         let reserved = self.view.borrow().reserved_in(self.pool.uid);
-        let request = ScanRequest { thin_free_bytes: thin.as_ref().map(|thin| thin.free_bytes), reserved };
+        let has_trash =
+            self.view.borrow().pools.get(&id(self.pool.uid)).is_some_and(|pool| !pool.deleted.volumes.is_empty());
+        let request = ScanRequest { thin_free_bytes: thin.as_ref().map(|thin| thin.free_bytes), reserved, has_trash };
         let scanned = worker.deadline(self.config.scan_limit()).call::<Scan>(request).await;
         let failure = match scanned {
             Ok(scan) => {

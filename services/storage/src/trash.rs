@@ -43,7 +43,16 @@ fn pending(view: &View) -> Vec<(Uid, Name)> {
 /// Completes the purges in the log, until the daemon shuts down.
 pub(crate) async fn run(api: Api) {
     let (mut rounds, mut view) = (api.context.reconciler("purged volumes", Pace::every(RETRY_PAUSE)), api.watch());
+    let mut with_trash = std::collections::BTreeSet::new();
     while rounds.due_for(&mut view).await {
+        // A worker learns with its next scan that it has to leave room for the bin, or no longer.
+        let pools = |view: &View| {
+            view.pools.values().filter(|pool| !pool.deleted.volumes.is_empty()).map(|pool| pool.uid).collect()
+        };
+        let before = std::mem::replace(&mut with_trash, api.look(pools));
+        for pool in before.symmetric_difference(&with_trash) {
+            api.changed(&id(*pool)).await;
+        }
         let mut result = Ok(());
         for (pool, volume) in api.look(pending) {
             result = result
@@ -97,6 +106,20 @@ pub(crate) fn check_unrecorded(api: &Api, pool: &Name, volume: &Name) -> Result<
             "cannot delete volume {name}: it is protected; to allow it: acpctl unprotect volume/{name}"
         ))),
     }
+}
+
+/// Refuses to erase the TPM of a volume that is protected or in the recycle bin, alone or with its system. The TPM may have the
+/// only key of the disk.
+pub(crate) async fn check_tpm_erasable(api: &Api, pool: &Name, volume: &Name) -> Result<(), Failure> {
+    check_present(api, pool, volume)?;
+    let object = match crate::volumes::user_of(api, pool, volume).await? {
+        Some(system) if system.runtime.protected => system.name,
+        _ if check_unrecorded(api, pool, volume).is_err() => format!("volume/{}/{volume}", api.pool_name(pool)),
+        _ => return Ok(()),
+    };
+    Err(Failure::precondition(format!(
+        "cannot reset the TPM: {object} is protected; to allow it: acpctl unprotect {object}"
+    )))
 }
 
 /// Returns the end of a message about missing space; empty if the recycle bin has nothing in the pool.

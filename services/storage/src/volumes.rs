@@ -203,6 +203,9 @@ pub(crate) async fn copy_layers(
 pub(crate) async fn expand(api: Api, call: Call<ExpandVolume>) -> Result<VolumeReply, Failure> {
     let request = call.request;
     api.ready_pool(&request.pool).await?;
+    if !is_hypervisor(&call.caller) {
+        trash::check_present(&api, &request.pool, &request.volume)?;
+    }
     let order = worker_api::ExpandRequest { name: request.volume.to_string(), size_bytes: request.size_bytes };
     let worker = api.worker(&request.pool);
     let info = api.await_reply(&request.pool, worker.call::<worker_api::Expand>(order)).await?;
@@ -217,7 +220,8 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<Prepare
     request.pool = api.pool_name(&request.pool);
     let exists = match (pool.volume(&request.volume), request.if_uploaded_for) {
         (Some(_volume), Some(system)) => {
-            let (pool, volume, owner) = (&request.pool, &request.volume, VolumeOwner::new(system, None, None));
+            let (pool, volume, owner) =
+                (&request.pool, &request.volume, VolumeOwner::new(system, request.from_image.as_ref(), None));
             has_owner(&api, pool, volume, owner.clone()).await?
                 || has_owner(&api, pool, volume, VolumeOwner { has_files: true, ..owner }).await?
         }
@@ -240,8 +244,9 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<Prepare
     }
     let order = FileRequest { file: volume_file(&request.volume) };
     let worker = api.worker(&request.pool);
-    // Services and jobs only delete the volumes that they have created.
-    let is_direct = is_hypervisor(&call.caller) || call.caller.is_delegated() || request.only_check;
+    // The hypervisor and jobs only delete the volumes that they have created. A name alone does not prove that.
+    let is_own = call.caller.is_delegated() && request.if_uploaded_for.is_some();
+    let is_direct = is_hypervisor(&call.caller) || is_own || request.only_check;
     if is_direct {
         trash::check_unrecorded(&api, &request.pool, &request.volume)?;
     }
@@ -270,7 +275,7 @@ async fn delete_through_log(
     purge: bool,
 ) -> Result<PreparedCall<Empty>, Failure> {
     if purge {
-        caller.check("for a deletion without the recycle bin", Access { scope: Scope::Admin, callers: &[] })?;
+        caller.check("a deletion without the recycle bin", Access { scope: Scope::Admin, callers: &[] })?;
     }
     let (cluster, request) =
         (api.cluster().by(&caller.actor()), TrashRequest { uid: pool, volume: Some(volume.clone()), purge });
@@ -285,6 +290,7 @@ async fn delete_through_log(
                 view.pools.get(&crate::view::id(pool)).is_none_or(|it| it.deleted.volumes.contains(&volume))
             })
             .await;
+            api.changed(&crate::view::id(pool)).await;
         }
         Ok(Empty {})
     }))
@@ -304,8 +310,8 @@ pub(crate) async fn has_owner(api: &Api, pool: &Name, volume: &Name, owner: Volu
     }
 }
 
-/// Returns a failure if the volume is in the spec of a system.
-pub(crate) async fn check_unused(api: &Api, pool: &Name, volume: &Name) -> Result<(), Failure> {
+/// Returns the system that has the volume in its spec.
+pub(crate) async fn user_of(api: &Api, pool: &Name, volume: &Name) -> Result<Option<acp_wire_model::Object>, Failure> {
     let pool = &api.pool_name(pool);
     let shared = api.look(|view| view.pools.get(pool).filter(|pool| pool.kept.shared).map(|pool| pool.uid));
     let min_index = match shared {
@@ -324,15 +330,20 @@ pub(crate) async fn check_unused(api: &Api, pool: &Name, volume: &Name) -> Resul
         let places = spec.disks.0.values().flat_map(|disk| disk.places());
         let uses = places.chain(system.runtime.stale_volumes(&spec)).any(|place| place == (pool, volume));
         if (shared.is_some() || spec.node == here) && uses {
-            let text = format!(
-                "volume {pool}/{volume} is a disk of system {}: detach it first with --unset disk.NAME, or delete the \
-                 system",
-                system.name
-            );
-            return Err(Failure::precondition(text));
+            return Ok(Some(system));
         }
     }
-    Ok(())
+    Ok(None)
+}
+
+/// Returns a failure if the volume is in the spec of a system.
+pub(crate) async fn check_unused(api: &Api, pool: &Name, volume: &Name) -> Result<(), Failure> {
+    let Some(system) = user_of(api, pool, volume).await? else { return Ok(()) };
+    Err(Failure::precondition(format!(
+        "volume {}/{volume} is a disk of system {}: detach it first with --unset disk.NAME, or delete the system",
+        api.pool_name(pool),
+        system.name
+    )))
 }
 
 /// Returns a failure if a part of the volume's data is still only in a backup. A copy would lack that part.

@@ -152,6 +152,8 @@ struct Worker {
     readers: reading::Readers,
     /// Whether the pool was full at the last scan.
     is_full: Arc<AtomicBool>,
+    /// Whether the recycle bin had data in the pool at the last scan.
+    has_trash: Arc<AtomicBool>,
     /// Files for which an unreadable header or label has already been logged.
     told: Arc<Mutex<BTreeSet<PoolFile>>>,
     layers: Arc<Mutex<covered::Layers>>,
@@ -163,9 +165,23 @@ impl Worker {
     fn new(config: WorkerConfig, pool: Pool, context: &Context) -> Self {
         scratch::sweep(&context.paths.state);
         let pool = Arc::new(directory::Root::new(pool).noted(&context.paths.state).on(context.node_file.clone()));
-        let (changes, merging, readers, is_full, told, layers, reservations, write_check) = Default::default();
+        let (changes, merging, readers, is_full, has_trash, told, layers, reservations, write_check) =
+            Default::default();
         let (config, context) = (Arc::new(config), context.clone());
-        Self { config, context, pool, changes, merging, readers, is_full, told, layers, reservations, write_check }
+        Self {
+            config,
+            context,
+            pool,
+            changes,
+            merging,
+            readers,
+            is_full,
+            has_trash,
+            told,
+            layers,
+            reservations,
+            write_check,
+        }
     }
 
     fn routes(&self) -> Router {
@@ -244,6 +260,7 @@ impl Worker {
         let (volumes, images) = inventory.counts();
         let is_full = space.is_full(self.is_full.load(Ordering::Relaxed));
         self.is_full.store(is_full, Ordering::Relaxed);
+        self.has_trash.store(request.has_trash, Ordering::Relaxed);
         let stats = acp_wire_model::pool::PoolStats {
             capacity_bytes: space.capacity_bytes,
             free_bytes: space.usable_bytes(),

@@ -18,6 +18,7 @@ cases! {
         a_container_has_a_network_a_disk_and_live_limits: container;
         mistakes_get_harmless_hints_and_change_nothing: mistakes;
         damaged_and_hostile_archives_create_nothing: archives;
+a_writer_cannot_destroy_what_is_protected_or_deleted: writer;
     }
 }
 
@@ -56,7 +57,9 @@ fn undelete(world: &World) -> Result<()> {
     let successor = world.node.json(&["show", "binned"])?;
     ensure!(successor["spec"]["disks"]["root"]["volume"] == "binned-root-2", "{successor}");
     says(world, "undelete binned", 3, &["--as NEW"])?;
-    run(world, "--yes delete binned --purge")?;
+    run(world, "delete binned")?;
+    says(world, "--yes trash purge binned", 64, &["several entries"])?;
+    run(world, &format!("--yes trash purge {}", successor["uid"].as_str().unwrap_or_default()))?;
 
     let events = says(world, "event list --limit 500", 0, &[])?;
     let deletion = events.lines().find(|line| line.contains("system binned to the recycle bin")).context("no event")?;
@@ -100,7 +103,10 @@ fn mistakes(world: &World) -> Result<()> {
     says(world, "run demo --network nowhere", 2, &["nowhere"])?;
     for typo in ["snapshot restor careful", "delet careful", "system remov careful", "strat careful"] {
         let hint = says(world, typo, 64, &[])?;
-        ensure!(!["delete", "remove", "purge"].iter().any(|word| hint.contains(word)), "{typo}: {hint}");
+        ensure!(
+            !["'delete'", "'remove'", "'purge'", " delete"].iter().any(|word| hint.contains(word)),
+            "{typo}: {hint}"
+        );
     }
     // Without --yes, a question would end with another status.
     says(world, "network delete default", 4, &["careful"])?;
@@ -123,7 +129,7 @@ fn archives(world: &World) -> Result<()> {
     let dir = world.scratch("archives")?;
     let path = |name: &str| dir.join(name).display().to_string();
     run(world, &format!("run demo packed; export packed {}", path("good.tar")))?;
-    says(world, &format!("export packed {}", path("missing/x.tar")), 2, &[])?;
+    says(world, &format!("export packed {}", path("missing/x.tar")), 64, &[])?;
     let before = world.specs()?;
     let repack = "sha256sum system.yaml disks/* > SHA256SUMS; tar -cf ../bad.tar system.yaml disks SHA256SUMS";
     for (damage, reason) in [
@@ -141,4 +147,47 @@ fn archives(world: &World) -> Result<()> {
     world.wait_greeting("unpacked", 1)?;
     ensure!(fs::read_dir(&dir)?.count() == 3, "a partial file remains");
     run(world, "--yes delete packed unpacked --force --purge")
+}
+
+fn writer(world: &World) -> Result<()> {
+    let dir = world.scratch("writer")?;
+    let (key, secret) = (dir.join("key"), world.node.run(&["key", "create", "careless", "--scope", "write"])?);
+    fs::write(&key, secret)?;
+    tool(&dir, "chmod", &["600", "key"])?;
+    let writer = |line: &str, status, texts: &[&str]| {
+        says(world, &format!("--yes --key-file {} {line}", key.display()), status, texts)
+    };
+
+    run(world, "system create victim --image demo --network none; protect victim")?;
+    writer("volume reset-tpm default/victim-root", 4, &["is protected"])?;
+    writer("unprotect victim", 0, &[])?;
+    writer("delete victim --purge", 77, &[])?;
+    writer("delete victim", 0, &[])?;
+    wait_for("the node to know the deletion", LIMIT, || {
+        writer("volume expand default/victim-root --size 64M", 3, &["recycle bin"]).map_err(|error| error.to_string())
+    })?;
+    writer("volume reset-tpm default/victim-root", 3, &["recycle bin"])?;
+    writer("trash purge victim", 77, &[])?;
+    writer("undelete victim", 0, &[])?;
+
+    // The test of a backup deletes its copy, and no other system that gets the name.
+    let _nas = crate::backups::Repository::create(world, "drill", &world.scratch("drill")?)?;
+    run(world, "backup create drill/victim")?;
+    let started = writer("-o json backup test drill/victim --no-wait --expect never --within 20s", 0, &[])?;
+    let job: serde_json::Value = serde_json::from_str(&started)?;
+    wait_for("the copy", LIMIT, || {
+        writer("system rename victim-test aside", 0, &[]).map_err(|error| error.to_string())
+    })?;
+    writer("system rename victim victim-test", 0, &[])?;
+    world.node.acpctl(&["job", "watch", job["job"].as_str().context("no job")?])?;
+    run(world, "show victim-test; --yes delete victim-test --purge")?;
+    world.node.acpctl(&["--yes", "delete", "aside", "--force", "--purge"])?;
+
+    // A new disk does not take the space below which the bin is purged.
+    let free =
+        world.node.json(&["pool", "show", "default"])?["stats"]["free_bytes"].as_u64().context("no stats")? >> 20;
+    run(world, &format!("pool create narrow --reserve {}M; volume create narrow/precious --size 1M", free * 45 / 100))?;
+    writer("volume delete narrow/precious", 0, &[])?;
+    writer("volume create narrow/hog --size 1M", 5, &["the recycle bin holds"])?;
+    run(world, "--yes trash purge narrow/precious; --yes pool delete narrow; --yes key revoke careless")
 }

@@ -125,8 +125,12 @@ pub(crate) fn overwritten(seen: &Value, now: &Value, given: &Value) -> Option<St
             .keys()
             .chain(new.keys())
             .find_map(|key| overwritten(&seen[key], &now[key], &given[key]).map(|below| format!(".{key}{below}"))),
-        // The cluster keeps such a field, or the plan has shown its removal.
-        (Value::String(_), Value::String(_)) if given.is_null() => None,
+        // The cluster keeps such a field, or the plan has shown its removal. A reference by uid follows a new name.
+        (Value::String(_), Value::String(_))
+            if given.as_str().is_none_or(|text| text.parse::<acp_base::Uid>().is_ok()) =>
+        {
+            None
+        }
         _ => Some(String::new()),
     }
 }

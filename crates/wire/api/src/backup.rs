@@ -144,6 +144,9 @@ pub struct RestoreBackupRequest {
     /// Whether a copy is created without network interfaces and shares, to test the backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub isolated: bool,
+    /// ID of the new system. Only ACP's own jobs can set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<Uid>,
 }
 
 /// Details of the plan of [`RestoreBackup`].

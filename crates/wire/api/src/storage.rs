@@ -309,6 +309,9 @@ pub struct DeleteVolumeRequest {
     /// The system for which the volume must have been uploaded. Any other volume counts as missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_uploaded_for: Option<Uid>,
+    /// With `if_uploaded_for`: the volume was created for that system from this image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_image: Option<Name>,
     /// Whether to delete its data at once, without the recycle bin. This needs the scope `admin`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub purge: bool,

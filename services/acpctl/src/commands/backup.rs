@@ -121,6 +121,7 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
         restart,
         start,
         isolated: false,
+        uid: None,
         r#as: new_name,
         pool,
     };

@@ -37,7 +37,11 @@ pub(super) async fn print(session: &mut Session, name: &Name) -> Result<u8, Fail
         let its = Selector { path: "status.system".to_owned(), op: SelectorOp::Eq, values: vec![system.name.clone()] };
         let listed =
             tokio::time::timeout(DETAILS_LIMIT, session.acp().objects().list_everywhere(kind, vec![its])).await;
-        listed.ok().and_then(Result::ok).unwrap_or_default()
+        let mut all = listed.ok().and_then(Result::ok).unwrap_or_default();
+        // A deleted system may have had the same name.
+        let owner = |object: &Object| object.status()?.data["system_uid"].as_str()?.parse().ok();
+        all.retain(|object| owner(object).is_none_or(|uid: acp_base::Uid| uid == system.uid));
+        all
     };
     let (volumes, snapshots, backups) = tokio::join!(list(Kind::Volume), list(Kind::Snapshot), list(Kind::Backup));
     let text = render(&system, &guest::spec_of(&system)?, &RelatedObjects { volumes, snapshots, backups }, now_ms());

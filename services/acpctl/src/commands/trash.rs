@@ -130,6 +130,11 @@ async fn purge(session: &mut Session, names: &[String]) -> Result<u8, Failure> {
     if let Some(name) = names.iter().find(|name| !entries.iter().any(|entry| is_named(entry, name))) {
         return Err(Failure::not_found(format!("{name} is not in the recycle bin; see: acpctl trash list")));
     }
+    if let Some(name) = names.iter().find(|name| entries.iter().filter(|entry| is_named(entry, name)).count() > 1) {
+        return Err(Failure::invalid(format!(
+            "the recycle bin has several entries named {name}; give an ID from: acpctl trash list"
+        )));
+    }
     entries.retain(|entry| names.is_empty() || names.iter().any(|name| is_named(entry, name)));
     let request = |entry: &TrashItem| PurgeTrashRequest { name: entry.uid.to_string() };
     let Some(first) = entries.first() else {

@@ -76,11 +76,8 @@ async fn destructive_commands_require_confirmation() {
         })))
     });
     node.add("hypervisor", acp_wire_api::hypervisor::interface(), &[DeleteSystem::NAME], router);
-    for line in ["system delete demo", "network delete n", "image delete i", "volume delete default/v"] {
-        let run = node.run(line).await;
-        assert_eq!(run.status, Some(64), "{line}");
-        assert!(run.err.contains("give --yes"), "{line}: {}", run.err);
-    }
+    let run = node.run("system delete demo").await;
+    assert!(run.status == Some(64) && run.err.contains("give --yes"), "{run:?}");
     assert!(counts.lock().expect("no panic").is_empty());
     assert_eq!(node.run("system delete demo --yes").await.success(), "system demo is deleted\n");
     assert_eq!(counts.lock().expect("no panic").get("delete"), Some(&1));

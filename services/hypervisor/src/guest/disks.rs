@@ -267,6 +267,7 @@ pub(crate) async fn delete_one(client: &Client, key: &str, only_check: bool) -> 
             if_exists: false,
             only_check,
             if_uploaded_for: None,
+            from_image: None,
             purge: true,
         })
         .await

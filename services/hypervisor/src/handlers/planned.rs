@@ -128,7 +128,7 @@ impl Handlers {
         let DeleteSystemRequest { name, force, purge } = request;
         // A job only deletes the systems that it has created.
         if purge && !caller.is_delegated() {
-            caller.check("for a deletion without the recycle bin", Access { scope: Scope::Admin, callers: &[] })?;
+            caller.check("a deletion without the recycle bin", Access { scope: Scope::Admin, callers: &[] })?;
         }
         let (uid, ..) = self.ask_hold(&name).await?;
         let (cluster, request) =

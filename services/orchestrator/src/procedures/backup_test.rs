@@ -70,6 +70,7 @@ pub(crate) async fn prepare(acp: Connection, request: TestBackupRequest) -> Resu
         restart: false,
         start: true,
         isolated: true,
+        uid: Some(acp_io_daemon::new_uid()),
     };
     let mut plan =
         acp.service(BACKUP)?.plan::<RestoreBackup>(restore.clone()).await.map_err(|failure| match failure.code {
@@ -114,7 +115,9 @@ impl BackupTest {
     }
 
     pub(crate) async fn wait_for_guest(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
-        self.is_copy(calls, &System::read(&calls.acp, &self.copy).await?)?;
+        if !self.is_copy(&System::read(&calls.acp, &self.copy).await?) {
+            return Err(Failure::precondition(format!("{} is now the name of another system", self.copy)));
+        }
         let sign = calls.run.wait(sign_of_life(&calls.acp, &self.copy, self)).await;
         let seconds = calls.run.job.job().map_or(0, |job| wall_now().0.saturating_sub(job.started_ms) / 1_000);
         if self.screenshot {
@@ -139,9 +142,7 @@ impl BackupTest {
         let Some(child) = calls.child(&calls.acp, BACKUP).await? else { return Ok(()) };
         let delete = async || match System::find(&calls.acp, &self.copy).await? {
             // Somebody may have created another system of this name since.
-            Some(copy) if copy.spec.nics.0.is_empty() && self.is_copy(calls, &copy)? => {
-                calls.delete_system(&copy, true).await
-            }
+            Some(copy) if copy.spec.nics.0.is_empty() && self.is_copy(&copy) => calls.delete_system(&copy, true).await,
             _ => Ok(()),
         };
         if child.state == JobState::Running {
@@ -154,13 +155,8 @@ impl BackupTest {
         }
     }
 
-    /// Returns whether this is the first system of its name that the job sees.
-    fn is_copy(&self, calls: &StepCalls<'_>, system: &System) -> Result<bool, Failure> {
-        if calls.run.output("system").is_null() {
-            calls.run.set_output("system", system.object.uid);
-            calls.run.store_outputs()?;
-        }
-        Ok(system.name == self.copy && calls.run.output("system") == system.object.uid.to_string())
+    fn is_copy(&self, system: &System) -> bool {
+        Some(system.object.uid) == self.restore.uid
     }
 }
 

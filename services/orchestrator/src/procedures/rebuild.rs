@@ -178,7 +178,8 @@ impl Rebuild {
                 volume: volume?,
                 if_exists: true,
                 only_check: false,
-                if_uploaded_for: None,
+                if_uploaded_for: Some(self.system),
+                from_image: self.new_disk()["image"].as_str().map(to_name).transpose()?,
             };
             system.home.call::<DeleteVolume>(STORAGE, request).await?;
         }

@@ -318,7 +318,8 @@ impl Worker {
     pub(super) async fn check_space(&self, directory: &Directory, needed: Option<ByteSize>) -> Result<(), WorkerError> {
         let directory = directory.clone();
         let space = blocking(move || directory.space()).await?;
-        let free = space.usable_bytes();
+        let has_trash = self.has_trash.load(Ordering::Relaxed);
+        let free = if has_trash { space.usable_without_purge_bytes() } else { space.usable_bytes() };
         if free == 0 || needed.is_some_and(|needed| needed.bytes() > free) {
             return Err(WorkerError::NoSpace { free: ByteSize(free), needed });
         }

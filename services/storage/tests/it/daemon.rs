@@ -105,6 +105,7 @@ impl Node {
             if_exists,
             only_check: false,
             if_uploaded_for: None,
+            from_image: None,
         };
         self.client().call::<api::DeleteVolume>(request).await.map(drop)
     }

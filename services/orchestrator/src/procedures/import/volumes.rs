@@ -101,7 +101,15 @@ impl NewVolumes {
     /// Deletes a volume, or only checks that. Returns `false` if no such volume was uploaded for this system.
     async fn delete_volume(&self, calls: &StepCalls<'_>, volume: &Name, only_check: bool) -> Result<bool, Failure> {
         let (pool, volume, if_uploaded_for) = (self.pool.clone(), volume.clone(), Some(self.uid));
-        let request = DeleteVolumeRequest { purge: true, pool, volume, if_exists: false, only_check, if_uploaded_for };
+        let request = DeleteVolumeRequest {
+            purge: true,
+            pool,
+            volume,
+            if_exists: false,
+            only_check,
+            if_uploaded_for,
+            from_image: None,
+        };
         Ok(optional(calls.acp.call::<DeleteVolume>(STORAGE, request).await)?.is_some())
     }
 }
