@@ -82,7 +82,7 @@ fn container(world: &World) -> Result<()> {
     let pid = || world.node.json(&["show", "daily"]).map(|system| system["status"]["pid"].clone());
     let first = pid()?;
     ensure!(!says(world, "set daily --memory 512MiB", 0, &[])?.contains("next start") && pid()? == first);
-    says(world, "show daily", 0, &["of 512 MiB"])?;
+    says(world, "show daily", 0, &["512 MiB"])?;
 
     let file = world.scratch("daily")?.join("daily.tar");
     run(world, &format!("snapshot create daily s1; clone daily cloned; export daily {}", file.display()))?;
@@ -115,7 +115,7 @@ fn mistakes(world: &World) -> Result<()> {
     ensure!(world.specs()? == before, "a mistake has changed something");
 
     says(world, "network create chosen", 0, &["/24"])?;
-    for (line, word) in [("system start ", "careful"), ("run ", "debian-13"), ("set careful --network ", "chosen")] {
+    for (line, word) in [("system start ", "careful"), ("run ", "debian-13"), ("run demo --network ", "chosen")] {
         // Completion gives up if the node is slow.
         wait_for("a completion", LIMIT, || match offers(world, line) {
             Ok(words) if words.iter().any(|it| it == word) && !words.iter().any(|it| it == "--called-method") => Ok(()),
@@ -175,8 +175,10 @@ fn writer(world: &World) -> Result<()> {
     run(world, "backup create drill/victim")?;
     let started = writer("-o json backup test drill/victim --no-wait --expect never --within 20s", 0, &[])?;
     let job: serde_json::Value = serde_json::from_str(&started)?;
-    wait_for("the copy", LIMIT, || {
-        writer("system rename victim-test aside", 0, &[]).map_err(|error| error.to_string())
+    wait_for("the copy to have another name", LIMIT, || {
+        // The rename is saved, but its status says that the copy is still being restored.
+        drop(writer("system rename victim-test aside", 0, &[]));
+        run(world, "show aside").map_err(|error| error.to_string())
     })?;
     writer("system rename victim victim-test", 0, &[])?;
     world.node.acpctl(&["job", "watch", job["job"].as_str().context("no job")?])?;

@@ -62,7 +62,11 @@ fn expect(world: &World, kind: &str, part: &str, wanted: &[&str]) -> Result<()> 
 }
 
 fn delete_all(world: &World, kind: &str, part: &str) -> Result<()> {
-    let force = if kind == "system" { " --force" } else { "" };
+    let force = match kind {
+        "system" => " --force --purge",
+        "volume" => " --purge",
+        _ => "",
+    };
     let found = names(world, kind)?;
     found
         .iter()

@@ -46,9 +46,9 @@ pub(crate) async fn prepare(
             "system {name} was not created from an image; to name one: acpctl system rebuild {name} --image IMAGE"
         ))
     })?;
-    let found = acp.objects().get(Kind::Image, image.as_str()).await?;
+    let object = acp.objects().get(Kind::Image, image.as_str()).await?;
     let found: ImageSpec =
-        found.spec_as().map_err(|error| Failure::internal(format!("the spec of image {image}: {error}")))?;
+        object.spec_as().map_err(|error| Failure::internal(format!("the spec of image {image}: {error}")))?;
     // Keep the size of a disk that was enlarged.
     let size = disk.size_bytes.filter(|size| *size > found.virtual_size_bytes);
     let new = json!({
@@ -60,6 +60,7 @@ pub(crate) async fn prepare(
     let old: Value = fields.map(|field| (field.as_str(), before["disks"][part.as_str()][field].clone())).collect();
     let rebuild = Rebuild {
         system: system.object.uid,
+        image: object.uid,
         version: system.object.version,
         stopped_ms: system.status.as_ref().map(|status| status.since_ms),
         disk: part.to_string(),
@@ -104,6 +105,7 @@ async fn free_volume(acp: &Connection, pool: &Name, stem: &str) -> Result<Name, 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Rebuild {
     system: Uid,
+    image: Uid,
     /// Version of the spec that was checked.
     version: u64,
     /// Time since which the system is stopped.
@@ -179,7 +181,7 @@ impl Rebuild {
                 if_exists: true,
                 only_check: false,
                 if_uploaded_for: Some(self.system),
-                from_image: self.new_disk()["image"].as_str().map(to_name).transpose()?,
+                from_image: Some(to_name(&self.image.to_string())?),
             };
             system.home.call::<DeleteVolume>(STORAGE, request).await?;
         }
