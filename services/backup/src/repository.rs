@@ -201,7 +201,9 @@ impl Repository {
         match result {
             Ok(()) => drop(failures.remove(&system)),
             Err(failure) => {
-                let is_wanted = failure.code == Code::Cancelled || failure.message.contains(crate::create::GAVE_WAY);
+                let interruptions = [crate::create::GAVE_WAY, acp_wire_api::vmm::GUEST_ENDED];
+                let is_wanted =
+                    failure.code == Code::Cancelled || interruptions.iter().any(|text| failure.message.contains(text));
                 let reason = if is_wanted { String::new() } else { failure.message.clone() };
                 failures.insert(system, LastFailure { at: wall_now(), reason });
             }

@@ -19,7 +19,7 @@ pub(crate) fn to_failure(error: &ExecuteError) -> Failure {
     let text = match error {
         // A container's monitor sends messages for users.
         ExecuteError::Refused { class: ErrorClass::Other(_), desc, .. } => desc.clone(),
-        ExecuteError::Closed { .. } => "the guest ended meanwhile".to_owned(),
+        ExecuteError::Closed { .. } => acp_wire_api::vmm::GUEST_ENDED.to_owned(),
         _ => error.to_string(),
     };
     Failure::new(code, text).changed(changed)

@@ -379,6 +379,9 @@ pub struct ReadConsoleReply {
 /// End of the error of a guest without an agent.
 pub const NO_AGENT: &str = "has no agent: install qemu-guest-agent in it, or use the console";
 
+/// End of the message of a call that has failed because the guest was stopped.
+pub const GUEST_ENDED: &str = "the guest ended meanwhile";
+
 /// See [`TransferFile`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
