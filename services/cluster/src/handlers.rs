@@ -32,13 +32,13 @@ mod upgrade;
 mod watch;
 mod writers;
 
-use acp_wire_model::deletion::DeletionChange;
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
 use acp_io_daemon::{CallContext, Caller, Router};
 use acp_io_log_store::Store;
 use acp_wire_api::cluster::{self as api, Checkpoint};
+use acp_wire_model::deletion::DeletionChange;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::{mpsc, watch as channel};

@@ -38,12 +38,11 @@ use acp_io_daemon::{Context, Daemon, Fatal, Pace, Reconciler, new_uid};
 use acp_io_log_store::{RecoveredState, Store};
 use acp_wire_api::Interface;
 use acp_wire_model::unit::DISK_OF;
+pub use config::Config;
 use tokio::{
     sync::{Notify, mpsc, watch},
     time::timeout,
 };
-
-pub use config::Config;
 
 use crate::{
     cluster_switch::ClusterSwitch,

@@ -2,10 +2,9 @@
 
 mod planned;
 
-use acp_base::Uid;
 use std::time::{Duration, Instant};
 
-use acp_base::{Change, Code, Failure, Name};
+use acp_base::{Change, Code, Failure, Name, Uid};
 use acp_core_system::{Task, policy};
 use acp_io_daemon::{Caller, Context, Router, Sink};
 use acp_io_rpc::find_declared;

@@ -42,7 +42,16 @@ use acp_wire_model::{
     Kind,
     node::{NodeStats, NodeStatus},
 };
+pub(crate) use disk_moves::LeftoverState;
+pub(crate) use disks::Disks;
+use entry::{Entry, StartedReply, TaskJob};
+pub(crate) use hotplug::HotplugState;
+pub(crate) use power::PowerSync;
+pub(crate) use requests::Check;
+pub(crate) use snapshots::missing_part;
 use tokio::sync::{mpsc, oneshot, watch};
+pub(crate) use work::{Active, WaitingCall};
+use work::{Cancel, PendingCall};
 
 use crate::{
     audit::AuditQueue,
@@ -58,16 +67,6 @@ use crate::{
     persist::Store,
     port::{OwnerHandle, Request},
 };
-use entry::{Entry, StartedReply, TaskJob};
-
-pub(crate) use disk_moves::LeftoverState;
-pub(crate) use disks::Disks;
-pub(crate) use hotplug::HotplugState;
-pub(crate) use power::PowerSync;
-pub(crate) use requests::Check;
-pub(crate) use snapshots::missing_part;
-pub(crate) use work::{Active, WaitingCall};
-use work::{Cancel, PendingCall};
 
 /// Maximum number of queued messages. Senders wait while the queue is full; the owner never sends to itself.
 pub(crate) const INBOX_MAX: usize = 1024;

@@ -29,10 +29,9 @@ use acp_io_netlink::{Monitor, Netlink};
 use acp_io_rpc::Mirror;
 use acp_wire_api::Interface;
 use acp_wire_model::Kind;
-use tokio::sync::{mpsc, watch};
-
 pub use config::Config;
 pub use switch::switch_ports;
+use tokio::sync::{mpsc, watch};
 
 /// Maximum number of waiting calls: more than a node has systems that start at the same time. Further calls wait in
 /// their handlers.

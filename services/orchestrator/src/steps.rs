@@ -1,6 +1,5 @@
 //! All steps, as the files of jobs store them.
 
-use crate::procedures::import::NewVolumes;
 use std::fmt;
 
 use acp_base::{Failure, Name};
@@ -14,7 +13,7 @@ use crate::{
         backup_test::BackupTest,
         balance::Migration,
         copy::{NewImage, TemporarySnapshot},
-        import::Import,
+        import::{Import, NewVolumes},
         launch::{Fetch, FirstStart, NewSystem},
         rebuild::Rebuild,
         stack::Stack,

@@ -14,17 +14,16 @@ use acp_io_daemon::Pace;
 use acp_io_jobs::{InterruptedJob, JobHandle};
 use acp_io_rpc::until;
 use acp_wire_api::worker::{FileRequest, Remove};
-use serde_json::Value;
-use tokio::time::Instant;
-
-use crate::api::{Api, image_file};
-
 pub(crate) use clone::{CloneDetail, start_clone};
 pub(crate) use copy::{CopyDetail, start_copy};
 use fetch::check_spare;
 pub(crate) use fetch::{fetch, has_file, stop_fetching};
 pub(crate) use import::{ImportDetail, start_import};
 pub(crate) use receive::{receive_image, receive_volume, send_result, start_receive};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use crate::api::{Api, image_file};
 
 /// Maximum time that a resumed job waits for its pool.
 const POOL_LIMIT: Duration = Duration::from_secs(300);

@@ -31,13 +31,11 @@ pub mod worker;
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_io_jobs::Jobs;
 use acp_wire_api::Interface;
-use tokio::sync::watch;
-
+use api::Api;
 pub use config::Config;
 pub use identity::volume_uid;
-
-use api::Api;
 use persist::Records;
+use tokio::sync::watch;
 use view::View;
 
 /// The storage service as a daemon.

@@ -1,24 +1,20 @@
 //! Transfers of images and volumes over upgraded connections.
 
-use acp_base::Name;
-use acp_wire_api::{
-    Access, Scope,
-    storage::{ExportImage, ExportReply, ExportVolume, ExportVolumeRequest, FirmwareContent, ReadFirmwareRequest},
-    worker::FileRef,
-};
-use acp_wire_model::snapshot::FrozenVolume;
 use std::{io, pin::Pin, sync::Arc, time::Duration};
 
-use acp_base::{Code, Failure};
+use acp_base::{Code, Failure, Name};
 use acp_io_daemon::Call;
 use acp_io_rpc::UpgradedStream;
 use acp_io_sparse_transfer::PIECE_BYTES;
 use acp_wire_api::{
-    Empty,
-    storage::{PACK_MAX, ReadImage, ReadImageRequest, ReadVolume, VolumeRequest, WriteVolume},
-    worker::{Read, ReadReply, ReadRequest},
+    Access, Empty, Scope,
+    storage::{
+        ExportImage, ExportReply, ExportVolume, ExportVolumeRequest, FirmwareContent, PACK_MAX, ReadFirmwareRequest,
+        ReadImage, ReadImageRequest, ReadVolume, VolumeRequest, WriteVolume,
+    },
+    worker::{FileRef, Read, ReadReply, ReadRequest},
 };
-use acp_wire_model::{Kind, image::ImageSpec};
+use acp_wire_model::{Kind, image::ImageSpec, snapshot::FrozenVolume};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     sync::{OwnedSemaphorePermit, Semaphore},

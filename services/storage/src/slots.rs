@@ -1,6 +1,5 @@
 //! Published status of pools, volumes, images and snapshots.
 
-use crate::view::DeletedVolumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{Name, Uid};
@@ -21,7 +20,7 @@ use crate::{
     identity::volume_uid,
     thin_pool::ThinPool,
     users::Users,
-    view::{ImageView, PoolView, Status},
+    view::{DeletedVolumes, ImageView, PoolView, Status},
     worker::OUT_OF_INODES,
 };
 

@@ -1,18 +1,12 @@
 //! Handlers for volumes: create, clone, copy, expand, delete, open.
 
-use crate::trash;
-
-use acp_wire_api::{
-    Access, Scope,
-    cluster::{Trash, TrashRequest},
-};
 use std::os::fd::OwnedFd;
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_io_daemon::{Call, Caller, PreparedCall, Sink};
 use acp_wire_api::{
-    Empty,
-    cluster::ListRequest,
+    Access, Empty, Scope,
+    cluster::{ListRequest, Trash, TrashRequest},
     jobs::StartedJob,
     plan::Plan,
     storage::{
@@ -32,7 +26,7 @@ use crate::{
     api::{Api, image_file, volume_file},
     firmware, images,
     jobs::{self, CloneDetail, CopyDetail},
-    snapshots,
+    snapshots, trash,
 };
 
 /// Time for which a deletion waits until this node reports it.

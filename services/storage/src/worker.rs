@@ -40,24 +40,22 @@ use acp_core_storage::PoolFile;
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_wire_api::{Empty, Interface, worker as api};
 use acp_wire_model::pool::PoolDriver;
-use rustix::fs::OFlags;
-use serde::{Deserialize, Serialize};
-
 pub use config::WorkerConfig;
-pub(crate) use drivers::ceph::rbd_access;
+use directory::Directory;
 pub use drivers::mount::main;
-pub(crate) use drivers::mount::{check_size, finds_nothing};
+use drivers::write_check;
+pub(crate) use drivers::{
+    ceph::rbd_access,
+    mount::{check_size, finds_nothing},
+};
 pub(crate) use error::OUT_OF_INODES;
 pub use error::WorkerError;
-
 pub(crate) use images::digest::ZEROS_HASHED_MAX;
-
-use directory::Directory;
-use drivers::write_check;
-
 use images::scratch;
 use inventory::Inventory;
 use layers::{covered, reading};
+use rustix::fs::OFlags;
+use serde::{Deserialize, Serialize};
 
 /// The worker as a daemon.
 #[derive(Clone, Copy, Debug)]

@@ -1,7 +1,5 @@
 //! Requests about the objects of one kind. They accept and return fields, see [`crate::state`].
 
-use crate::schema::{PROTECTED, VERSION};
-use crate::state::overwritten;
 use acp_base::{Code, Failure, Name};
 use acp_wire_model::{Kind, notes::without_notes, resource::KindInfo};
 use hyper::Method;
@@ -10,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::{
     api::Api,
-    schema::{ID, NAME, OWN_PREFIX, RUNNING, own_field},
+    schema::{ID, NAME, OWN_PREFIX, PROTECTED, RUNNING, VERSION, own_field},
+    state::overwritten,
 };
 
 /// The objects of one kind in a cluster.

@@ -1,7 +1,5 @@
 //! The calls of Terraform.
 
-use crate::protocol::Capabilities;
-use crate::schema::{PROTECTED, PURGE};
 use std::{error::Error, sync::OnceLock};
 
 use acp_base::{Code, Failure};
@@ -16,10 +14,10 @@ use crate::{
     api::{Api, SETTINGS},
     object::{Objects, defaults},
     protocol::{
-        ApplyReply, ChangeRequest, ConfigureReply, ConfigureRequest, Diagnostic, ERROR, ImportReply, ImportRequest,
-        ImportedResource, PlanReply, ReadReply, ReadRequest, SchemaReply, UpgradeRequest, WARNING,
+        ApplyReply, Capabilities, ChangeRequest, ConfigureReply, ConfigureRequest, Diagnostic, ERROR, ImportReply,
+        ImportRequest, ImportedResource, PlanReply, ReadReply, ReadRequest, SchemaReply, UpgradeRequest, WARNING,
     },
-    schema::{Attribute, ID, NAME, Origin, RUNNING, Shape, own_field},
+    schema::{Attribute, ID, NAME, Origin, PROTECTED, PURGE, RUNNING, Shape, own_field},
     state::{self, Baseline},
     value::{decode, encode, has_unknown},
 };

@@ -1,12 +1,13 @@
 //! `acp.framework`: process supervisor of a node.
 
+use std::collections::BTreeMap;
+
 use acp_base::Uid;
 use acp_wire_model::{
     unit::{UnitStats, UnitStatus},
     upgrade::{UpgradeTurn, UpgradeWork},
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use zlink::introspect::Type;
 
 use crate::{Empty, daemons::OWNERS};

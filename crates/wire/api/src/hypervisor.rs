@@ -1,6 +1,5 @@
 //! `acp.hypervisor`: virtual machines and containers of a node.
 
-use crate::cluster::Retention;
 use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{
     node::{NodeStats, NodeStatus},
@@ -10,7 +9,7 @@ use acp_wire_model::{
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::{Empty, jobs::StartedJob};
+use crate::{Empty, cluster::Retention, jobs::StartedJob};
 
 /// Name of the snapshot that is taken automatically before a revert. Later ones also have a number.
 pub const BEFORE_REVERT: &str = "before-revert";

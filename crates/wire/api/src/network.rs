@@ -1,6 +1,5 @@
 //! `acp.network`: network interfaces of systems.
 
-use crate::Empty;
 use acp_base::{Name, Uid};
 use acp_wire_model::{
     container::Link,
@@ -8,6 +7,8 @@ use acp_wire_model::{
 };
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
+
+use crate::Empty;
 
 interface! {
     /// Network interfaces of systems. Networks are declared and read as objects of kind `network`.

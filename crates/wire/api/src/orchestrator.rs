@@ -2,8 +2,7 @@
 
 pub mod import;
 
-use acp_base::Name;
-use acp_base::Uid;
+use acp_base::{Name, Uid};
 use import::{ImportConvertedRequest, ImportMachineRequest, ImportPartRequest, ImportPlan, UploadRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -5,7 +5,6 @@ mod firmware;
 mod image;
 mod layer;
 
-use crate::cluster::Retention;
 use std::time::Duration;
 
 use acp_base::{ByteSize, Failure, Name, Uid};
@@ -34,6 +33,7 @@ use zlink::introspect::Type;
 
 use crate::{
     Empty,
+    cluster::Retention,
     jobs::StartedJob,
     worker::{CopyReply, ReadReply},
 };

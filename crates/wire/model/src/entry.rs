@@ -1,10 +1,14 @@
 //! Entries of the cluster log.
 
-use crate::deletion::{DeletionChange, VolumeKey};
 use acp_base::{EpochId, Name, Uid, WallTime};
 use serde::{Deserialize, Serialize};
 
-use crate::{account::AccountChange, object::Kind, system::PowerIntent};
+use crate::{
+    account::AccountChange,
+    deletion::{DeletionChange, VolumeKey},
+    object::Kind,
+    system::PowerIntent,
+};
 
 /// An entry of the cluster log. Its hash is SHA-256 of the previous entry's hash and this entry's canonical bytes
 /// (MessagePack with field names, in this order).

@@ -3,13 +3,13 @@
 //! The log stores it beside the spec. A change does not raise the version of the spec, and `apply`, undo, clones and
 //! backups ignore it.
 
-use crate::deletion::{Deletion, VolumeRecord};
 use acp_base::Name;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 use crate::{
     Kind,
+    deletion::{Deletion, VolumeRecord},
     resource::Named,
     section::is_default,
     system::{PowerIntent, SystemSpec},

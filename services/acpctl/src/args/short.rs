@@ -1,14 +1,13 @@
 //! Short options for systems, and options whose values are read from files.
 
-use super::{RunCommand, Verb, declared::wrong};
-use acp_base::ByteSize;
-use clap::{Command, error::ErrorKind};
 use std::fs;
 
-use acp_base::{Name, NameError};
+use acp_base::{ByteSize, Name, NameError};
 use acp_wire_model::forward::Forward;
-use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, Command, error::ErrorKind, value_parser};
 use serde_json::{Map, Value, json};
+
+use super::{RunCommand, Verb, declared::wrong};
 
 /// Name that stands for the first network interface in a patch, and for the disk that `--size` means.
 pub(crate) const FIRST: &str = "*";

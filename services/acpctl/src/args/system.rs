@@ -1,12 +1,11 @@
 //! Commands for systems.
 
-use super::{ExportArgs, SnapshotCreateArgs, SnapshotRestoreArgs, SshArgs, StopArgs};
 use std::path::PathBuf;
 
 use acp_base::Name;
 use clap::{Args, Subcommand};
 
-use super::{ImportArgs, NamesArg, Span, Wait};
+use super::{ExportArgs, ImportArgs, NamesArg, SnapshotCreateArgs, SnapshotRestoreArgs, Span, SshArgs, StopArgs, Wait};
 
 /// Arguments of `system update`.
 #[derive(Clone, Debug, Args)]

@@ -6,10 +6,10 @@ mod takeover;
 
 use acp_base::{Failure, Name, Uid, WallTime};
 use acp_client::{Connection, home};
-use acp_wire_api::plan::Plan;
 use acp_wire_api::{
     backup::{BackupsRequest, DiskAction, ListBackups, RestoreBackup, RestoreBackupRequest, RestorePlan, STEP_RUNNING},
     jobs::{JobRequest, Watch},
+    plan::Plan,
 };
 use acp_wire_model::{
     Kind, Object,
@@ -19,6 +19,7 @@ use acp_wire_model::{
 };
 use serde_json::json;
 
+use super::in_turn;
 use crate::{
     args::{BackupName, BackupPattern, ListFilter, RestoreArgs},
     columns,
@@ -27,8 +28,6 @@ use crate::{
     session::Session,
     wait,
 };
-
-use super::in_turn;
 
 /// Tag of a repository whose key was printed. `health` reminds people until it has this tag.
 const EXPORTED: &str = "key-exported";

@@ -1,12 +1,11 @@
 //! Common commands for declared objects: create, change, rename and delete them, and wait until their nodes have
 //! applied it.
 
-use acp_wire_api::cluster::{Delete, DeleteRequest};
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{AppliedObject, JOB_LIMIT, in_words};
-use acp_wire_api::cluster::{PlanAction, PlanStep, WriteReply};
+use acp_wire_api::cluster::{Delete, DeleteRequest, PlanAction, PlanStep, WriteReply};
 use acp_wire_model::{
     Kind,
     provider::LOCAL,

@@ -1,11 +1,5 @@
 //! `acpctl image`: imports, publishes and manages images.
 
-use crate::output::Column;
-use acp_wire_api::orchestrator::{PublishSystem, PublishSystemRequest};
-use acp_wire_api::{
-    Empty,
-    storage::{DeleteImage, ImageRequest, ReadCatalogue},
-};
 use std::{
     fs::File,
     io::{self, BufRead as _, Read as _},
@@ -16,8 +10,13 @@ use std::{
 };
 
 use acp_base::{ByteSize, Change, Code, Failure, Name};
-use acp_wire_api::storage::{
-    FetchImage, FetchImageRequest, ImportImage, ImportImageRequest, UploadImage, UploadImageRequest,
+use acp_wire_api::{
+    Empty,
+    orchestrator::{PublishSystem, PublishSystemRequest},
+    storage::{
+        DeleteImage, FetchImage, FetchImageRequest, ImageRequest, ImportImage, ImportImageRequest, ReadCatalogue,
+        UploadImage, UploadImageRequest,
+    },
 };
 use acp_wire_model::Kind;
 use serde_json::json;
@@ -25,6 +24,7 @@ use serde_json::json;
 use super::{declare, in_turn, volume::deliver_file};
 use crate::{
     args::{ImageVerb, SystemAtSnapshot},
+    output::Column,
     session::Session,
     wait,
 };

@@ -1,7 +1,5 @@
 //! Commands that only call a method: for each object, or once.
 
-use acp_wire_api::{hypervisor::ShutdownSystem, plan::Plan, storage::DeleteVolume};
-use acp_wire_model::{deletion::keep_in_words, system::SystemSpec};
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Failure, Name, Uid, listed};
@@ -10,9 +8,11 @@ use acp_wire_api::{
     Method as _, MethodDescription, Scope, Target, Verb,
     backup::DeleteBackup,
     hub::SetRole,
-    hypervisor::{DeleteSystem, RevertSystem},
+    hypervisor::{DeleteSystem, RevertSystem, ShutdownSystem},
+    plan::Plan,
+    storage::DeleteVolume,
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, deletion::keep_in_words, system::SystemSpec};
 use serde_json::{Map, Value, json};
 
 use super::{conditions_on, in_turn, short_id::select};

@@ -1,21 +1,20 @@
 //! `acpctl snapshot`.
 
-use super::method;
-use crate::args::{MethodCalls, SnapshotCreateArgs, SnapshotName, SnapshotRestoreArgs, SnapshotVerb, Wait};
-use acp_base::Uid;
-use acp_base::{Failure, Name};
+use acp_base::{Failure, Name, Uid};
 use acp_wire_api::{
     MethodDescription,
+    cluster::{Selector, SelectorOp},
     hypervisor::{BEFORE_REVERT, RevertSystem, TakeSnapshot, TakeSnapshotRequest},
     storage::DeleteSnapshot,
 };
-use acp_wire_model::snapshot::SnapshotStatus;
+use acp_wire_model::{Kind, snapshot::SnapshotStatus};
 use serde_json::{Map, json};
 
-use acp_wire_api::cluster::{Selector, SelectorOp};
-use acp_wire_model::Kind;
-
-use crate::session::Session;
+use super::method;
+use crate::{
+    args::{MethodCalls, SnapshotCreateArgs, SnapshotName, SnapshotRestoreArgs, SnapshotVerb, Wait},
+    session::Session,
+};
 
 /// Maximum number of snapshots in a suggested command.
 const NAMED_MAX: usize = 24;

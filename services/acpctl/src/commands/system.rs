@@ -1,29 +1,24 @@
 //! `acpctl system`: creates and controls virtual machines and containers.
 
-use super::procedure;
-use super::{archive, guest};
-use crate::args::{FIRST, StopArgs};
-use acp_client::Connection;
-use acp_wire_api::hypervisor::{ShutdownSystem, StopSystem};
-use acp_wire_api::orchestrator::{
-    CloneSystem, CloneSystemRequest, LaunchSystem, LaunchSystemRequest, RebuildSystem, RebuildSystemRequest,
-};
-use acp_wire_model::job::Job;
-use serde_json::Value;
-
 use acp_base::{Code, Failure, Name};
+use acp_client::Connection;
 use acp_wire_api::{
     framework::{ReadLog, ReadLogRequest},
-    hypervisor::MoveSystem,
+    hypervisor::{MoveSystem, ShutdownSystem, StopSystem},
+    orchestrator::{
+        CloneSystem, CloneSystemRequest, LaunchSystem, LaunchSystemRequest, RebuildSystem, RebuildSystemRequest,
+    },
     vmm::{ReadConsole, ReadConsoleRequest},
 };
-use acp_wire_model::{Kind, Object, program::Program, system::SystemStatus};
+use acp_wire_model::{Kind, Object, job::Job, program::Program, system::SystemStatus};
 use anstream::adapter::StripStr;
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 
-use super::{container, declare, guest_login, import, in_turn, method, per_node, service, why};
+use super::{
+    archive, container, declare, guest, guest_login, import, in_turn, method, per_node, procedure, service, why,
+};
 use crate::{
-    args::{MethodCalls, ServiceVerb, SystemVerb, UnitArg, Verb, Wait},
+    args::{FIRST, MethodCalls, ServiceVerb, StopArgs, SystemVerb, UnitArg, Verb, Wait},
     console, error,
     session::Session,
 };

@@ -1,13 +1,10 @@
 //! Handlers that create, change, delete and read one object.
 
-use super::fields::{check_disk_progress, check_first_boot, check_time_zone};
-use acp_io_daemon::PreparedCall;
-use acp_wire_model::deletion::{DeletionChange, is_reserved_name};
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name, Uid, sentence};
 use acp_core_cdb::{Key, View, check_patch_keys, check_spec_keys, limits::ENTRY_BYTES_MAX};
-use acp_io_daemon::{Call, Caller, boot_now, new_uid};
+use acp_io_daemon::{Call, Caller, PreparedCall, boot_now, new_uid};
 use acp_wire_api::{
     Method,
     cluster::{
@@ -19,6 +16,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
+    deletion::{DeletionChange, is_reserved_name},
     entry::Action,
     merge,
     notes::without_notes,
@@ -33,6 +31,7 @@ use tokio::{sync::oneshot, time::sleep};
 use super::{
     App,
     conditions::check_conditions,
+    fields::{check_disk_progress, check_first_boot, check_time_zone},
     maintenance::keeps_maintenance,
     secrets::{Viewer, check_declares, is_writer, keeps_nodes},
 };

@@ -1,7 +1,5 @@
 //! Plans of changes of declared objects: of one call, and of a list whose changes depend on each other.
 
-use super::fields::{check_first_boot, check_time_zone};
-use acp_wire_model::deletion::DeletionChange;
 use std::sync::Arc;
 
 use acp_base::{Failure, listed};
@@ -14,6 +12,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
+    deletion::DeletionChange,
     diff::{FieldChange, diff},
     entry::Action,
     resource::{CONCEALED, KindInfo, conceal},
@@ -24,6 +23,7 @@ use serde_json::{Value, json};
 use super::{
     App,
     conditions::check_conditions,
+    fields::{check_first_boot, check_time_zone},
     objects::{WriteOutcome, check_size, is_running, random_key},
     secrets::{check_declares, is_writer, keeps_nodes},
     writers::is_limited,

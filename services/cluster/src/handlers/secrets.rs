@@ -1,12 +1,11 @@
 //! Hides secrets in specs from callers who may not see them, and decides who may change which kind of object.
 
-use acp_wire_api::delegation::DELEGABLE_KINDS;
 use std::sync::Arc;
 
 use acp_base::{Code, Failure};
 use acp_core_cdb::View;
 use acp_io_daemon::Caller;
-use acp_wire_api::{Access, Scope};
+use acp_wire_api::{Access, Scope, delegation::DELEGABLE_KINDS};
 use acp_wire_model::{Kind, entry::Action, resource::conceal};
 
 /// The caller for whom specs are shown. The owner of an object kind and admins see its secrets.

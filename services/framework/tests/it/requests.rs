@@ -3,10 +3,12 @@
 use std::{io::Read as _, os::fd::OwnedFd};
 
 use acp_base::Code;
-use acp_wire_api::Empty;
-use acp_wire_api::framework::{
-    DelayShutdown, EraseUnit, GetUnit, RemoveUnit, SetMemoryLimit, SetMemoryLimitRequest, SpawnUnit, StartUnit,
-    UnitRequest, WatchUnits, WatchUnitsRequest,
+use acp_wire_api::{
+    Empty,
+    framework::{
+        DelayShutdown, EraseUnit, GetUnit, RemoveUnit, SetMemoryLimit, SetMemoryLimitRequest, SpawnUnit, StartUnit,
+        UnitRequest, WatchUnits, WatchUnitsRequest,
+    },
 };
 use acp_wire_model::unit::UnitState;
 

@@ -5,7 +5,6 @@
 pub(crate) mod disk_server;
 mod spawn;
 
-use acp_wire_api::cluster::{Trash, TrashRequest};
 use std::{path::PathBuf, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
@@ -17,7 +16,7 @@ use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     agent::GetStatus,
-    cluster::{Delete, DeleteRequest},
+    cluster::{Delete, DeleteRequest, Trash, TrashRequest},
     framework::{EraseUnit, RemoveUnit, SpawnUnitRequest, Unit, UnitRequest},
     network::IncomingSystem,
     vmm,

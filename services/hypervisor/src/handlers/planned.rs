@@ -1,28 +1,23 @@
 //! Handlers of the methods that have a plan. The owner task repeats their checks when it begins the operation.
 
-use acp_wire_api::{
-    Access, Scope,
-    cluster::{ObjectPlan, PlanAction, Retention, Trash, TrashRequest},
-    hypervisor::DeleteSystemRequest,
-};
-use acp_wire_model::{resource::Resource, system::SystemSpec};
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{Task, work::Work};
 use acp_io_daemon::{Call, CallContext, Caller, PreparedCall, Router};
 use acp_wire_api::{
-    Empty, Method,
-    cluster::Update,
+    Access, Empty, Method, Scope,
+    cluster::{ObjectPlan, PlanAction, Retention, Trash, TrashRequest, Update},
     hypervisor::{
-        DeleteSystem, MoveDisk, MoveSystem, MoveSystemRequest, PauseSystem, ResetSystem, RestartSystem, ResumeSystem,
-        RevertSystem, ShutdownSystem, StartSystem, StopSystem, SystemRequest, TakeSnapshot, TakeSnapshotRequest,
+        DeleteSystem, DeleteSystemRequest, MoveDisk, MoveSystem, MoveSystemRequest, PauseSystem, ResetSystem,
+        RestartSystem, ResumeSystem, RevertSystem, ShutdownSystem, StartSystem, StopSystem, SystemRequest,
+        TakeSnapshot, TakeSnapshotRequest,
     },
     jobs::StartedJob,
     plan::Plan,
     vmm,
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, resource::Resource, system::SystemSpec};
 
 use super::Handlers;
 use crate::{

@@ -18,13 +18,14 @@ use acp_core_system::{
 };
 use acp_io_failpoint::point;
 use acp_io_rpc::{Backoff, Client, ServiceClient};
-use acp_wire_api::framework::{SetMemoryLimit, SetMemoryLimitRequest};
 use acp_wire_api::{
     Empty,
+    framework::{SetMemoryLimit, SetMemoryLimitRequest},
     vmm::{Apply, ApplyRequest, Hardware, Inspect, Step},
 };
 use acp_wire_model::system::{QueueCount, SlotNumber, SystemSpec};
 use tokio::time::Instant;
+use usb_client::UsbClients;
 
 use crate::{
     guest::{
@@ -33,7 +34,6 @@ use crate::{
     },
     names::{QEMU, VMM, unit_name},
 };
-use usb_client::UsbClients;
 
 /// Time limit for one change: longer than the machine monitor waits for a guest to release a device.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(30);

@@ -1,10 +1,8 @@
 //! Requests of users: tasks, and commands to the machine monitor.
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_system::Verdict;
-use acp_core_system::{Input, Task, work::Work};
-use acp_wire_api::hypervisor::MoveDiskRequest;
-use acp_wire_api::jobs::StartedJob;
+use acp_core_system::{Input, Task, Verdict, work::Work};
+use acp_wire_api::{hypervisor::MoveDiskRequest, jobs::StartedJob};
 use acp_wire_model::system::SystemState;
 
 use super::Owner;

@@ -19,7 +19,6 @@ use acp_wire_model::{
     object::Facet,
     system::{PowerIntent, SystemState, SystemStatus},
 };
-
 use serde_json::{Value, json};
 
 use crate::{

@@ -8,8 +8,6 @@ mod conflicts;
 pub(crate) mod reader;
 mod volumes;
 
-pub(crate) use volumes::NewVolumes;
-
 use acp_base::{Failure, Retry, Uid};
 use acp_client::{Connection, import::send_disks};
 use acp_core_import::{
@@ -29,6 +27,7 @@ use acp_wire_api::{
 use acp_wire_model::{Kind, notes::NOTES};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
+pub(crate) use volumes::NewVolumes;
 
 use super::{
     Procedure,

@@ -6,17 +6,15 @@ use acp_core_storage::{Reference, image_pool};
 use acp_io_daemon::new_uid;
 use acp_wire_api::{
     Empty,
-    cluster::{Protect, ProtectionRequest},
-    storage::ReadCatalogue,
-};
-use acp_wire_api::{
-    cluster::{Create, CreateRequest},
+    cluster::{Create, CreateRequest, Protect, ProtectionRequest},
     orchestrator::LaunchSystemRequest,
     plan::Plan,
-    storage::{DeleteImage, ImageRequest, ImportImage, ImportImageRequest},
+    storage::{DeleteImage, ImageRequest, ImportImage, ImportImageRequest, ReadCatalogue},
 };
-use acp_wire_model::system::{ExitReason, SystemState};
-use acp_wire_model::{Kind, Object};
+use acp_wire_model::{
+    Kind, Object,
+    system::{ExitReason, SystemState},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

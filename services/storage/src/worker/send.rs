@@ -1,7 +1,6 @@
 //! Sends a file of the pool in pieces, without its holes.
 
-use std::os::fd::OwnedFd;
-use std::{fs::File, pin::Pin, sync::Arc};
+use std::{fs::File, os::fd::OwnedFd, pin::Pin, sync::Arc};
 
 use acp_base::ByteSize;
 use acp_core_storage::PoolFile;

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use acp_base::{Name, Uid};
 use acp_wire_model::Kind;
-
-use super::{Record, State};
 use serde_json::Value;
 
+use super::{Record, State};
 use crate::{claims::Claims, refusal::Refusal, spec::Spec};
 
 impl State {

@@ -2,12 +2,11 @@
 //!
 //! The state is copied only if a later step needs the result of an earlier one, or for a rename.
 
-use acp_wire_model::deletion::DeletionChange;
 use std::{borrow::Cow, sync::Arc};
 
 use acp_base::{Name, Uid};
 use acp_wire_api::cluster::{PlanAction, PlanStep};
-use acp_wire_model::{Kind, entry::Action};
+use acp_wire_model::{Kind, deletion::DeletionChange, entry::Action};
 use serde_json::{Value, json};
 
 use super::{Record, State};

@@ -4,9 +4,9 @@
 //! was changed later, so an undo never reverts a later change.
 
 use acp_base::{Code, Name, Uid};
-use acp_wire_model::deletion::DeletionChange;
 use acp_wire_model::{
     Kind,
+    deletion::DeletionChange,
     entry::{Action, Entry},
     notes::with_notes,
     section::SECTIONS,

@@ -2,8 +2,7 @@
 
 use acp_base::Code;
 use acp_core_cdb::{Outcome, State, decode};
-use acp_wire_model::deletion::DeletionChange;
-use acp_wire_model::{Kind, entry::Action};
+use acp_wire_model::{Kind, deletion::DeletionChange, entry::Action};
 use serde_json::json;
 
 use crate::world::{World, guest, init, uid};

@@ -1,27 +1,23 @@
 //! Handlers of the fake cluster service.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::{
-    cluster::{ForgetVolume, Retention, Trash, TrashRequest},
-    plan::Plan,
-};
-use acp_wire_model::deletion::{DeletionChange, VolumeKey};
 use std::{collections::BTreeSet, future::ready};
 
 use acp_base::{Failure, Name, Uid};
 use acp_core_cdb::{Changes, Event, Key, Publication, SlotReport, Spec, View, WatchFilter};
-use acp_io_daemon::{Router, Sink, boot_now, new_uid};
+use acp_io_daemon::{PreparedCall, Router, Sink, boot_now, new_uid};
 use acp_wire_api::{
     Empty, Method,
     cluster::{
-        AssignSystem, AssignSystemRequest, Create, CreateRequest, Delete, DeleteReply, DeleteRequest, Get, GetReply,
-        GetRequest, GetStatus, List, ListReply, ListRequest, Note, NoteRequest, Publish, PublishReply, PublishRequest,
-        Report, ReportPower, ReportPowerRequest, Status, Update, UpdateRequest, Watch, WatchChange, WatchEvent,
-        WatchReply, WatchRequest, WriteReply,
+        AssignSystem, AssignSystemRequest, Create, CreateRequest, Delete, DeleteReply, DeleteRequest, ForgetVolume,
+        Get, GetReply, GetRequest, GetStatus, List, ListReply, ListRequest, Note, NoteRequest, Publish, PublishReply,
+        PublishRequest, Report, ReportPower, ReportPowerRequest, Retention, Status, Trash, TrashRequest, Update,
+        UpdateRequest, Watch, WatchChange, WatchEvent, WatchReply, WatchRequest, WriteReply,
     },
+    plan::Plan,
 };
 use acp_wire_model::{
     Kind,
+    deletion::{DeletionChange, VolumeKey},
     entry::{Action, FEATURE_LEVEL, PowerReport},
 };
 

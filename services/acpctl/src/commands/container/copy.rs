@@ -3,7 +3,6 @@
 //! **Invariant**: a container cannot choose where its files are written. They are unpacked in a new directory, and only
 //! the requested one is moved to its place.
 
-use crate::commands::guest::copy::{Machine, place_at};
 use std::{
     io::{self, BufWriter},
     os::unix::net::UnixStream,
@@ -21,7 +20,14 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
 use super::spec_of;
-use crate::{commands::guest::pump, console, session::Session};
+use crate::{
+    commands::guest::{
+        copy::{Machine, place_at},
+        pump,
+    },
+    console,
+    session::Session,
+};
 
 /// Path that stands for standard input or output.
 const STREAM: &str = "-";

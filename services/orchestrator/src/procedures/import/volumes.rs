@@ -1,6 +1,7 @@
 //! The volumes of a future system, which a client or the job itself writes.
 
-use crate::calls::{STORAGE, StepCalls, System, optional};
+use std::time::Duration;
+
 use acp_base::{Failure, Name, Uid};
 use acp_client::Connection;
 use acp_io_rpc::Backoff;
@@ -10,8 +11,9 @@ use acp_wire_api::{
 };
 use acp_wire_model::{Kind, job::Job};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 use tokio::time::Instant;
+
+use crate::calls::{STORAGE, StepCalls, System, optional};
 
 /// Time for which the job waits for a client that sends no disk.
 const IDLE_MAX: Duration = Duration::from_secs(60);
