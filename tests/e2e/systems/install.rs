@@ -86,7 +86,7 @@ fn disc_and_cloud(world: &World) -> Result<()> {
         Ok(path.to_str().context("UTF-8")?.to_owned())
     };
     world.node.run(&["image", "import", "disc", &file("disc.iso", &disc())?])?;
-    let said = world.refused(&["system", "create", "wrong", "--image", "disc"], 64)?;
+    let said = world.refused(&["system", "create", "wrong", "--disk", "data,image=disc"], 64)?;
     ensure!(
         said.contains("use --cd disc, and an empty disk with --disk root,size=20GiB"),
         "unexpected output: {said:?}"
