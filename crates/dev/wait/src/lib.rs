@@ -103,7 +103,7 @@ mod tests {
     fn a_timeout_reports_the_last_observed_state() {
         let mut looks = 0;
         let error = wait_for("a miracle", Duration::from_millis(50), || look(&mut looks)).expect_err("it cannot hold");
-
+        assert!(looks > 1, "one look");
         assert_eq!(error.to_string(), format!("waited 0.1 s for a miracle; last seen: {looks}"));
     }
 
