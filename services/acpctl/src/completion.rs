@@ -35,6 +35,10 @@ enum Source {
     Images,
     /// Snapshots of the system on the command line.
     Snapshots,
+    /// A system, or `SYSTEM/SNAPSHOT` once the word has a slash. After a system: its snapshots.
+    SystemsOrSnapshots,
+    /// A system, or `KIND/NAME` once the word has a slash.
+    AnyObjects,
     Trash,
     /// Running systems with a colon, and local paths.
     Paths,
@@ -109,9 +113,9 @@ fn source(path: &[&str], arg: &Arg) -> Option<Source> {
         ("system", "cp", _) => Source::Paths,
         ("system", "move", "node") => Source::Objects(Kind::Node),
         ("snapshot", "restore", "snapshot") => Source::Snapshots,
-        ("snapshot", "create" | "restore" | "list", "system") | ("protect" | "unprotect" | "why", ..) => {
-            Source::Objects(Kind::System)
-        }
+        ("snapshot", "restore" | "delete", _) => Source::SystemsOrSnapshots,
+        ("snapshot", "create" | "list", "system") | ("why", ..) => Source::Objects(Kind::System),
+        ("protect" | "unprotect", ..) => Source::AnyObjects,
         ("undelete", ..) | ("trash", "purge", _) => Source::Trash,
         (_, "create" | "run" | "import" | "publish" | "upload", _) => return None,
         ("system", "start", "name") => Source::Systems(false),
@@ -133,7 +137,7 @@ impl ValueCompleter for Source {
         let paths = if has_paths { PathCompleter::any().complete(current) } else { Vec::new() };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok().filter(|_| !is_path);
         let names = runtime.and_then(|runtime| {
-            let names = runtime.block_on(async { tokio::time::timeout(LIMIT, self.names()).await });
+            let names = runtime.block_on(async { tokio::time::timeout(LIMIT, self.names(&text)).await });
             // A lookup of a host name cannot be cancelled.
             runtime.shutdown_background();
             names.ok()?.ok()
@@ -150,7 +154,7 @@ impl ValueCompleter for Source {
 }
 
 impl Source {
-    async fn names(self) -> Result<Vec<String>, Failure> {
+    async fn names(self, typed: &str) -> Result<Vec<String>, Failure> {
         let (words, session) = (words(), Session::open(&global()?).await?);
         let objects = async |kind| session.list(kind, Vec::new()).await;
         let names = async |kind| {
@@ -184,7 +188,19 @@ impl Source {
                     .chain(catalogue.iter().map(|known| known.name.to_string()))
                     .collect())
             }
-            Self::Snapshots => {
+            Self::AnyObjects => match typed.split_once('/') {
+                Some((kind, _name)) => {
+                    Ok(names(kind.parse()?).await?.iter().map(|name| format!("{kind}/{name}")).collect())
+                }
+                None => names(Kind::System).await,
+            },
+            Self::SystemsOrSnapshots if typed.contains('/') => names(Kind::Snapshot).await,
+            Self::SystemsOrSnapshots
+                if words.iter().nth_back(1).is_some_and(|word| word == "restore" || word == "delete") =>
+            {
+                names(Kind::System).await
+            }
+            Self::Snapshots | Self::SystemsOrSnapshots => {
                 let own = |name: String| {
                     name.split_once('/')
                         .filter(|(system, _)| words.iter().any(|word| word == system))

@@ -17,8 +17,9 @@ cases! {
     slow {
         a_container_has_a_network_a_disk_and_live_limits: container;
         mistakes_get_harmless_hints_and_change_nothing: mistakes;
+        commands_that_destroy_data_ask_first: questions;
         damaged_and_hostile_archives_create_nothing: archives;
-a_writer_cannot_destroy_what_is_protected_or_deleted: writer;
+        a_writer_cannot_destroy_what_is_protected_or_deleted: writer;
     }
 }
 
@@ -53,6 +54,9 @@ fn undelete(world: &World) -> Result<()> {
     ensure!(world.node.json(&["show", "binned"])?["status"]["pid"] == before["status"]["pid"], "the guest was stopped");
     run(world, "unprotect binned")?;
     says(world, "delete binned --force", 0, &["To get it back: acpctl undelete binned"])?;
+    for verb in ["show", "start", "--yes delete --purge"] {
+        says(world, &format!("{verb} binned"), 2, &["it is in the recycle bin"])?;
+    }
     run(world, "system create binned --image demo")?;
     let successor = world.node.json(&["show", "binned"])?;
     ensure!(successor["spec"]["disks"]["root"]["volume"] == "binned-root-2", "{successor}");
@@ -115,7 +119,20 @@ fn mistakes(world: &World) -> Result<()> {
     ensure!(world.specs()? == before, "a mistake has changed something");
 
     says(world, "network create chosen", 0, &["/24"])?;
-    for (line, word) in [("system start ", "careful"), ("run ", "debian-13"), ("run demo --network ", "chosen")] {
+    run(world, "snapshot create careful early")?;
+    for (line, word) in [
+        ("system start ", "careful"),
+        ("run ", "debian-13"),
+        ("run demo --network ", "chosen"),
+        ("snapshot delete ", "careful"),
+        ("snapshot delete careful ", "early"),
+        ("snapshot restore careful/", "careful/early"),
+        ("unprotect volume/", "volume/default/careful-root"),
+        ("hub rec", "recover"),
+        ("node read", "readdress"),
+        ("login --fing", "--fingerprint"),
+        ("system create --float", "--floating"),
+    ] {
         // Completion gives up if the node is slow.
         wait_for("a completion", LIMIT, || match offers(world, line) {
             Ok(words) if words.iter().any(|it| it == word) && !words.iter().any(|it| it == "--called-method") => Ok(()),
@@ -125,11 +142,41 @@ fn mistakes(world: &World) -> Result<()> {
     run(world, "--yes network delete chosen; --yes delete careful --purge")
 }
 
+fn questions(world: &World) -> Result<()> {
+    run(world, "run demo asked; snapshot create asked; network create spare; volume create default/spare --size 1M")?;
+    run(world, "system create source --image demo; system publish source spare")?;
+    let (before, pid) =
+        (world.specs()?, || world.node.json(&["show", "asked"]).map(|system| system["status"]["pid"].clone()));
+    let first = pid()?;
+    for line in [
+        "delete asked --force --purge",
+        "system reset asked",
+        "snapshot delete asked snap1",
+        "network delete spare",
+        "image delete spare",
+        "volume delete default/spare --purge",
+    ] {
+        says(world, line, 64, &["give --yes"])?;
+    }
+    ensure!(world.specs()? == before && pid()? == first, "something has changed without an answer");
+    run(world, "--yes delete asked source --force --purge; --yes network delete spare; --yes image delete spare")?;
+    run(world, "--yes volume delete default/spare --purge")
+}
+
 fn archives(world: &World) -> Result<()> {
     let dir = world.scratch("archives")?;
     let path = |name: &str| dir.join(name).display().to_string();
     run(world, &format!("run demo packed; export packed {}", path("good.tar")))?;
     says(world, &format!("export packed {}", path("missing/x.tar")), 64, &[])?;
+    run(world, "snapshot create packed early; set packed --disk late,size=1MiB")?;
+    says(world, &format!("export packed {} --snapshot early", path("early.tar")), 0, &["disk late is left out"])?;
+    run(world, &format!("import {} early; --yes delete early --purge", path("early.tar")))?;
+    fs::write(dir.join("key"), world.node.run(&["key", "create", "exporter", "--scope", "operate"])?)?;
+    tool(&dir, "chmod", &["600", "key"])?;
+    says(world, &format!("--key-file {} export packed {}", path("key"), path("refused.tar")), 77, &[])?;
+    ensure!(!says(world, "snapshot list packed", 0, &[])?.contains("export-"), "a snapshot remains");
+    tool(&dir, "rm", &["key", "early.tar"])?;
+    run(world, "--yes key revoke exporter")?;
     let before = world.specs()?;
     let repack = "sha256sum system.yaml disks/* > SHA256SUMS; tar -cf ../bad.tar system.yaml disks SHA256SUMS";
     for (damage, reason) in [

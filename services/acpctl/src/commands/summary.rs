@@ -87,7 +87,7 @@ fn render(system: &Object, spec: &SystemSpec, related: &RelatedObjects, now_ms: 
     ));
     let used = view["stats"]["memory_bytes"]
         .as_u64()
-        .filter(|_| runs)
+        .filter(|used| runs && *used >= 1 << 20)
         .map(|used| format!("{} of ", size(used.min(memory) >> 20 << 20)));
     rows.push(("Memory", format!("{}{}", used.unwrap_or_default(), size(memory))));
     rows.extend(disks(spec, &related.volumes).into_iter().map(|disk| ("Disks", disk)));

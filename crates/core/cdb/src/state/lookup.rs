@@ -99,6 +99,16 @@ impl State {
 
     pub(crate) fn require(&self, kind: Kind, name: &Name) -> Result<&Record, Refusal> {
         let found = self.objects.named(kind, name).map(Arc::as_ref);
-        found.ok_or_else(|| Refusal::not_found(kind, name.as_str()))
+        found.ok_or_else(|| self.missing(kind, name.as_str()))
+    }
+
+    /// Returns the error for a name that no object has. It mentions a deleted object that had the name.
+    pub(crate) fn missing(&self, kind: Kind, name: &str) -> Refusal {
+        let mut refusal = Refusal::not_found(kind, name);
+        let mut deletions = self.all_objects(kind).filter_map(|record| record.runtime.deleted.as_ref());
+        if deletions.any(|deletion| !deletion.is_purging && deletion.name.as_str() == name) {
+            refusal.message.push_str(&format!("; it is in the recycle bin; to get it back: acpctl undelete {name}"));
+        }
+        refusal
     }
 }

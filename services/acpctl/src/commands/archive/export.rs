@@ -6,11 +6,12 @@
 use std::{
     fs::File,
     io::{self, Write},
+    os::fd::AsRawFd as _,
     path::Path,
     time::Duration,
 };
 
-use acp_base::{Code, Failure, Name, Uid};
+use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_io_rpc::UpgradedStream;
 use acp_io_sparse_transfer::PlainReader;
 use acp_wire_api::{
@@ -19,7 +20,8 @@ use acp_wire_api::{
         DeleteSnapshot, DeleteSnapshotRequest, ExportImage, ExportVolume, ExportVolumeRequest, ImageRequest, PACK_MAX,
     },
 };
-use acp_wire_model::{Kind, Object, system::SystemSpec};
+use acp_wire_model::{Kind, Object, snapshot::SnapshotStatus, system::SystemSpec};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -28,13 +30,16 @@ use crate::{
     args::ExportArgs,
     commands::{guest, import::interruption, summary},
     error,
-    output::{now_ms, yaml},
+    output::{age, now_ms, yaml},
     progress::Progress,
     session::Session,
 };
 
-/// Lifetime of the snapshot: enough for 8 TiB over a slow link.
-const KEEP_MS: u64 = 7 * 24 * 3_600_000;
+/// Lifetime of the snapshot: this time, and that of a transfer of all disks at [`SLOW_BYTES_PER_MS`].
+const KEEP_MIN_MS: u64 = 3_600_000;
+
+/// Rate of a slow link: 40 Mbit/s.
+const SLOW_BYTES_PER_MS: u64 = 5_000;
 
 /// Timeout for a node that sends nothing.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -55,20 +60,20 @@ pub(crate) async fn run(session: &mut Session, ExportArgs { name, file, snapshot
     }
     session.go_to_system(&name).await?;
     let system = session.get(Kind::System, name.as_str()).await?;
-    let spec = guest::spec_of(&system)?;
+    let spec = exported_spec(session, &system, snapshot.as_ref()).await?;
     let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
-    let temporary = tempfile::Builder::new()
-        .prefix(".acp-export.")
-        .tempfile_in(directory)
-        .map_err(|error| unwritable(&file, &error))?;
+    let temporary = UnnamedFile::create(directory).map_err(|error| unwritable(&file, &error))?;
     let own: Name = format!("export-{}", Uid::from(uuid::Uuid::now_v7()).tail(12)).parse().expect("it is a name");
+    check_rights(session, &spec, &own).await.map_err(|failure| failure.context(format!("cannot export {name}")))?;
+    let bytes: u64 = spec.disks.0.values().filter_map(|disk| Some(disk.size_bytes?.0)).sum();
+    let keep_ms = KEEP_MIN_MS + bytes / SLOW_BYTES_PER_MS;
     let is_taken = snapshot.is_none() && spec.has_volumes();
     let written = async {
         if is_taken {
             let request = TakeSnapshotRequest {
                 name: name.clone(),
                 snapshot: own.clone(),
-                keep_ms: Some(KEEP_MS),
+                keep_ms: Some(keep_ms),
                 memory: false,
             };
             session.call_patiently::<TakeSnapshot>("hypervisor", request).await?;
@@ -90,11 +95,10 @@ pub(crate) async fn run(session: &mut Session, ExportArgs { name, file, snapshot
             .await
         && failure.code != Code::NotFound
     {
-        error::say(&format!("note: snapshot {name}/{own} stays for 7 days: {failure}"));
+        error::say(&format!("note: snapshot {name}/{own} stays for {}: {failure}", age(keep_ms)));
     }
     written.map_err(|failure| failure.context(format!("cannot export {name}")))?;
-    let stored =
-        temporary.as_file().sync_all().and_then(|()| temporary.persist_noclobber(&file).map_err(|error| error.error));
+    let stored = temporary.persist(&file);
     let length = stored
         .and_then(|stored| File::open(directory)?.sync_all().and(stored.metadata()))
         .map_err(|error| unwritable(&file, &error))?
@@ -104,6 +108,82 @@ pub(crate) async fn run(session: &mut Session, ExportArgs { name, file, snapshot
     }
     let sentence = format!("Exported {name} to {} ({}).", file.display(), summary::size(length));
     session.out.done(&sentence, &json!({ "name": name, "file": file, "size_bytes": length })).map(|()| crate::DONE)
+}
+
+/// Returns the spec with the disks that the file will contain, each with its size.
+async fn exported_spec(session: &Session, system: &Object, snapshot: Option<&Name>) -> Result<SystemSpec, Failure> {
+    let mut spec = guest::spec_of(system)?;
+    if let Some(snapshot) = snapshot {
+        let taken = session.get(Kind::Snapshot, &format!("{}/{snapshot}", system.name)).await?;
+        let volumes = taken.status_as::<SnapshotStatus>().map(|status| status.volumes).unwrap_or_default();
+        spec.disks.0.retain(|name, disk| {
+            let is_in_it = disk.place().is_some_and(|(pool, volume)| volumes.contains(&format!("{pool}/{volume}")));
+            if !is_in_it {
+                error::say(&format!("note: disk {name} is left out, because it is not in snapshot {snapshot}"));
+            }
+            is_in_it
+        });
+    }
+    // An attached volume becomes a disk of the new system.
+    for disk in spec.disks.0.values_mut().filter(|disk| disk.size_bytes.is_none()) {
+        let Some((pool, volume)) = disk.place() else { continue };
+        let volume = session.get(Kind::Volume, &format!("{pool}/{volume}")).await?;
+        disk.size_bytes = volume.status().and_then(|status| status.data["size_bytes"].as_u64()).map(ByteSize);
+    }
+    Ok(spec)
+}
+
+/// Refuses a caller who could take the snapshot, but neither read nor delete it. `unused` names no snapshot.
+async fn check_rights(session: &Session, spec: &SystemSpec, unused: &Name) -> Result<(), Failure> {
+    let Some((pool, volume)) = spec.disks.0.values().find_map(|disk| disk.place()) else { return Ok(()) };
+    let request = ExportVolumeRequest { pool: pool.clone(), volume: volume.clone(), snapshot: unused.clone() };
+    match session.service("storage")?.bulk().upgrade::<ExportVolume>(request).await {
+        Err(failure) if failure.code == Code::PermissionDenied => Err(failure),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// A file with mode 0600 that disappears with this process, unless it gets a name.
+enum UnnamedFile {
+    Anonymous(File),
+    /// For file systems without `O_TMPFILE`, such as NFS. It remains if the process is killed.
+    Hidden(tempfile::NamedTempFile),
+}
+
+impl UnnamedFile {
+    fn create(directory: &Path) -> io::Result<Self> {
+        match rustix::fs::open(directory, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR) {
+            Ok(file) => Ok(Self::Anonymous(file.into())),
+            Err(_unsupported) => {
+                tempfile::Builder::new().prefix(".acp-export.").tempfile_in(directory).map(Self::Hidden)
+            }
+        }
+    }
+
+    fn as_file(&self) -> &File {
+        match self {
+            Self::Anonymous(file) => file,
+            Self::Hidden(file) => file.as_file(),
+        }
+    }
+
+    /// Writes the data to disk and names the file. Fails if the name exists.
+    fn persist(self, path: &Path) -> io::Result<File> {
+        self.as_file().sync_all()?;
+        match self {
+            Self::Anonymous(file) => {
+                rustix::fs::linkat(
+                    CWD,
+                    format!("/proc/self/fd/{}", file.as_raw_fd()),
+                    CWD,
+                    path,
+                    AtFlags::SYMLINK_FOLLOW,
+                )?;
+                Ok(file)
+            }
+            Self::Hidden(file) => file.persist_noclobber(path).map_err(|error| error.error),
+        }
+    }
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {
@@ -121,12 +201,11 @@ impl Writer<'_> {
         let (storage, progress) =
             (session.service("storage")?.bulk().deadline(session.timeout().unwrap_or(PACK_MAX)), Progress::new());
         let mut described = system.spec.clone();
-        for (name, disk) in spec.disks.0.iter().filter(|(_name, disk)| disk.size_bytes.is_none()) {
-            // An attached volume becomes a disk of the new system.
-            let Some((pool, volume)) = disk.place() else { continue };
-            let volume = session.get(Kind::Volume, &format!("{pool}/{volume}")).await?;
-            described["disks"][name.as_str()]["size_bytes"] =
-                volume.status().map(|status| status.data["size_bytes"].clone()).into();
+        if let Some(disks) = described["disks"].as_object_mut() {
+            disks.retain(|name, _disk| spec.disks.0.keys().any(|kept| kept.as_str() == name));
+        }
+        for (name, disk) in &spec.disks.0 {
+            described["disks"][name.as_str()]["size_bytes"] = json!(disk.size_bytes);
         }
         self.bytes(
             SYSTEM,
