@@ -130,7 +130,7 @@ plug() {
     at router ip link set "$1" master switch up
 }
 
-# Starts a LAN with a router, which is also its switch and DHCP server, and a client. It has no way out.
+# Starts a LAN with a router, which is also its switch and DHCP server, and a client. It has no way out. Arguments go to dnsmasq.
 start_site() {
     local host
     for host in router client; do
@@ -143,7 +143,7 @@ start_site() {
     plug client at client
     at client ip address add $client/24 dev eth1
     serve router dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --no-hosts --interface=switch \
-        --dhcp-range=198.18.8.100,198.18.8.199,12h --dhcp-leasefile="$work/leases"
+        --dhcp-range=198.18.8.100,198.18.8.199,12h --dhcp-leasefile="$work/leases" "$@"
 }
 
 # Starts an empty registry on the router, at `$registry`. Its certificate is trust/ca.crt.

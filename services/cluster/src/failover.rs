@@ -155,7 +155,7 @@ impl FailoverTask {
         }
         let view = match seen.take().filter(|(at, _view)| at.elapsed() < VIEW_MAX) {
             Some(known) => known,
-            None => (Instant::now(), self.placer.view().await?),
+            None => (Instant::now(), self.placer.view().await?.for_failover()),
         };
         let (_at, view) = seen.insert(view);
         let Some(system) = view.system(&name).cloned() else { return Ok(()) };
@@ -308,8 +308,7 @@ fn system(record: &Record) -> Option<&SystemSpec> {
 mod tests {
     use acp_base::EpochId;
     use acp_core_cdb::{Outcome, encode};
-    use acp_wire_model::entry::Entry;
-    use acp_wire_model::system::PowerIntent;
+    use acp_wire_model::{entry::Entry, system::PowerIntent};
     use serde_json::json;
 
     use super::*;

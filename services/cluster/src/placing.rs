@@ -13,7 +13,8 @@ use std::{
 use acp_base::{BootInstant, ByteSize, Failure, Mutex, Name, Uid};
 use acp_core_cdb::{Nodes, Record, SlotView, Spec, State, View as Object};
 use acp_core_placement::{
-    Host, Node, Prerequisite, RankedNode, RejectReason, System, View, best, common_cpu_model, rank, refusals,
+    Host, Node, Prerequisite, RankedNode, RejectReason, System, View, best, common_cpu_model, common_machine_type,
+    rank, refusals,
 };
 use acp_core_system::command_line::Accelerator;
 use acp_io_daemon::boot_now;
@@ -21,6 +22,7 @@ use acp_wire_model::{
     Kind,
     cpu_model::CpuModel,
     entry::NodeVerdict,
+    machine_type::MachineType,
     mapping::MappingStatus,
     node::{NodeStats, NodeStatus},
     notes::Notes,
@@ -96,16 +98,23 @@ impl Placer {
         }
     }
 
-    /// Selects the CPU model of a new system whose spec does not name one: that of its image's template, or the best
-    /// one that all its possible nodes support. Containers have none.
-    pub(crate) async fn cpu_model(&self, name: &Name, asked: &Value) -> Result<Option<CpuModel>, Failure> {
+    /// Selects the CPU model and the machine type of a new system: those of its spec or its image's template, or the best
+    /// that all its possible nodes support. Containers have none.
+    pub(crate) async fn hardware(
+        &self,
+        name: &Name,
+        asked: &Value,
+    ) -> Result<(Option<CpuModel>, Option<MachineType>), Failure> {
         let (called, asked) = (name.clone(), asked.clone());
         let drafted = self.database.look(move |state| state.drafted(&called, &asked)).await?;
         // If the spec is invalid, the log says why.
-        let Some(spec) = drafted.ok().filter(|spec| !spec.is_container()) else { return Ok(None) };
+        let Some(spec) = drafted.ok().filter(|spec| !spec.is_container()) else { return Ok((None, None)) };
         let view = self.view_of(KINDS.into_iter().filter(|kind| *kind != Kind::System).collect()).await?;
         let system = System { name: name.clone(), spec: Arc::new(spec), is_on: true };
-        Ok(system.spec.vm.cpu_model.or_else(|| common_cpu_model(&view, &system)))
+        Ok((
+            system.spec.vm.cpu_model.or_else(|| common_cpu_model(&view, &system)),
+            system.spec.vm.machine.or_else(|| common_machine_type(&view, &system)),
+        ))
     }
 
     /// Ranks the nodes for an existing system.
@@ -239,7 +248,11 @@ fn add(view: &mut View, members: &Members, object: &Object) {
             let alone = (NodeVerdict::Online, false, false);
             let (standing, parked, is_controller) = members.get(&record.uid).copied().unwrap_or(alone);
             view.set_tags(name.clone(), Notes::of(&record.value).tags);
-            if let Some(NodeStatus { cpu_model: Some(model), cpu_features, .. }) = said(object, Facet::Status) {
+            let status: Option<NodeStatus> = said(object, Facet::Status);
+            if let Some(machine) = status.as_ref().and_then(|status| status.machine_newest) {
+                view.set_newest_machine(name.clone(), machine);
+            }
+            if let Some(NodeStatus { cpu_model: Some(model), cpu_features, .. }) = status {
                 view.set_cpu_features(name.clone(), cpu_features);
                 view.set_cpu_model(name.clone(), model);
             }
@@ -277,6 +290,9 @@ fn host(object: &Object, now: BootInstant) -> Option<Host> {
         hugepages,
         accelerator,
         machines,
+        qemu: acp_core_system::migrate::release(&status.qemu),
+        vendor: acp_core_system::cpu::Vendor::of(&status.cpu_vendor),
+        is_kvm_broken: status.is_kvm_broken,
     })
 }
 
@@ -364,6 +380,9 @@ mod tests {
         let (mut view, mut recent) = (View::default(), Recent::new());
         for name in ["n1", "n2"] {
             let host = Host {
+                qemu: None,
+                vendor: acp_core_system::cpu::Vendor::Other,
+                is_kvm_broken: false,
                 cpus: 100,
                 memory: ByteSize::gib(10),
                 hugepages: ByteSize(0),

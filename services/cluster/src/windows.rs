@@ -136,7 +136,7 @@ impl WindowRunner {
         let (system, from, to) = (first.system, first.from, first.to);
         tracing::info!(%system, %from, %to, reason = first.reason, "migrating a system in a maintenance window");
         let source = node.client.on(Some(&from).filter(|from| **from != node.here())).service("cluster");
-        let request = MoveSystemRequest { name: system.clone(), to, reason: Some(first.reason) };
+        let request = MoveSystemRequest { name: system.clone(), to, reason: Some(first.reason), pause_max_ms: None };
         if let Err(failure) = source.deadline(MIGRATION_LIMIT).call::<BalanceSystem>(request).await {
             tracing::warn!(%system, %failure, "cannot migrate a system in a maintenance window");
             self.failed.insert(system, Instant::now());

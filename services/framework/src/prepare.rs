@@ -83,6 +83,7 @@ pub(crate) fn prepare(
         disks: numbers_of_disks(template.disks.as_deref(), &names),
         cgroups: unit.group.folders(),
         open_files_max: template.open_files_max,
+        oom_score: template.oom_score,
         locked_bytes_max: vfio_groups(unit).next().and(unit.parameters.limits.memory_bytes),
         descriptors: descriptors.len(),
         listeners,

@@ -51,6 +51,8 @@ pub struct Template {
     /// unit's user until the unit is removed, and the unit may lock all its memory.
     #[serde(default)]
     pub accepts_vfio: bool,
+    /// Value of `oom_score_adj`, up to 1000. Without it, its units are protected from the OOM killer like the daemons.
+    pub oom_score: Option<u16>,
     /// Time in seconds that owners have to stop its units in their own way before a shutdown, or after their last
     /// `DelayShutdown`. After that, the framework stops them. Without it, the framework stops them in the usual order.
     pub farewell_s: Option<u64>,

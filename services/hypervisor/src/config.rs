@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use acp_base::ByteSize;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -11,13 +10,13 @@ use serde::Deserialize;
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
     /// Memory in bytes that is reserved for the host. A system does not start if less would remain. A larger value
-    /// protects the host from its guests; a smaller value leaves room for more guests. Default 256 MiB.
-    pub host_reserve_bytes: u64,
-    /// Accelerator of QEMU. `probe` boots a small program under KVM once per boot of the host, and uses TCG if that
-    /// fails; `kvm` and `tcg` are used without a test. Default `probe`.
+    /// protects the host from its guests; a smaller value leaves room for more guests. Default: 2 % of the
+    /// host's memory, from 256 MiB to 8 GiB.
+    pub host_reserve_bytes: Option<u64>,
+    /// Accelerator of QEMU. `probe` uses TCG if the processor has no virtualization. Otherwise it boots a small program under
+    /// KVM, and virtual machines wait until that works. `kvm` and `tcg` are used without a test. Default `probe`.
     pub accelerator: AcceleratorChoice,
-    /// Time limit of the boot probe in milliseconds. A working KVM needs a tenth of the default. On a busy host with
-    /// nested virtualisation, a larger value avoids a wrong result. Default 3,000.
+    /// Time limit of the boot probe in milliseconds. A working KVM needs less than a second on an idle host. Default 30,000.
     pub probe_timeout_ms: u64,
     /// Interval between two measurements in milliseconds, at least 500. Default 5,000.
     pub stats_interval_ms: u64,
@@ -43,9 +42,9 @@ pub enum AcceleratorChoice {
 impl Default for Config {
     fn default() -> Self {
         Self {
-            host_reserve_bytes: ByteSize::mib(256).0,
+            host_reserve_bytes: None,
             accelerator: AcceleratorChoice::Probe,
-            probe_timeout_ms: 3_000,
+            probe_timeout_ms: 30_000,
             stats_interval_ms: 5_000,
             shutdown_ms: None,
             qemu: "qemu-system-x86_64".to_owned(),

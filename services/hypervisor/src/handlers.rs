@@ -13,9 +13,9 @@ use acp_wire_api::{
     cluster::{Get, GetRequest, Update, UpdateRequest},
     hypervisor::{
         AdaptSystem, AdaptSystemReply, CheckMove, CheckMoveReply, CommitMigration, FetchDisks, FreezePart, GetNode,
-        GetNodeReply, MoveSystemRequest, ReceiveSystem, RecordReplica, RecordReplicaRequest, RestartGuests,
-        RevertSystemRequest, ShutdownGuests, ShutdownSystemRequest, TakeRestorePoint, TakeRestorePointRequest,
-        TransferFirmware, TransferPart,
+        GetNodeReply, MeasureLink, MoveSystemRequest, ReceiveSystem, RecordReplica, RecordReplicaRequest,
+        RestartGuests, RevertSystemRequest, ShutdownGuests, ShutdownSystemRequest, TakeRestorePoint,
+        TakeRestorePointRequest, TransferFirmware, TransferPart,
     },
     jobs::{JobRequest, StartedJob, Watch},
 };
@@ -79,7 +79,7 @@ impl Handlers {
         });
         routes.once::<GetNode, _>(|this, _call| this.node());
         routes.once::<AdaptSystem, _>(|this, call| this.adapt(call.request.name, call.caller.actor()));
-        routes.once::<CheckMove, _>(|this, call| this.plan_move(call.request));
+        routes.once::<CheckMove, _>(|this, call| this.plan_move(call.request, false));
         routes.once::<ShutdownGuests, _>(|this, call| async move {
             let (reply, answer) = oneshot::channel();
             this.tell(Message::ShutdownGuests { force: call.request.force, reply }).await?;
@@ -91,6 +91,9 @@ impl Handlers {
         let mut routes = router.with(&self.arrivals);
         routes.stream::<ReceiveSystem, _>(|arrivals, call, sink| arrivals.receive(call, sink));
         routes.upgrade::<TransferPart, _, _, _>(|arrivals, call| arrivals.connect_stream(call));
+        routes.upgrade::<MeasureLink, _, _, _>(|_arrivals, _call| {
+            std::future::ready(Ok((Empty {}, crate::operations::migration_stream::discard)))
+        });
         routes.once::<CommitMigration, _>(|arrivals, call| arrivals.keep(call));
         routes.once::<TransferFirmware, _>(|arrivals, call| arrivals.store_firmware(call));
         routes.once::<FreezePart, _>(|arrivals, call| arrivals.freeze(call));
@@ -241,11 +244,12 @@ impl Handlers {
         Ok(AdaptSystemReply { notes })
     }
 
-    async fn plan_move(self, request: MoveSystemRequest) -> Result<CheckMoveReply, Failure> {
-        let MoveSystemRequest { name, to, .. } = request;
+    /// Checks a migration. With `predicts`, also measures for some seconds how long it would take.
+    async fn plan_move(self, request: MoveSystemRequest, predicts: bool) -> Result<CheckMoveReply, Failure> {
+        let MoveSystemRequest { name, to, pause_max_ms, .. } = request;
         let message = |reply| Message::CheckMove { name: name.clone(), to: to.clone(), reply };
         let (journey, obstacles) = self.ask_owner(&name, message).await?;
-        journey.plan(obstacles).await
+        journey.with_pause_max(pause_max_ms).plan(obstacles, predicts).await
     }
 
     async fn shutdown_task(&self, request: &ShutdownSystemRequest, again: bool) -> Result<Task, Failure> {
@@ -357,6 +361,7 @@ impl Handlers {
                 Err(failure) if failure.code != Code::NotFound => {
                     return unsure(&format!("cannot be found: {failure}"));
                 }
+                Err(failure) if failure.message.contains("recycle bin") => return Err(failure),
                 Err(_) => {
                     return Err(Failure::not_found(format!("there is no system {name}; see: acpctl system list")));
                 }

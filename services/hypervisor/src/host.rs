@@ -49,9 +49,14 @@ impl HostSample {
     }
 
     /// Returns the available memory, and the part of it that systems may not use.
-    pub(crate) const fn memory(&self, host_reserve_bytes: u64) -> HostMemory {
-        let reserve = ByteSize(host_reserve_bytes.saturating_add(self.cache_reserve.0));
-        HostMemory { available: self.memory_available, reserve }
+    /// With `overcommit_percent` above 100, that much more counts as available.
+    pub(crate) fn memory(&self, host_reserve_bytes: Option<u64>, overcommit_percent: u32) -> HostMemory {
+        let own = host_reserve_bytes.unwrap_or_else(|| acp_core_system::limits::host_reserve(self.memory_total).0);
+        let more = self.memory_total.0 / 100 * u64::from(overcommit_percent.saturating_sub(100));
+        HostMemory {
+            available: ByteSize(self.memory_available.0 + more),
+            reserve: ByteSize(own.saturating_add(self.cache_reserve.0)),
+        }
     }
 
     /// Returns the CPU usage since an earlier measurement, 0 to 100.
@@ -162,13 +167,15 @@ pub(crate) fn vendor_id() -> &'static str {
     &VENDOR
 }
 
+/// Returns whether the processors support virtualization.
+pub(crate) fn has_virtualization() -> bool {
+    let text = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    cpu_line(&text, "flags").split(' ').any(|flag| flag == "vmx" || flag == "svm")
+}
+
 /// Returns the maker of the processors.
 pub(crate) fn vendor() -> Vendor {
-    match vendor_id() {
-        "GenuineIntel" => Vendor::Intel,
-        "AuthenticAMD" => Vendor::Amd,
-        _ => Vendor::Other,
-    }
+    Vendor::of(vendor_id())
 }
 
 fn cpu_line<'a>(text: &'a str, key: &str) -> &'a str {

@@ -41,6 +41,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind,
     node::{NodeStats, NodeStatus},
+    system::PauseLimit,
 };
 pub(crate) use disk_moves::LeftoverState;
 pub(crate) use disks::Disks;
@@ -127,7 +128,7 @@ pub(crate) enum Message {
     /// Result of deleting that volume. `problem` is empty on success.
     LeftoverDeleted { uid: Uid, problem: String },
     /// Request to migrate a system to another node.
-    Move { name: Name, to: Name, by: String, reason: String, reply: StartedReply },
+    Move { name: Name, to: Name, by: String, reason: String, pause_max_ms: Option<PauseLimit>, reply: StartedReply },
     /// Asks for the data and the obstacles of a migration.
     CheckMove { name: Name, to: Name, reply: oneshot::Sender<Result<(MigrationPlan, Vec<String>), Failure>> },
     /// Asks for the disks of a system, with the spec of its next start.
@@ -217,7 +218,9 @@ impl Owner {
             port: setup.port,
             entries: setup.entries.into_iter().map(|entry| (entry.uid, entry)).collect(),
             units: None,
-            objects: Mirror::new(context.client.clone(), vec![Kind::System, Kind::Pool]).on_node().with_uids(),
+            objects: Mirror::new(context.client.clone(), vec![Kind::System, Kind::Pool, Kind::Node])
+                .on_node()
+                .with_uids(),
             remote_systems: dependencies::RemoteSystems::new(),
             leases: leases::Leases::default(),
             notes: setup.notes,
@@ -298,8 +301,8 @@ impl Owner {
                 self.call(&name, PendingCall::Layers { deed, is_wanted, reply });
             }
             Message::Ended { uid, work } => self.ended(uid, work),
-            Message::Move { name, to, by, reason, reply } => {
-                self.call(&name, PendingCall::Move { to, by: (by, reason), reply });
+            Message::Move { name, to, by, reason, pause_max_ms, reply } => {
+                self.call(&name, PendingCall::Move { to, by: (by, reason), pause_max_ms, reply });
             }
             Message::MoveDisk { request, by, reply } => {
                 self.call(&request.name.clone(), PendingCall::MoveDisk { request, by, reply })

@@ -181,9 +181,15 @@ fn spawn_observers(
     context.spawn("cgroups", ask_about_cgroups(client, inbox.clone()));
     let (config, state, inbox) = (config.clone(), context.paths.state.clone(), inbox.clone());
     context.spawn("accelerator", async move {
-        decided.send_replace(Some(accelerator::decide(&config, &state).await));
-        // The owner task may have ended.
-        drop(inbox.send(Message::Accelerator).await);
+        loop {
+            let verdict = accelerator::decide(&config, &state).await;
+            let is_final = !verdict.is_kvm_broken;
+            decided.send_replace(Some(verdict));
+            if inbox.send(Message::Accelerator).await.is_err() || is_final {
+                return;
+            }
+            accelerator::until_next_probe().await;
+        }
     });
 }
 

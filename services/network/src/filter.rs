@@ -3,7 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Failure, sentence};
-use acp_core_network::{ForeignFilters, TABLE_NAME, TableContent, refused, tracking_probe};
+use acp_core_network::{
+    ForeignFilters, TABLE_NAME, TableContent,
+    guest_addresses::{self, Senders},
+    refused, tracking_probe,
+};
 use acp_io_command::Command;
 use acp_io_failpoint::point;
 use serde_json::Value;
@@ -31,11 +35,20 @@ pub(crate) struct Filter {
     wording: Option<TableContent>,
     /// Packets dropped by the current table, and by the previous ones.
     refused: (BTreeMap<String, u64>, BTreeMap<String, u64>),
+    /// Senders in the sets of the table, since they were last taken.
+    senders: Senders,
 }
 
 impl Filter {
     pub(crate) fn new(nft: String, family: &'static str) -> Self {
-        Self { nft, family, set: None, wording: None, refused: (BTreeMap::new(), BTreeMap::new()) }
+        Self {
+            nft,
+            family,
+            set: None,
+            wording: None,
+            refused: (BTreeMap::new(), BTreeMap::new()),
+            senders: Senders::new(),
+        }
     }
 
     /// Returns whether the kernel can track connections within bridges. If not, it rejects rules that need this. `None`
@@ -51,6 +64,11 @@ impl Filter {
         let now = now.into_iter().filter(|(_link, packets)| *packets > 0);
         now.for_each(|(link, packets)| *all.entry(link).or_default() += packets);
         all
+    }
+
+    /// Returns the addresses that guests have used since the last call.
+    pub(crate) fn take_senders(&mut self) -> Senders {
+        std::mem::take(&mut self.senders)
     }
 
     /// Sets the table to the content of `document`, in one transaction, if it differs. With `is_checked`, the table is
@@ -113,6 +131,9 @@ impl Filter {
         let listing = serde_json::from_slice(&output.stdout);
         let listing = listing.map_err(|error| Failure::internal(format!("cannot read the output of nft: {error}")))?;
         self.refused.0 = refused(&listing);
+        for (link, addresses) in guest_addresses::senders(&listing) {
+            self.senders.entry(link).or_default().extend(addresses);
+        }
         Ok(TableContent::of_listing(&listing))
     }
 

@@ -48,7 +48,12 @@ impl Handlers {
         let begun = Instant::now();
         loop {
             match self.ask(call.request.clone()).await? {
-                Ok(opened) => return Ok(opened),
+                Ok((reply, queues)) => {
+                    if call.request.checks_address {
+                        crate::address_probe::check(&reply, &queues).await?;
+                    }
+                    return Ok((reply, queues));
+                }
                 Err(error)
                     if error.passes_within().is_some_and(|limit| Instant::now() < deadline.min(begun + limit)) =>
                 {

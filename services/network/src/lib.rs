@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod address_probe;
 mod cables;
 mod config;
 mod dhcp;
@@ -14,6 +15,7 @@ mod metrics;
 mod observe;
 mod overlay_paths;
 mod protected_hosts;
+mod rates;
 mod report;
 mod resolver_probe;
 mod resolvers;

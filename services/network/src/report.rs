@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
-use acp_core_network::{DesiredState, DesiredTap, ObservedLink, bridge_link};
+use acp_core_network::{
+    DesiredState, DesiredTap, ObservedLink, bridge_link,
+    guest_addresses::{GuestAddresses, Senders},
+};
 use acp_io_netlink::Stats;
 use acp_io_rpc::Reporter;
 use acp_wire_model::{
@@ -25,11 +28,18 @@ pub(crate) struct Reports {
     /// The same for each firewall.
     firewalls: BTreeMap<Uid, u64>,
     systems: BTreeSet<Uid>,
+    addresses: GuestAddresses,
 }
 
 impl Reports {
     pub(crate) fn new(reporter: Reporter) -> Self {
-        Self { reporter, networks: BTreeMap::new(), firewalls: BTreeMap::new(), systems: BTreeSet::new() }
+        Self {
+            reporter,
+            networks: BTreeMap::new(),
+            firewalls: BTreeMap::new(),
+            systems: BTreeSet::new(),
+            addresses: GuestAddresses::default(),
+        }
     }
 
     /// Reports the state of all networks, and removes the slots of deleted ones.
@@ -86,7 +96,8 @@ impl Reports {
     }
 
     /// Reports the counters of the links of all networks and systems.
-    pub(crate) fn stats(&mut self, desired: &DesiredState, seen: &Observation) {
+    pub(crate) fn stats(&mut self, desired: &DesiredState, seen: &Observation, senders: &Senders) {
+        self.addresses.update(acp_io_daemon::boot_now(), senders, &seen.observed);
         for network in desired.bridges.values() {
             let links = std::iter::once(network.link.as_str()).chain(present(desired.taps_of(network.uid), seen));
             self.reporter.put(Kind::Network, network.uid, None, Facet::Stats, &counters(links, desired, seen));
@@ -96,13 +107,35 @@ impl Reports {
             systems.entry(tap.system).or_default().push(&tap.link);
         }
         for (uid, links) in &systems {
-            self.reporter.put(Kind::System, *uid, None, Facet::Stats, &counters(links.iter().copied(), desired, seen));
+            self.reporter.put(
+                Kind::System,
+                *uid,
+                None,
+                Facet::Stats,
+                &self.with_addresses(counters(links.iter().copied(), desired, seen), desired, seen),
+            );
         }
         let now = systems.into_keys().collect();
         for ended in self.systems.difference(&now) {
             self.reporter.remove(Kind::System, *ended);
         }
         self.systems = now;
+    }
+
+    /// Adds the observed addresses of a guest to the counters of its links. Those that differ from its spec are also listed together.
+    fn with_addresses(&self, mut stats: NetworkStats, desired: &DesiredState, seen: &Observation) -> serde_json::Value {
+        let mut unassigned = Vec::new();
+        for link in &mut stats.links {
+            let Some((tap, found)) = desired.taps.get(&link.link).zip(seen.observed.link(&link.link)) else { continue };
+            let used = self.addresses.of(found.index);
+            let is_free = |address: &&std::net::IpAddr| {
+                if address.is_ipv4() { tap.sender.address.is_none() } else { tap.sender.address6.is_none() }
+            };
+            unassigned.extend(used.iter().filter(is_free).copied());
+            link.addresses = used.iter().map(ToString::to_string).collect();
+            link.address_problem = self.addresses.problem(tap, found.index);
+        }
+        if unassigned.is_empty() { json!(stats) } else { json!({ "links": stats.links, "addresses": unassigned }) }
     }
 }
 

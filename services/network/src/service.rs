@@ -309,6 +309,7 @@ impl Service {
         let filtered = filtered.and(self.keep_guard(desired, &seen, is_round, &mut faults).await);
         self.unfiltered = filtered.err();
         self.reports.firewalls(desired, self.unfiltered.as_deref());
+        crate::rates::apply(desired, &seen.observed, &mut faults).await;
         self.miss_taps(desired, &seen, &mut faults);
         self.want_dhcp(desired, &faults, self.way_out(desired, &seen));
         self.want_uplinks(desired, &seen);
@@ -317,7 +318,7 @@ impl Service {
         self.reports.networks(&statuses, desired, &seen);
         if is_round {
             seen.refused = self.guard.refused();
-            self.reports.stats(desired, &seen);
+            self.reports.stats(desired, &seen, &self.guard.take_senders());
             self.report_links(desired, &seen);
             self.next_round = Instant::now() + self.interval;
         }

@@ -59,7 +59,7 @@ pub(crate) struct TapPlan {
 impl TapPlan {
     /// Finds the network interface and its network.
     pub(crate) fn new(node: &Name, objects: &Mirror, request: &OpenTapRequest) -> Result<Self, OpenError> {
-        let OpenTapRequest { system: uid, nic, process, incoming, queues } = request;
+        let OpenTapRequest { system: uid, nic, process, incoming, queues, .. } = request;
         let system = objects.declared::<SystemSpec>(*uid).or_else(|| coming_system(objects, request));
         let system = system.ok_or_else(|| OpenError::Unknown(format!("this node does not know system {uid}")))?;
         let name = &system.name;
@@ -103,7 +103,7 @@ impl TapPlan {
     /// Returns whether the firewall would have no effect. On a physical network or one of its VLANs, traffic reaches a
     /// guest only through the bridge, so the kernel has to track connections there.
     pub(crate) const fn is_unprotected(&self, tracks_bridges: Option<bool>) -> bool {
-        self.has_firewall() && self.network.spec.is_physical() && !matches!(tracks_bridges, Some(true))
+        self.has_firewall() && !self.network.spec.is_routed() && !matches!(tracks_bridges, Some(true))
     }
 
     /// Returns the error for this case.
@@ -148,7 +148,11 @@ impl TapPlan {
                 let network = self.network.name.host_name();
                 let domains = |domain: HostName| vec![format!("{network}.{NETWORKS}.{domain}"), domain.to_string()];
                 (
-                    Some(Link { name_servers, search: domain.map(domains).unwrap_or_default(), ..inside.clone() }),
+                    Some(Link {
+                        name_servers,
+                        search: inside.search.iter().cloned().chain(domain.map(domains).unwrap_or_default()).collect(),
+                        ..inside.clone()
+                    }),
                     Vec::new(),
                 )
             }
@@ -201,9 +205,14 @@ impl TapPlan {
 /// unless it has a static address.
 fn guest_network(nic: &NicSpec, network: &NetworkInput, has_default_route: bool) -> GuestNetwork {
     let (link, spec) = (inside(nic, network, has_default_route), &network.spec);
-    let uses_dhcp = if spec.is_physical() { link.address.is_none() } else { spec.dhcp };
+    let uses_dhcp = if spec.is_routed() {
+        spec.dhcp
+    } else {
+        nic.address.is_none() && (spec.subnet.is_some() || link.address6.is_none())
+    };
+    let link = if spec.is_routed() && spec.dhcp { Link::default() } else { link };
     let mtu = spec.mtu.filter(|_| !spec.dhcp).map(|mtu| mtu.get());
-    GuestNetwork { uses_dhcp, has_default_route, mtu, link }
+    GuestNetwork { uses_dhcp, is_bare: nic.is_bare(), has_default_route, mtu, link }
 }
 
 /// Returns the static settings of a guest's link. On a private network, they are the same as it would get by DHCP.
@@ -218,9 +227,17 @@ fn inside(nic: &NicSpec, network: &NetworkInput, has_default_route: bool) -> Lin
     let address6 = own6.map(|(address, bridge)| format!("{address}/{}", bridge.length()));
     let gateway6 = bridge6.filter(|_| leads_out).map(|bridge| bridge.address().to_string());
     let link = Link { name: format!("eth{number}"), address, gateway, address6, gateway6, ..Link::default() };
-    let site = network.spec.subnet.as_deref().and_then(|text| text.parse::<Prefix>().ok());
-    let Some((address, site)) = nic.address.as_ref().zip(site) else { return link };
-    let gateway = network.spec.gateway.clone().filter(|_| has_default_route);
-    let address = Some(format!("{address}/{}", site.length()));
-    Link { address, gateway, name_servers: network.spec.dns.clone(), ..link }
+    let site = &network.spec;
+    let in_subnet = |address: Option<&String>, subnet: &Option<String>| {
+        Some(format!("{}/{}", address?, subnet.as_deref()?.parse::<Prefix>().ok()?.length()))
+    };
+    let (address, address6) =
+        (in_subnet(nic.assigned_address(), &site.subnet), in_subnet(nic.address6.as_ref(), &site.subnet6));
+    if address.is_none() && address6.is_none() {
+        return link;
+    }
+    let gateway = site.gateway.clone().filter(|_| has_default_route && address.is_some());
+    let gateway6 = site.gateway6.clone().filter(|_| has_default_route && address6.is_some());
+    let search = site.search.iter().map(ToString::to_string).collect();
+    Link { address, gateway, address6, gateway6, name_servers: site.dns.clone(), search, ..link }
 }

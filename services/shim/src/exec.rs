@@ -140,6 +140,9 @@ fn limit_resources(launch: &Launch) -> Result<(), ExecError> {
         let limit = Rlimit { current: Some(bytes), maximum: Some(bytes) };
         setrlimit(Resource::Memlock, limit).trying("limit locked memory")?;
     }
+    if let Some(score) = launch.oom_score {
+        std::fs::write("/proc/self/oom_score_adj", score.to_string()).trying("set its OOM score")?;
+    }
     Ok(())
 }
 

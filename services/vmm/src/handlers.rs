@@ -11,8 +11,8 @@ use acp_wire_api::{
     vmm::{
         Apply, AttachConsole, AttachConsoleReply, AttachConsoleRequest, AttachDisplay, AttachProgram, Execute,
         ExecuteReply, ExecuteRequest, ExtendLease, ExtendLeaseRequest, GetProgress, Inspect, MachineState,
-        MachineStatus, Pause, Powerdown, Quiesce, Quit, ReadConsole, ReadConsoleReply, ReadConsoleRequest, Reset,
-        Resume, ScreenshotReply, SwitchDisks, TakeScreenshot, Watch,
+        MachineStatus, MeasureDirtyRate, Pause, Powerdown, Quiesce, Quit, ReadConsole, ReadConsoleReply,
+        ReadConsoleRequest, Reset, Resume, ScreenshotReply, SwitchDisks, TakeScreenshot, Watch,
     },
 };
 use acp_wire_model::program::Program;
@@ -60,6 +60,7 @@ pub(crate) fn router(handlers: &Handlers) -> Router {
     routes.once::<Powerdown, _>(|own, _call| press(own.machine, "system_powerdown"));
     routes.once::<Reset, _>(|own, _call| press(own.machine, "system_reset"));
     routes.once::<Inspect, _>(|own, _call| hardware::inspect(own.machine));
+    routes.once::<MeasureDirtyRate, _>(|own, _call| hardware::dirty_rate(own.machine));
     routes.once::<GetProgress, _>(|own, _call| hardware::progress(own.machine));
     routes.once::<Apply, _>(|own, call| hardware::apply(own.machine, call.request, call.fds));
     routes.once::<Quit, _>(|own, _call| quit(own.machine));

@@ -9,9 +9,12 @@ use std::{os::fd::OwnedFd, time::Duration, vec};
 use acp_base::{Change, Code, Failure};
 use acp_io_failpoint::point;
 use acp_io_qmp::ExecuteError;
+use acp_io_rpc::Backoff;
 use acp_wire_api::{
     Empty,
-    vmm::{ApplyRequest, BlockJob, BlockNode, Command, Device, GivenFile, Hardware, PROBE_SLOT, Progress, Step},
+    vmm::{
+        ApplyRequest, BlockJob, BlockNode, Command, Device, DirtyRate, GivenFile, Hardware, PROBE_SLOT, Progress, Step,
+    },
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -39,6 +42,9 @@ const RELEASE_MAX: Duration = Duration::from_secs(5);
 
 /// Interval of polling.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// Number of pages that are compared for each GiB of a guest's memory.
+const SAMPLES_PER_GIB: u32 = 4096;
 
 /// QOM path of the devices that have an ID.
 const DEVICES: &str = "/machine/peripheral";
@@ -93,7 +99,7 @@ async fn guest_memory(machine: &Machine) -> Result<Option<u64>, Failure> {
 
 /// Returns the progress of block jobs and of the migration.
 pub(crate) async fn progress(machine: Machine) -> Result<Progress, Failure> {
-    let jobs = machine.run("query-jobs", Value::Null, None).await?;
+    let jobs = ask_patiently(&machine, "query-jobs").await?;
     let bytes = |value: &Value| value.as_u64().unwrap_or_default();
     let job = |job: &Value| BlockJob {
         id: text(&job["id"]),
@@ -102,14 +108,41 @@ pub(crate) async fn progress(machine: Machine) -> Result<Progress, Failure> {
         total_bytes: bytes(&job["total-progress"]),
         error: text(&job["error"]),
     };
-    let migration = machine.run("query-migrate", Value::Null, None).await?;
+    let migration = ask_patiently(&machine, "query-migrate").await?;
     Ok(Progress {
         jobs: list(&jobs).iter().map(job).collect(),
         migration: text(&migration["status"]),
         migration_error: text(&migration["error-desc"]),
         memory_left_bytes: bytes(&migration["ram"]["remaining"]),
         memory_bytes: bytes(&migration["ram"]["total"]),
+        sent_bytes: bytes(&migration["ram"]["transferred"]),
+        pass: bytes(&migration["ram"]["dirty-sync-count"]),
+        throttle_percent: bytes(&migration["cpu-throttle-percentage"]),
     })
+}
+
+/// Compares samples of the guest's memory after one second. The caller's deadline limits the wait.
+pub(crate) async fn dirty_rate(machine: Machine) -> Result<DirtyRate, Failure> {
+    machine.run("calc-dirty-rate", json!({ "calc-time": 1, "sample-pages": SAMPLES_PER_GIB }), None).await?;
+    let mut pause = Backoff::new(LOOK_EVERY, LOOK_EVERY);
+    loop {
+        pause.wait().await;
+        let measured = machine.run("query-dirty-rate", Value::Null, None).await?;
+        if measured["status"] == "measured" {
+            return Ok(DirtyRate { changed_bytes: measured["dirty-rate"].as_u64().unwrap_or_default() << 20 });
+        }
+    }
+}
+
+/// Repeats a query that QEMU does not answer in time. It answers nothing while it sends the rest of a guest's data, and the
+/// caller ends the call when no data arrives.
+async fn ask_patiently(machine: &Machine, query: &str) -> Result<Value, Failure> {
+    loop {
+        match machine.run(query, Value::Null, None).await {
+            Err(ExecuteOrGone::Execute(ExecuteError::TimedOut { .. })) => info!(query, "QEMU is busy"),
+            answer => return Ok(answer?),
+        }
+    }
 }
 
 async fn devices(machine: &Machine) -> Result<Vec<Device>, Failure> {
@@ -180,7 +213,7 @@ async fn carry_out(machine: &Machine, step: Step, fds: &mut vec::IntoIter<OwnedF
 async fn migrated(machine: &Machine) -> Result<(), Failure> {
     let mut steps = machine.steps();
     loop {
-        let migration = machine.run("query-migrate", Value::Null, None).await?;
+        let migration = ask_patiently(machine, "query-migrate").await?;
         match text(&migration["status"]).as_str() {
             "completed" => return Ok(()),
             status @ ("failed" | "cancelled") => {

@@ -38,8 +38,8 @@ use crate::{
 /// Interval of polling while the memory is written.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Time limit for writing the memory of a guest.
-const MEMORY_MAX: Duration = Duration::from_secs(1_800);
+/// Time without progress after which writing the memory of a guest fails.
+const STALL_MAX: Duration = Duration::from_secs(60);
 
 /// Number of passes over memory that the guest has changed meanwhile. Then the guest is paused for the rest, so the
 /// file is at most this many times as large as its memory.
@@ -225,17 +225,23 @@ impl DiskSwitcher {
     }
 
     async fn wait_until_written(&self) -> Result<(), Failure> {
-        let (begun, mut is_stopped) = (Instant::now(), false);
+        let (mut advanced, mut written, mut is_stopped) = (Instant::now(), None, false);
         loop {
             let migration = self.machine.run("query-migrate", Value::Null, None).await?;
+            if std::mem::replace(&mut written, migration["ram"]["transferred"].as_u64()) != written {
+                advanced = Instant::now();
+            }
             let reason = migration["error-desc"].as_str().unwrap_or("QEMU does not say why");
             match migration["status"].as_str().unwrap_or_default() {
                 "completed" => return Ok(()),
                 "failed" | "cancelled" => {
                     return Err(Failure::unavailable(format!("its memory cannot be written: {reason}")));
                 }
-                _ if begun.elapsed() >= MEMORY_MAX => {
-                    let text = format!("its memory was not written within {} s", MEMORY_MAX.as_secs());
+                _ if advanced.elapsed() >= STALL_MAX => {
+                    let text = format!(
+                        "its memory cannot be written: the pool has accepted nothing for {} s",
+                        STALL_MAX.as_secs()
+                    );
                     return Err(Failure::new(Code::DeadlineExceeded, text));
                 }
                 _ => {}

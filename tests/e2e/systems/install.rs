@@ -127,7 +127,7 @@ fn disc_and_cloud(world: &World) -> Result<()> {
     let order: Vec<_> = console.match_indices("was started").map(|(at, _)| &console[at - 5..at - 1]).collect();
     ensure!(order == ["disc", "disk", "disc"], "it was started in the order {order:?}: {console}");
     world.node.run(&["--yes", "system", "stop", "--force", "bare"])?;
-    world.node.run(&["system", "set", "bare", "--boot-from-cd"])?;
+    world.node.run(&["system", "set", "bare", "--boot", "cd"])?;
     world.node.run(&["system", "start", "bare"])?;
     started(3)?;
     let console = output()?;

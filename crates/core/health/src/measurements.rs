@@ -4,7 +4,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{BootInstant, Name, Uid, WallTime};
 use acp_wire_api::{cluster::FloatingSystem, hub::Role};
-use acp_wire_model::{Kind, Object, alarm::RuleSpec, object::Facet};
+use acp_wire_model::{
+    Kind, Object,
+    alarm::RuleSpec,
+    network::{AddressProblem, LinkStats},
+    object::Facet,
+};
 
 use crate::backups::Backups;
 
@@ -24,6 +29,8 @@ pub struct Measurements {
     /// Packets per second that are dropped because the guest uses a foreign source address, by system, node and
     /// interface.
     pub(crate) unheard: BTreeMap<(Uid, Name, Name), f64>,
+    /// Guests without a working address, by system, node and interface, with the addresses that they use.
+    pub(crate) address_problems: BTreeMap<(Uid, Name, Name), (AddressProblem, Vec<String>)>,
     /// Offset of each node's clock from the median, in milliseconds. Positive values are ahead.
     pub(crate) clocks: BTreeMap<Name, i64>,
     /// Offset of this node's own clock from the median, in milliseconds.
@@ -57,6 +64,17 @@ impl Measurements {
                 (Kind::Pool, Facet::Stats) => {
                     if let Some(free) = percent(number("free_bytes"), number("capacity_bytes")) {
                         self.pools.insert((object.uid, node.clone()), 100.0 - free);
+                    }
+                }
+                (Kind::System, Facet::Stats) => {
+                    let links = slot.data["links"]
+                        .as_array()
+                        .into_iter()
+                        .flatten()
+                        .filter(|link| !link["address_problem"].is_null());
+                    for link in links.filter_map(|link| serde_json::from_value::<LinkStats>(link.clone()).ok()) {
+                        let Some((nic, problem)) = link.nic.zip(link.address_problem) else { continue };
+                        self.address_problems.insert((object.uid, node.clone(), nic), (problem, link.addresses));
                     }
                 }
                 (Kind::Node, Facet::Stats) => {

@@ -46,6 +46,24 @@ pub(crate) fn trust(system: &str, nic: &Name) -> Remedy {
         .remedy("Trust interface", Risk::Disruptive)
 }
 
+/// Gives an interface a static address from the range of its network. The guest configures it at its next boot.
+pub(crate) fn assign_address(system: &str, nic: &Name) -> Remedy {
+    let patch = json!({ "nics": { nic.as_str(): { "address": "auto" } } });
+    Request::patch(Kind::System, system, patch, &format!("--nic {nic},address=auto"))
+        .remedy("Assign address", Risk::Disruptive)
+}
+
+/// Lets a guest use the address that it has.
+pub(crate) fn release_address(system: &str, nic: &Name) -> Remedy {
+    let patch = json!({ "nics": { nic.as_str(): { "address": "dhcp" } } });
+    Request::patch(Kind::System, system, patch, &format!("--nic {nic},address=dhcp"))
+        .remedy("Use DHCP", Risk::Disruptive)
+}
+
+pub(crate) fn load_kvm(node: &Name) -> Remedy {
+    Remedy::host("Load KVM", Risk::Safe, Some(node), "modprobe kvm_intel || modprobe kvm_amd")
+}
+
 pub(crate) fn start_service(node: &Name, unit: &str) -> Remedy {
     Request::of::<StartUnit>(&UnitRequest { name: unit.to_owned() })
         .on(node)
@@ -277,6 +295,9 @@ pub fn examples() -> Vec<Remedy> {
         connectivity(),
         reload(&node),
         trust("web", &node),
+        assign_address("web", &node),
+        release_address("web", &node),
+        load_kvm(&node),
         pipeline_log("eth"),
         delete_volume(&node, "bulk", "web-root"),
         set_units(&node, &["dns", "ingress"].into()),

@@ -7,6 +7,7 @@ mod killed;
 mod maintenance;
 mod measured;
 mod omitted;
+mod outcomes;
 mod placement;
 mod pools;
 mod replicas;
@@ -205,6 +206,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(declared(known));
     found.extend(backups(wall, known));
     found.extend(killed::killed(wall, known));
+    found.extend(outcomes::no_address(known).chain(outcomes::emulated(known)));
     found.extend(pools::purged(wall, known));
     found.extend(placement::misplaced(known));
     found.extend(placement::out_of_failovers(known));

@@ -56,6 +56,8 @@ pub struct Subject {
     pub(crate) only: Option<Box<str>>,
     /// Last kill of the guest, if the object is a system.
     pub(crate) killed: Option<Box<Kill>>,
+    /// Why KVM does not work, if the object is a node that should have it.
+    pub(crate) kvm_problem: Option<Box<str>>,
     /// Time of the last early purge of the recycle bin, if the object is a pool.
     pub(crate) purged_early_ms: Option<u64>,
     /// The spec, if the object is an upgrade.
@@ -156,6 +158,11 @@ impl Subject {
                 .filter(|_| object.kind == Kind::System)
                 .map(Box::from),
             killed: said.clone().find_map(|slot| serde_json::from_value(slot.data.get("killed")?.clone()).ok()),
+            kvm_problem: said
+                .clone()
+                .find(|slot| slot.data["is_kvm_broken"] == true)
+                .and_then(|slot| slot.data["accelerator_reason"].as_str())
+                .map(Box::from),
             purged_early_ms: object.runtime.purged_early_ms,
             upgrade: (object.kind == Kind::Upgrade).then(|| object.spec_as().ok()).flatten(),
             complaints: complaints.filter(|one| !is_made || one.mend == RemedyKind::Repeated).collect(),

@@ -12,6 +12,7 @@ use acp_wire_model::{
     firewall::FirewallSpec, forward::Forward, host_name::HostName, network::NetworkSpec, node::GuestAccess,
     object::DeclaredObject, prefix::Prefix, resource::BoundedU32, system::SystemSpec,
 };
+pub use guests::{default_nic, members, sender, tap_of};
 
 use crate::{
     Cidr,
@@ -25,8 +26,6 @@ use crate::{
     observed::{ObservedLink, ObservedState},
     overlay::DesiredOverlay,
 };
-
-pub use guests::{default_nic, members, sender, tap_of};
 
 /// A declared network.
 pub type NetworkInput = DeclaredObject<NetworkSpec>;
@@ -126,6 +125,10 @@ pub struct DesiredTap {
     pub is_vhost_user: bool,
     /// Whether the system starts without a command, for example with its node.
     pub is_expected: bool,
+    /// Whether the network has no address, so that the addresses of the guest are observed.
+    pub is_observed: bool,
+    /// Limit for each direction in bits per second.
+    pub rate: Option<u64>,
 }
 
 impl DesiredTap {

@@ -18,10 +18,11 @@ use crate::{
     desired::{DesiredState, DesiredTap},
     expressions::{any_of, chain, equals, hook, jump, matches, meta, payload, replacement, rule, table, verdict},
     firewall::{chain_name, chains, directions},
+    guest_addresses,
     link::bridge_mac,
     nft::commands,
     observed::ObservedState,
-    overlay,
+    overlay, overlay_link,
 };
 
 /// Family of the table.
@@ -59,11 +60,16 @@ pub fn bridge_document(desired: &DesiredState, observed: &ObservedState) -> Valu
     let mut commands = replacement(BRIDGE_FAMILY);
     let guarded = || desired.taps.values().filter(|tap| !tap.is_trusted && tap.needs_rules(observed));
     let has_firewalls = desired.tracks_bridges && desired.taps.values().any(|tap| tap.firewall.is_some());
-    let gateways = overlay::gateways(BRIDGE_FAMILY, desired);
-    if guarded().next().is_some() || has_firewalls || !gateways.is_empty() {
+    let others = [
+        overlay::gateways(BRIDGE_FAMILY, desired),
+        plain_switches(desired, observed),
+        guest_addresses::rules(desired, observed),
+    ]
+    .concat();
+    if guarded().next().is_some() || has_firewalls || !others.is_empty() {
         commands.push(table(BRIDGE_FAMILY));
     }
-    commands.extend(gateways);
+    commands.extend(others);
     if guarded().next().is_some() {
         commands.push(hook(BRIDGE_FAMILY, "guard", "prerouting", "filter", GUARD_PRIORITY));
         commands.extend(guarded().flat_map(|tap| own_frames(tap, desired)));
@@ -74,6 +80,26 @@ pub fn bridge_document(desired: &DesiredState, observed: &ObservedState) -> Valu
         commands.extend(firewalls(desired));
     }
     json!({ "nftables": commands })
+}
+
+/// Returns the rules that keep the frames of plain switches from the node. It would answer them for any of its addresses.
+fn plain_switches(desired: &DesiredState, observed: &ObservedState) -> Vec<Value> {
+    let mut ports = Vec::new();
+    for bridge in desired.bridges.values().filter(|bridge| bridge.uplink.is_none() && bridge.vlan.is_none()) {
+        let taps = desired.taps_of(bridge.uid).filter(|tap| tap.is_observed && tap.needs_rules(observed));
+        ports.extend(taps.map(|tap| tap.link.clone()));
+        ports.extend(
+            (bridge.overlay.is_some() && !desired.networks.contains_key(&bridge.uid)).then(|| overlay_link(bridge.uid)),
+        );
+    }
+    if ports.is_empty() {
+        return Vec::new();
+    }
+    let closed = json!([equals(meta("iifname"), any_of(ports)), verdict("drop")]);
+    vec![
+        hook(BRIDGE_FAMILY, "to_node", "input", "filter", GUARD_PRIORITY),
+        rule(BRIDGE_FAMILY, "to_node", "plain switches", closed),
+    ]
 }
 
 /// Returns the number of packets that were dropped for each tap since the table was loaded, from the output of `nft -j
@@ -97,7 +123,7 @@ pub fn tracking_probe() -> Value {
 }
 
 /// Returns a rule that jumps to the chain of the link from which a frame comes, or to which it goes.
-fn lead(from: &str, key: &str, chains: impl Iterator<Item = (String, String)>) -> Value {
+pub(crate) fn lead(from: &str, key: &str, chains: impl Iterator<Item = (String, String)>) -> Value {
     let elements: Vec<Value> = chains.map(|(link, chain)| json!([link, jump(&chain)])).collect();
     let map = json!({ "vmap": { "key": meta(key), "data": { "set": elements } } });
     rule(BRIDGE_FAMILY, from, "each interface by its own rules", json!([map]))

@@ -218,6 +218,8 @@ impl TableContent {
             let mut body = body.clone();
             if let Some(fields) = body.as_object_mut() {
                 fields.remove("handle");
+                // Sets with a name only contain what the kernel has observed.
+                fields.remove("elem");
             }
             // Ignore the values of counters.
             let expressions = body.get_mut("expr").and_then(Value::as_array_mut).into_iter().flatten();

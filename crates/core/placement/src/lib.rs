@@ -20,7 +20,7 @@ mod tests;
 
 pub use balance::{BalanceFacts, Balancer, Migration, NodeLoad};
 pub use explain::explain;
-pub use rank::{RankedNode, best, common_cpu_model, rank, refusals, turn};
+pub use rank::{RankedNode, best, common_cpu_model, common_machine_type, rank, refusals, turn};
 pub use reject_reason::{RejectReason, Share};
 pub use view::{Host, Node, Prerequisite, System, View};
 pub use what_if::{Change, Outcome, StrandedSystem, what_if};

@@ -11,6 +11,7 @@ use acp_wire_model::{
     Kind,
     cpu_model::CpuModel,
     entry::NodeVerdict,
+    machine_type::MachineType,
     system::{Priority, SystemSpec},
 };
 
@@ -39,6 +40,12 @@ pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
     // Disks cannot be copied from a node that is offline.
     let is_away = |node: &&Name| view.node(node).is_some_and(|node| node.standing != NodeVerdict::Online);
     let stranded = there.filter(|there| !there.spec.floating).map(|there| &there.spec.node).filter(is_away);
+    let is_live = |there: &&System| there.is_on && system.is_on && !there.spec.is_container() && !view.is_failover;
+    let source = there
+        .filter(is_live)
+        .and_then(|there| view.node(&there.spec.node))
+        .filter(|node| node.standing == NodeVerdict::Online);
+    let source = source.and_then(|node| node.host);
     let judged = view.loads().map(|(name, node, load)| {
         let own = there.filter(|there| there.spec.node == *name);
         let load = own.map_or(load, |there| load.minus(there));
@@ -50,6 +57,7 @@ pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
             Some(home) if home != name => Err(RejectReason::Disks(home.clone())),
             _ => judge(view, system, needs, (name, node, load)).map(|share| Share { apart, together, ..share }),
         };
+        let share = share.and_then(|share| source.zip(node.host).map_or(Ok(()), takes_running_guest).map(|()| share));
         (name.clone(), share)
     });
     let mut ranked: Vec<RankedNode> = judged.collect();
@@ -69,9 +77,18 @@ pub fn turn(spec: &SystemSpec) -> (Reverse<Priority>, u32, Reverse<ByteSize>) {
     (Reverse(spec.priority()), spec.start_order(), Reverse(spec.memory_bytes))
 }
 
-/// Returns the best CPU model that the node of a new system and all its other possible nodes support. These have its
-/// tags, pools and networks; they may be offline, drained or full now. Returns `None` if none has reported its model.
+/// Returns the best CPU model that all possible nodes of a new system support, or `None` if none has reported its model.
 pub fn common_cpu_model(view: &View, system: &System) -> Option<CpuModel> {
+    possible_nodes(view, system).into_iter().filter_map(|node| view.cpu_model(node)).min()
+}
+
+/// Returns the newest machine type that all possible nodes of a new system support, or `None` if none has reported its types.
+pub fn common_machine_type(view: &View, system: &System) -> Option<MachineType> {
+    possible_nodes(view, system).into_iter().filter_map(|node| view.newest_machines.get(node).copied()).min()
+}
+
+/// Lists the node of a system, and all others that have its tags, pools and networks. They may be offline, drained or full now.
+fn possible_nodes<'a>(view: &'a View, system: &System) -> Vec<&'a Name> {
     let needs = system.needs();
     let is_possible = |node: &&Name| {
         let mut places = needs.iter().filter_map(|needed| view.thing(needed)?.nodes.as_ref());
@@ -80,7 +97,7 @@ pub fn common_cpu_model(view: &View, system: &System) -> Option<CpuModel> {
                 && view.missing_cpu_feature(system, node).is_none()
                 && places.all(|nodes| nodes.contains(*node))
     };
-    view.nodes().map(|(name, _node)| name).filter(is_possible).filter_map(|node| view.cpu_model(node)).min()
+    view.nodes().map(|(name, _node)| name).filter(is_possible).collect()
 }
 
 /// Returns the first node of a ranking, if it is suitable.
@@ -157,12 +174,29 @@ fn judge(
     fits(system, node.host.ok_or(RejectReason::Silent)?, load)
 }
 
+/// Checks that the second host can continue a guest of the first one.
+fn takes_running_guest((source, target): (Host, Host)) -> Result<(), RejectReason> {
+    let difference = if source.accelerator != target.accelerator {
+        format!("runs guests with {}, the current node with {}", target.accelerator, source.accelerator)
+    } else if let Some(((major, minor), _newer)) = target.qemu.zip(source.qemu).filter(|(ours, theirs)| ours < theirs) {
+        format!("has QEMU {major}.{minor}, which is older than that of the current node")
+    } else if source.accelerator == Accelerator::Kvm && source.vendor != target.vendor {
+        "has processors of another maker than the current node".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(RejectReason::NotLive(difference))
+}
+
 /// Checks whether the node supports the machine type, and has enough processors and free memory.
 fn fits(system: &System, host: Host, load: Load) -> Result<Share, RejectReason> {
     if let Some((machine, [oldest, newest])) = system.spec.vm.machine.zip(host.machines)
         && !(oldest..=newest).contains(&machine)
     {
         return Err(RejectReason::Machine(machine));
+    }
+    if host.is_kvm_broken && !system.spec.is_container() {
+        return Err(RejectReason::NoKvm);
     }
     let wants = system.spec.cpus.get();
     if wants > host.cpus {

@@ -72,6 +72,10 @@ pub enum RejectReason {
     Disks(Name),
     /// The tags of the node do not match the field `only` of the system. Contains the text.
     Tags(String),
+    /// The node can take the system only while that is off. Contains the difference between the two nodes.
+    NotLive(String),
+    /// KVM does not work on the node, although its processor supports it.
+    NoKvm,
     /// The node has not reported its resources.
     Silent,
     /// The node does not have an object that the system refers to.
@@ -136,6 +140,8 @@ impl fmt::Display for RejectReason {
             Self::GoingDown => f.write_str("is being upgraded, rebooted or shut down"),
             Self::Drained(node) => write!(f, "is drained (acpctl node undrain {node})"),
             Self::Disks(node) => write!(f, "does not have its disks, which are on {node}, and {node} is offline"),
+            Self::NotLive(difference) => write!(f, "{difference}, so it can take the system only while that is off"),
+            Self::NoKvm => f.write_str("has no working KVM (acpctl health)"),
             Self::Tags(reason) => f.write_str(reason),
             Self::Silent => f.write_str("has not reported its resources: its hypervisor is starting or not running"),
             Self::Lacks(kind, name) => write!(f, "has no {kind} {name}"),

@@ -23,6 +23,9 @@ fn name(text: &str) -> Name {
 fn node(gib: u64) -> Node {
     let cpus = u32::try_from(gib).expect("few");
     let host = Host {
+        qemu: None,
+        vendor: acp_core_system::cpu::Vendor::Other,
+        is_kvm_broken: false,
         cpus,
         memory: ByteSize::gib(gib),
         hugepages: ByteSize(0),
@@ -360,4 +363,24 @@ fn each_running_system_needs_its_own_device() {
     view.set_thing(Kind::Mapping, name("gpu"), Prerequisite { is_remote: true, ..Prerequisite::default() });
     assert_eq!(chosen(&view, &third).as_deref(), Some("n3"), "a remote device needs no certain node");
     assert_eq!(what_if::tied(&view, &third), None);
+}
+
+#[test]
+fn a_running_guest_needs_a_qemu_that_is_not_older() {
+    let mut view = view(&[("n1", 64), ("n2", 8), ("n3", 8)]);
+    for (node, major, machine) in [("n1", 7, "pc-q35-7.2"), ("n2", 10, "pc-q35-10.0"), ("n3", 10, "pc-q35-10.0")] {
+        view.node_mut(&name(node)).and_then(|node| node.host.as_mut()).expect("it is known").qemu = Some((major, 0));
+        view.set_newest_machine(name(node), machine.parse().expect("a machine type"));
+    }
+    let running = system("db", "n3", 1);
+    assert_eq!(crate::common_machine_type(&view, &running), "pc-q35-7.2".parse().ok());
+    view.put(running.clone());
+    let chosen = |view: &View, system: &System| best(&rank(view, system)).map(|(node, _share)| node.to_string());
+    assert_eq!(chosen(&view, &running).as_deref(), Some("n2"));
+    assert!(refusals(&rank(&view, &running)).concat().starts_with("n1 has QEMU 7.0, which is older"));
+    assert_eq!(chosen(&view.clone().for_failover(), &running).as_deref(), Some("n1"));
+    assert_eq!(chosen(&view, &System { is_on: false, ..running }).as_deref(), Some("n1"));
+
+    view.node_mut(&name("n1")).and_then(|node| node.host.as_mut()).expect("it is known").is_kvm_broken = true;
+    assert_eq!(chosen(&view, &system("new", "n1", 1)).as_deref(), Some("n2"));
 }

@@ -8,6 +8,7 @@ use std::{
 use acp_base::{ByteSize, Name};
 use acp_core_system::{
     command_line::Accelerator,
+    cpu::Vendor,
     limits::{demand, with_overhead},
     priority::{may_preempt, to_preempt},
 };
@@ -35,6 +36,12 @@ pub struct Host {
     pub accelerator: Accelerator,
     /// Oldest and newest machine type that its QEMU supports; `None` if unknown.
     pub machines: Option<[MachineType; 2]>,
+    /// Major and minor version of its QEMU; `None` if unknown.
+    pub qemu: Option<(u32, u32)>,
+    /// Maker of its processors.
+    pub vendor: Vendor,
+    /// Whether virtual machines wait until KVM works.
+    pub is_kvm_broken: bool,
 }
 
 /// A node.
@@ -167,8 +174,11 @@ pub struct View {
     tags: BTreeMap<Name, Named<String>>,
     cpu_models: BTreeMap<Name, CpuModel>,
     cpu_features: BTreeMap<Name, Vec<String>>,
+    pub(crate) newest_machines: BTreeMap<Name, MachineType>,
     things: BTreeMap<(Kind, Name), Prerequisite>,
     systems: BTreeMap<Name, System>,
+    /// Whether systems boot on their new node, instead of being migrated while they run.
+    pub(crate) is_failover: bool,
 }
 
 impl View {
@@ -176,6 +186,12 @@ impl View {
     pub fn set_node(&mut self, name: Name, node: Node) {
         let load = self.nodes.remove(&name).map(|(_node, load)| load).unwrap_or_default();
         self.nodes.insert(name, (node, load));
+    }
+
+    /// Returns the view for a failover, in which systems boot on their new node.
+    #[must_use]
+    pub fn for_failover(self) -> Self {
+        Self { is_failover: true, ..self }
     }
 
     /// Sets the tags of a node.
@@ -186,6 +202,11 @@ impl View {
     /// Sets the best CPU model of a node, as it has last reported it. A node without one is not checked.
     pub fn set_cpu_model(&mut self, node: Name, model: CpuModel) {
         self.cpu_models.insert(node, model);
+    }
+
+    /// Sets the newest machine type of a node, as it has last reported it.
+    pub fn set_newest_machine(&mut self, node: Name, machine: MachineType) {
+        self.newest_machines.insert(node, machine);
     }
 
     /// Sets the additional CPU features of a node. Until then, the node is not checked.

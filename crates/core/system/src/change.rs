@@ -10,16 +10,20 @@ use std::collections::BTreeSet;
 
 use acp_base::Name;
 use acp_wire_api::vmm::{Command, Hardware, PROBE_SLOT, Step};
-use acp_wire_model::system::SystemSpec;
+use acp_wire_model::{
+    resource::BoundedU32,
+    system::{DiskSpec, SystemSpec},
+};
 use serde_json::{Value, json};
 
 use crate::{
     command_line::{
         DRIVE, Disk, DiskLayer, FD_CD, Nic, ON_ERROR, READ_ONLY,
-        devices::{E1000E, QUEUE_RESET, SATA_DISK, is_sata, nic_driver},
+        devices::{E1000E, QUEUE_RESET, ROM_BYTES, SATA_DISK, is_sata, network_boot, nic_driver},
         disc_name, disk_fd, file_node, format_node, tap_fd, tap_fds,
     },
     freeze,
+    write_limit::WriteLimit,
 };
 
 /// First descriptor set of hot-plugged disks. It is far above those that the machine was started with.
@@ -69,7 +73,7 @@ pub fn changes(spec: &SystemSpec, has: &Hardware) -> Vec<Change> {
     }
     let mut nics_kept = Vec::new();
     for (name, nic) in &spec.nics.0 {
-        let Some(slot) = nic.slot.map(acp_wire_model::resource::BoundedU32::get) else { continue };
+        let Some(slot) = nic.slot.map(BoundedU32::get) else { continue };
         let is_there = |device: &acp_wire_api::vmm::Device| {
             device.id == nic_id(slot)
                 && (device.driver == E1000E) == (nic_driver(spec, slot) == E1000E)
@@ -199,6 +203,29 @@ pub fn grow_disk(slot: u32, size_bytes: u64, has: &Hardware) -> Vec<Step> {
     vec![plain("block_resize", json!({ "node-name": top, "size": size_bytes }))]
 }
 
+/// Sets or removes the limits of all disks of a machine. They apply to the devices, so backups and copies are not limited.
+/// `writes` is a lower limit for a migration.
+pub fn limit_disks(spec: &SystemSpec, has: &Hardware, writes: Option<WriteLimit>) -> Vec<Step> {
+    let limit = |disk: &DiskSpec| {
+        let slot = disk.slot.map(BoundedU32::get).filter(|slot| has.has_device(&disk_id(*slot)))?;
+        let inner = if has.has_sata_disk(slot) { "" } else { "/virtio-backend" };
+        let mut limits = json!({ "id": format!("/machine/peripheral/{}{inner}", disk_id(slot)) });
+        for (name, own, lower) in [
+            ("iops", disk.iops.map(|iops| u64::from(iops.get())), writes.map(|limit| limit.requests_per_s)),
+            ("bps", disk.rate_bytes.map(|rate| rate.0), writes.map(|limit| limit.bytes_per_s)),
+        ] {
+            // QEMU takes either a total, or one limit for each direction. 0 is no limit.
+            let apart = lower.map(|lower| [0, own.unwrap_or(0), own.unwrap_or(lower).min(lower)]);
+            for (suffix, value) in ["", "_rd", "_wr"].into_iter().zip(apart.unwrap_or_else(|| [own.unwrap_or(0), 0, 0]))
+            {
+                limits[format!("{name}{suffix}")] = json!(value);
+            }
+        }
+        Some(plain("block_set_io_throttle", limits))
+    };
+    spec.disks.0.values().filter_map(limit).collect()
+}
+
 /// Removes the network interface in this slot.
 pub fn take_nic(slot: u32, has: &Hardware) -> Vec<Step> {
     let id = nic_id(slot);
@@ -213,8 +240,12 @@ pub fn plug_nic(nic: &Nic, spec: &SystemSpec) -> Vec<Step> {
     let mut netdev = json!({ "type": "tap", "id": back });
     netdev[if *queues > 1 { "fds" } else { "fd" }] = json!(taps.join(":"));
     let mut device = json!({
-        "driver": driver, "id": nic_id(*slot), "netdev": back, "mac": mac, "romfile": "", "bus": "nics", "addr": address(*slot),
+        "driver": driver, "id": nic_id(*slot), "netdev": back, "mac": mac, "bus": "nics", "addr": address(*slot),
     });
+    match network_boot(spec, *slot) {
+        Some(_index) => device["romsize"] = json!(ROM_BYTES),
+        None => device["romfile"] = json!(""),
+    }
     if driver != E1000E {
         (netdev["vhost"], device[QUEUE_RESET]) = (json!(has_vhost), json!(false));
     }

@@ -387,7 +387,7 @@ impl Line {
 
     /// Adds the drive. It always exists, because a drive cannot be hot-plugged, but a disc can be inserted later.
     fn drive(&mut self, spec: &SystemSpec, fdset: usize) {
-        let boot = if spec.vm.boot_from_cd { 0 } else { BOOT_CD };
+        let boot = devices::boot_index(spec, DRIVE, BOOT_CD);
         let mut device = format!("ide-cd,id={DRIVE},bus=ide.0,bootindex={boot}");
         if let Some(disc) = &spec.vm.cd {
             self.read_only(FD_CD, &disc_name(disc), fdset);

@@ -19,6 +19,17 @@ pub enum Vendor {
     Other,
 }
 
+impl Vendor {
+    /// Reads the name that processors report, like `GenuineIntel`.
+    pub fn of(id: &str) -> Self {
+        match id {
+            "GenuineIntel" => Self::Intel,
+            "AuthenticAMD" => Self::Amd,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// Features that a level adds to the one before it.
 struct Level {
     model: CpuModel,

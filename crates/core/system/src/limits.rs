@@ -87,6 +87,11 @@ pub fn with_overhead(memory: ByteSize, accelerator: Accelerator) -> ByteSize {
     ByteSize(memory.0.saturating_add(overhead.0))
 }
 
+/// Returns the memory that a host keeps for itself: 2 % of its memory, from 256 MiB to 8 GiB.
+pub fn host_reserve(total: ByteSize) -> ByteSize {
+    ByteSize(total.0 / 50).clamp(ByteSize::mib(256), ByteSize::gib(8))
+}
+
 /// Reservation and current usage of a system that runs or is about to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryReservation {

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use crate::{
     change::{plain, undone},
+    convergence::PAUSE_USUAL,
     freeze,
 };
 
@@ -21,20 +22,12 @@ pub(crate) const PREFIX: &str = "move-disk";
 /// Maximum bandwidth for the memory in bytes per second. It is practically unlimited.
 const RATE_MAX: u64 = 100 << 30;
 
-/// Initial limit of the pause in which the last part of the memory is sent. QEMU's default is 300 ms, which it uses
-/// even for a guest that has long been idle.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-
-/// Final limit of that pause, for a guest that changes its memory fast. Also the limit when the memory is written to a
-/// file.
-const PAUSE_MAX: Duration = Duration::from_millis(320);
+/// First throttling. QEMU begins with 20 %, and needs many passes until that has an effect.
+const SLOWED_PERCENT_FIRST: u32 = 50;
 
 /// Maximum throttling of a guest that changes its memory faster than it can be sent. QEMU's default is 99 %, with which
 /// nobody could use the guest.
 const SLOWED_PERCENT_MAX: u32 = 80;
-
-/// Time after which the limit of the pause is doubled.
-const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Starts an NBD server in the receiving QEMU that exports these disks, by slot. Takes a listening socket.
 pub fn open_disks(slots: &[u32]) -> Vec<Step> {
@@ -71,6 +64,8 @@ pub fn close_disks() -> Vec<Step> {
 /// Starts to copy a disk, including later writes. Takes a connection to the QEMU that has exported its disk. With
 /// `is_above`, the frozen layers below are not copied, because the target already has them. Returns `None` if the
 /// machine has no such disk.
+///
+/// The mode `write-blocking` must not be used: QEMU corrupts its heap if such a job fails while the guest writes (ADR 0045).
 pub fn copy_disk(slot: u32, is_above: bool, has: &Hardware) -> Option<Vec<Step>> {
     Some(copy(slot, "blockdev-mirror", freeze::top(has, slot)?, is_above))
 }
@@ -120,14 +115,19 @@ pub fn finish(jobs: &[BlockJob], has_memory: bool) -> Vec<Step> {
 /// defect with TCG, and guests have lost data by it. In this case, the second pass must run while the guest is paused,
 /// which QEMU does if no pause is allowed at all.
 pub fn misses_writes(accelerator: &str, qemu: &str) -> bool {
-    let major = qemu.split('.').next().and_then(|major| major.parse::<u32>().ok());
-    accelerator == "tcg" && major.is_none_or(|major| major < 9)
+    accelerator == "tcg" && release(qemu).is_none_or(|(major, _minor)| major < 9)
+}
+
+/// Returns the major and minor version of QEMU. It can load the memory of a guest from the same or an older release.
+pub fn release(qemu: &str) -> Option<(u32, u32)> {
+    let mut numbers = qemu.split(|character: char| !character.is_ascii_digit());
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
 /// Starts to send a guest's memory. Takes the connection. The processors are paused before the last part is sent, so
 /// that the disks can be completed first.
-pub fn send_memory(misses_writes: bool) -> Vec<Step> {
-    begin_migration(true, pause_after(Duration::ZERO, misses_writes))
+pub fn send_memory(pause: Duration) -> Vec<Step> {
+    begin_migration(true, pause)
 }
 
 /// Sets the limit of the pause in which the last part of the memory is sent.
@@ -135,20 +135,10 @@ pub fn allow_pause(pause: Duration) -> Vec<Step> {
     vec![plain("migrate-set-parameters", json!({ "downtime-limit": pause.as_millis() }))]
 }
 
-/// Returns the limit of that pause for a migration that has been running for this time. It grows for a guest that
-/// changes its memory so fast that the rest never becomes small enough.
-pub fn pause_after(gone: Duration, misses_writes: bool) -> Duration {
-    if misses_writes {
-        return Duration::ZERO;
-    }
-    let doublings = u32::try_from(gone.as_secs() / PATIENCE.as_secs()).unwrap_or(u32::MAX);
-    PAUSE_MIN.saturating_mul(2_u32.saturating_pow(doublings)).min(PAUSE_MAX)
-}
-
 /// Starts to write a guest's memory to a file, whose descriptor the steps take. The guest is paused when everything is
 /// written.
 pub fn save_memory(misses_writes: bool) -> Vec<Step> {
-    begin_migration(false, if misses_writes { Duration::ZERO } else { PAUSE_MAX })
+    begin_migration(false, if misses_writes { Duration::ZERO } else { PAUSE_USUAL })
 }
 
 /// Starts a migration. With `waits`, QEMU pauses before the last part until it is told to continue. Every parameter is
@@ -159,6 +149,7 @@ fn begin_migration(waits: bool, pause: Duration) -> Vec<Step> {
         [capability("pause-before-switchover", waits), capability("auto-converge", true), capability("events", true)];
     let parameters = json!({
         "max-bandwidth": RATE_MAX, "downtime-limit": pause.as_millis(), "max-cpu-throttle": SLOWED_PERCENT_MAX,
+        "cpu-throttle-initial": SLOWED_PERCENT_FIRST,
     });
     let name = json!({ "fdname": "memory" });
     vec![
@@ -232,13 +223,10 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_that_writes_fast_gets_a_longer_pause() {
-        let after = |seconds: u64| pause_after(Duration::from_secs(seconds), false).as_millis();
-        assert_eq!([0, 4, 5, 12, 25, 1_800].map(after), [10, 10, 20, 40, 320, 320]);
+    fn old_emulators_miss_writes() {
         let misses =
             [("tcg", "7.2.22"), ("tcg", "10.0.2"), ("kvm", "7.2.22")].map(|(how, qemu)| misses_writes(how, qemu));
         assert_eq!(misses, [true, false, false]);
-        assert_eq!(pause_after(Duration::from_secs(60), true), Duration::ZERO);
     }
 
     #[test]
@@ -246,7 +234,7 @@ mod tests {
         let all = [
             open_disks(&[1]),
             close_disks(),
-            send_memory(false),
+            send_memory(Duration::ZERO),
             save_memory(false),
             finish(&[], true),
             loaded(),

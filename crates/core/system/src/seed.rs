@@ -57,7 +57,7 @@ pub fn files(
     }
     [
         ("meta-data", about.to_string()),
-        ("network-config", network(spec, networks).to_string()),
+        ("network-config", cloud.network_config.unwrap_or_else(|| network(spec, networks).to_string())),
         ("user-data", cloud.user_data.unwrap_or_default()),
         ("vendor-data", format!("#cloud-config\n{ours}")),
     ]
@@ -115,6 +115,22 @@ pub fn check_user_data(text: &str) -> Result<(), String> {
     }
 }
 
+/// Checks a network configuration, for the same reason.
+///
+/// # Errors
+/// The number of the line, and what is wrong with it.
+pub fn check_network_config(text: &str) -> Result<(), String> {
+    let mut has_version = false;
+    for event in Parser::new_from_str(text) {
+        let (event, _span) = event.map_err(|error| {
+            let line = error.marker().line();
+            tab(text, line).unwrap_or_else(|| format!("line {line}: {}", error.info()))
+        })?;
+        has_version |= matches!(event, Event::Scalar { value, .. } if value == "version" || value == "config");
+    }
+    if has_version { Ok(()) } else { Err("line 1: it lacks `version: 2`, so cloud-init would ignore it".to_owned()) }
+}
+
 /// Detects the most common mistake: a line that is indented with a tab, at the reported line or the next one.
 fn tab(text: &str, reported: usize) -> Option<String> {
     let mut lines = text.lines().enumerate().skip(reported.saturating_sub(1)).take(2);
@@ -130,8 +146,8 @@ fn network(spec: &SystemSpec, networks: &BTreeMap<u32, GuestNetwork>) -> Value {
 }
 
 /// Configures one interface. The boot waits only for the one with the default route, and only if it gets an address.
-fn interface(mac: &str, GuestNetwork { uses_dhcp, has_default_route, mtu, link }: &GuestNetwork) -> Value {
-    let is_awaited = *has_default_route && (*uses_dhcp || link.address.is_some());
+fn interface(mac: &str, GuestNetwork { uses_dhcp, is_bare, has_default_route, mtu, link }: &GuestNetwork) -> Value {
+    let is_awaited = *has_default_route && (*uses_dhcp || link.address.is_some() || link.address6.is_some());
     let mut config = json!({ "match": { "macaddress": mac }, "dhcp4": uses_dhcp, "optional": !is_awaited });
     if let Some(mtu) = mtu {
         config["mtu"] = json!(mtu);
@@ -142,7 +158,9 @@ fn interface(mac: &str, GuestNetwork { uses_dhcp, has_default_route, mtu, link }
         if !has_default_route {
             config["dhcp4-overrides"] = json!({ "route-metric": SECONDARY_METRIC });
         }
-        return config;
+    }
+    if *is_bare {
+        (config["accept-ra"], config["link-local"]) = (json!(false), json!([]));
     }
     let families = [(&link.address, &link.gateway, "0.0.0.0/0"), (&link.address6, &link.gateway6, "::/0")];
     let addresses: Vec<&String> = families.iter().filter_map(|(address, ..)| address.as_ref()).collect();
@@ -152,6 +170,9 @@ fn interface(mac: &str, GuestNetwork { uses_dhcp, has_default_route, mtu, link }
     if !addresses.is_empty() {
         (config["addresses"], config["routes"]) = (json!(addresses), json!(routes));
         config["nameservers"] = json!({ "addresses": link.name_servers });
+        if !link.search.is_empty() {
+            config["nameservers"]["search"] = json!(link.search);
+        }
     }
     config
 }
@@ -225,6 +246,7 @@ mod tests {
             keys: vec!["ssh-ed25519 AAAA me".into()],
             password: Some("$6$salt$hash".into()),
             user_data: Some("#!/bin/sh\ndate".into()),
+            network_config: None,
         };
         let spec = SystemSpec {
             nics: [("lan".parse().expect("a name"), nic)].into_iter().collect(),

@@ -97,6 +97,8 @@ pub struct System {
     pub(crate) orphan: bool,
     /// Additional time that QEMU has for its first answer.
     start_delay: Duration,
+    /// Additional time for loading the memory of a snapshot.
+    load_delay: Duration,
     pub(crate) inflight: Inflight,
     durable: Durable,
     same_boot: bool,
@@ -134,6 +136,7 @@ impl System {
             task: origin.task,
             orphan: false,
             start_delay: Duration::ZERO,
+            load_delay: Duration::ZERO,
             inflight: Inflight::new(),
             durable,
             same_boot: origin.same_boot,

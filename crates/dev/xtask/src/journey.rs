@@ -9,7 +9,7 @@ use acp_dev_fixtures::{
     command::{self, workspace},
     image, out, packages,
     programs::Build,
-    recipe, tools,
+    qemu, recipe, tools,
 };
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
@@ -55,8 +55,10 @@ pub(crate) fn run(name: &str) -> Result<()> {
         recipe::build(fixture)?;
     }
     let xtask = std::env::current_exe().context("cannot find the path of this program")?;
+    let needs_backport = text.lines().any(|line| line == "# qemu: 10") && !qemu::is_recent()?;
+    let mut bash = if needs_backport { qemu::with_backport("bash".as_ref())? } else { Command::new("bash") };
     out::noisy_step(&format!("journey {name}"), |_note| {
-        command::run(Command::new("bash").arg(script(name)).arg(Build::Debug.dir()).arg(xtask))
+        command::run(bash.arg(script(name)).arg(Build::Debug.dir()).arg(xtask))
     })
 }
 

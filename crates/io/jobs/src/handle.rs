@@ -34,6 +34,11 @@ impl JobHandle {
         });
     }
 
+    /// Sets the result, which is stored when the job ends.
+    pub fn set_result(&self, result: Value) {
+        self.jobs.change(self.id, |job| job.result = Some(result));
+    }
+
     /// Sets whether the job can be cancelled from now on.
     pub fn set_cancellable(&self, cancellable: bool) {
         self.jobs.change(self.id, |job| job.cancellable = cancellable);

@@ -60,6 +60,8 @@ pub struct Launch {
     pub open_files_max: Option<u64>,
     /// Maximum size of locked memory in bytes.
     pub locked_bytes_max: Option<u64>,
+    /// Value of `oom_score_adj`; `None`: that of the framework.
+    pub oom_score: Option<u16>,
     /// Number of file descriptors that are passed over the socket. They become 3, 4, ...
     pub descriptors: usize,
     /// Number of these descriptors, from the first one, that are announced as `LISTEN_FDS`.
@@ -114,6 +116,7 @@ impl Launch {
         self.cgroups.iter().for_each(|cgroup| text.push("cgroup", cgroup.display()));
         self.open_files_max.iter().for_each(|count| text.push("open_files_max", count));
         self.locked_bytes_max.iter().for_each(|bytes| text.push("locked_bytes_max", bytes));
+        self.oom_score.iter().for_each(|score| text.push("oom_score", score));
         text.push("descriptors", self.descriptors);
         text.push("listeners", self.listeners);
         text.push("records", self.records.display());
@@ -167,6 +170,7 @@ impl Launch {
             "disk" => self.disks.push(value.parse().ok()?),
             "cgroup" => self.cgroups.push(value.into()),
             "open_files_max" => self.open_files_max = Some(value.parse().ok()?),
+            "oom_score" => self.oom_score = Some(value.parse().ok()?),
             "locked_bytes_max" => self.locked_bytes_max = Some(value.parse().ok()?),
             "descriptors" => self.descriptors = value.parse().ok().filter(|count| *count <= DESCRIPTORS_MAX)?,
             "listeners" => self.listeners = value.parse().ok()?,
@@ -216,6 +220,7 @@ mod tests {
             cgroups: vec!["/sys/fs/cgroup/memory/acp/network".into()],
             open_files_max: Some(65_536),
             locked_bytes_max: Some(1 << 30),
+            oom_score: Some(0),
             descriptors: 2,
             listeners: 1,
             records: "/run/acp/units/network".into(),

@@ -5,6 +5,7 @@ use acp_wire_model::{
     node::{NodeStats, NodeStatus},
     resource::Named,
     snapshot::Label,
+    system::PauseLimit,
 };
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -69,6 +70,8 @@ interface! {
     Stream ReceiveSystem(ReceiveSystemRequest) -> ReceiveSystemReply, Internal, ["hypervisor", "node"];
     /// Turns this connection into a transfer of one part of a migrated system.
     Upgrade TransferPart(TransferPartRequest) -> Empty, Internal, ["hypervisor", "node"];
+    /// Discards all data on this connection and then closes it, so that the caller can measure the rate between two nodes.
+    Upgrade MeasureLink(Empty) -> Empty, Internal, ["hypervisor", "node"];
     /// Stores the UEFI variables and the TPM state that belong to the data of a disk that is being received.
     Once TransferFirmware(TransferFirmwareRequest) -> Empty, Internal, ["hypervisor", "node"];
     /// Marks the data of a disk that has been received so far as a snapshot.
@@ -287,6 +290,9 @@ pub struct MoveSystemRequest {
     /// Reason for the event log, as a sentence; absent: requested by the caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Longest pause of a running guest, in milliseconds; absent: the limit in its spec.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_max_ms: Option<PauseLimit>,
 }
 
 /// See [`AdaptSystem`].
@@ -320,6 +326,12 @@ pub struct CheckMoveReply {
     pub is_running: bool,
     /// Total size of its disks.
     pub disk_bytes: ByteSize,
+    /// Estimated duration in milliseconds. Only a plan measures it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duration_ms: Option<u64>,
+    /// Estimated pause of a running guest in milliseconds. Only a plan measures it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_ms: Option<u64>,
 }
 
 /// See [`ReceiveSystem`].

@@ -42,6 +42,9 @@ pub struct OpenTapRequest {
     /// Number of queues of the tap. The reply has a file descriptor for each. Default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queues: Option<QueueCount>,
+    /// Whether to refuse a static address that another host on the network uses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub checks_address: bool,
 }
 
 /// A system that is being migrated to this node.
@@ -76,6 +79,9 @@ pub struct OpenTapReply {
 pub struct GuestNetwork {
     /// Whether it asks for an address by DHCP. Otherwise it uses `link`.
     pub uses_dhcp: bool,
+    /// Whether it has no address at all, not even for IPv6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_bare: bool,
     /// Whether its default route uses this interface.
     pub has_default_route: bool,
     /// MTU, if it is not the usual one and ACP does not announce it by DHCP.

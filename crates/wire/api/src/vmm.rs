@@ -33,6 +33,8 @@ interface! {
     Stream Quiesce(Empty) -> Empty, Internal, ["hypervisor"];
     /// Returns the progress of copying disks and of the migration, as reported by QEMU.
     Once GetProgress(Empty) -> Progress, Internal, ["hypervisor"];
+    /// Measures for one second how fast the guest changes its memory.
+    Once MeasureDirtyRate(Empty) -> DirtyRate, Internal, ["hypervisor"];
     /// Extends the lease of the system. Before the first call, a system runs without a lease. Afterwards, its
     /// processors are stopped and QEMU is killed at the given times, unless a new call extends them. Older terms are
     /// rejected.
@@ -187,6 +189,22 @@ pub struct Progress {
     pub memory_left_bytes: u64,
     /// Total memory in bytes.
     pub memory_bytes: u64,
+    /// Bytes that the migration has sent.
+    #[serde(default)]
+    pub sent_bytes: u64,
+    /// Number of the present pass over the memory, beginning with 1.
+    #[serde(default)]
+    pub pass: u64,
+    /// Part of the time in which the migration stops the guest's processors.
+    #[serde(default)]
+    pub throttle_percent: u64,
+}
+
+/// See [`MeasureDirtyRate`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct DirtyRate {
+    /// Size of the pages that the guest has changed within one second.
+    pub changed_bytes: u64,
 }
 
 /// A job of QEMU's block layer.

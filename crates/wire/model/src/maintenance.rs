@@ -58,7 +58,7 @@ pub struct MaintenanceState {
 
 impl MaintenanceState {
     /// Combines both parts of a node.
-    pub fn new(NodeSpec { maintenance }: NodeSpec, runtime: &Runtime) -> Self {
+    pub fn new(NodeSpec { maintenance, .. }: NodeSpec, runtime: &Runtime) -> Self {
         let (maintenance_failure, last_upgrade_turn) = (runtime.maintenance_failure.clone(), runtime.last_upgrade_turn);
         Self { maintenance, maintenance_failure, last_upgrade_turn }
     }
@@ -71,7 +71,10 @@ impl MaintenanceState {
     /// Splits it into both parts of a node.
     pub fn into_parts(self) -> (NodeSpec, Runtime) {
         let Self { maintenance, maintenance_failure, last_upgrade_turn } = self;
-        (NodeSpec { maintenance }, Runtime { maintenance_failure, last_upgrade_turn, ..Runtime::default() })
+        (
+            NodeSpec { maintenance, ..NodeSpec::default() },
+            Runtime { maintenance_failure, last_upgrade_turn, ..Runtime::default() },
+        )
     }
 
     /// See [`Maintenance::is_drained`].

@@ -160,7 +160,7 @@ fn long_name(name: &str, field: &Field<'_>) -> String {
     match name {
         "node" => "on".to_owned(),
         "until" => "for".to_owned(),
-        "cpu_max_percent" | "cpu_reserve_percent" | "provision_max_percent" => {
+        "cpu_max_percent" | "cpu_reserve_percent" | "provision_max_percent" | "overcommit_percent" => {
             name.trim_end_matches("_percent").replace('_', "-")
         }
         "aliases" => "alias".to_owned(),

@@ -68,12 +68,15 @@ pub enum NodeVerb {
         #[arg(long)]
         disks: bool,
     },
-    /// Change the description and the tags of nodes; `node list --where zone=a` finds nodes by them
+    /// Change the tags and settings of nodes; `node list --where zone=a` finds nodes by them
     #[command(override_usage = "acpctl node set [OPTIONS] <NAME>... [TAG=VALUE]...")]
     Set {
         /// The nodes, then tags; zone=a is short for --tag zone=a
         #[arg(value_name = "NAME|TAG=VALUE", required = true)]
         words: Vec<NodeOrTag>,
+        /// Let running systems have more memory than the host, like 150%; a guest is killed if they really use more
+        #[arg(long, value_name = "N%", value_parser = |text: &str| text.trim_end_matches('%').parse::<u32>())]
+        overcommit: Option<u32>,
         /// The other settings.
         #[command(flatten)]
         notes: NotesArgs<NodeSpec>,

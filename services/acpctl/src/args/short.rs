@@ -103,7 +103,7 @@ pub(super) fn newer_image() -> Arg {
 }
 
 /// Returns the options for cloud-init.
-fn cloud() -> [Arg; 2] {
+fn cloud() -> [Arg; 3] {
     let key = Arg::new("key").long("key").value_name("FILE").action(ArgAction::Append);
     let data = Arg::new("user_data").long("user-data").value_name("FILE");
     [
@@ -111,6 +111,7 @@ fn cloud() -> [Arg; 2] {
             "SSH public key that can log in, as a file or as text; `none` allows no key [default for new systems: ~/.ssh/*.pub]",
         ),
         data.value_parser(read).help("File with user data for cloud-init in the guest: a script, or a #cloud-config"),
+ Arg::new("network_config").long("network-config").value_name("FILE").value_parser(read).help("File with a network configuration for cloud-init, instead of the generated one"),
     ]
 }
 
@@ -169,8 +170,10 @@ pub(super) fn take(spec: &mut Value, matches: &ArgMatches, is_new: bool) {
         // The file is read and hashed later, after the whole command line has been validated.
         spec["vm"]["cloud_init"]["password"] = json!(format!("@{file}"));
     }
-    if let Some(data) = matches.try_get_one::<String>("user_data").ok().flatten() {
-        spec["vm"]["cloud_init"]["user_data"] = json!(data);
+    for field in ["user_data", "network_config"] {
+        if let Some(text) = matches.try_get_one::<String>(field).ok().flatten() {
+            spec["vm"]["cloud_init"][field] = json!(text);
+        }
     }
 }
 

@@ -61,6 +61,9 @@ pub enum SystemVerb {
         name: Name,
         /// The target node [default: the best one, as `acpctl why` shows it]
         node: Option<Name>,
+        /// Fail instead of pausing the guest for longer [default: the system's --pause-max]
+        #[arg(long, value_name = "TIME")]
+        pause_max: Option<Span>,
         /// Whether to wait.
         #[command(flatten)]
         wait: Wait,

@@ -23,6 +23,9 @@ pub enum UpgradeVerb {
         /// Options of the upgrade.
         #[command(flatten)]
         what: UpgradeArgs,
+        /// Show what the upgrade would do, like `upgrade plan`, and change nothing
+        #[arg(long = "plan")]
+        only_plan: bool,
         /// Whether to wait.
         #[command(flatten)]
         follow: Follow,

@@ -239,6 +239,18 @@ async fn conclude(
         }
         return Ok(crate::DONE);
     }
+    if let Some(wanted) = request.get("voters").and_then(Value::as_u64) {
+        let nodes = session.list(Kind::Node, Vec::new()).await?.len() as u64;
+        let lack = if nodes < wanted {
+            format!("; that needs {wanted} nodes, and it has {nodes}: acpctl node token create")
+        } else {
+            String::new()
+        };
+        return session
+            .out
+            .done(&format!("the maximum number of voters is {wanted}{lack}"), &reply)
+            .map(|()| crate::DONE);
+    }
     let is_empty = reply.as_object().is_none_or(Map::is_empty);
     if kind.is_empty() && !is_empty {
         session.out.reply(&reply)?;
@@ -255,8 +267,12 @@ async fn conclude(
     }
     if let Some(job) = reply["job"].as_str().and_then(|job| job.parse().ok()) {
         if !wait.no_wait {
-            let ended = wait::follow_there(session, &acp, method.service(), job).await;
-            session.out.done(&done, &ended.map_err(|failure| failure.about(&object))?)?;
+            let ended = wait::follow_there(session, &acp, method.service(), job)
+                .await
+                .map_err(|failure| failure.about(&object))?;
+            let note =
+                super::procedure::output(&ended, "note").as_str().map(|note| format!("; {note}")).unwrap_or_default();
+            session.out.done(&(done + &note), &ended)?;
             return Ok(crate::DONE);
         }
         done = format!("{object}: job {job} continues; {}", wait::how_to_follow(&acp, job));

@@ -51,7 +51,12 @@ pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<u8, Fai
         NodeVerb::Reboot(how) => reboot::run(session, MaintenanceAction::Reboot, how).await,
         NodeVerb::Shutdown(how) => reboot::run(session, MaintenanceAction::Shutdown, how).await,
         NodeVerb::Balance { apply, disks } => balance::run(session, apply, disks).await,
-        NodeVerb::Set { words, notes } => set(session, words, notes.0).await,
+        NodeVerb::Set { words, overcommit, mut notes } => {
+            if let Some(percent) = overcommit {
+                notes.0["overcommit_percent"] = json!(percent);
+            }
+            set(session, words, notes.0).await
+        }
         NodeVerb::Park { nodes, drain, stop } => {
             if drain {
                 let drained = drain::run(session, &nodes.names, DrainOptions { stop, wait: Wait::default() }).await?;

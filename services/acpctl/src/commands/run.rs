@@ -154,7 +154,7 @@ async fn print(session: &mut Session, system: &Object, outcome: &str) -> Result<
         .nics
         .0
         .values()
-        .filter(|nic| nic.address.is_some())
+        .filter(|nic| nic.assigned_address().is_some())
         .min_by_key(|nic| nic.slot)
         .and_then(|nic| nic.address.as_ref());
     let address = address.map_or_else(

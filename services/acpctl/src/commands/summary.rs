@@ -73,7 +73,8 @@ fn render(system: &Object, spec: &SystemSpec, related: &RelatedObjects, now_ms: 
     let status: Option<SystemStatus> = serde_json::from_value(view["status"].clone()).ok();
     let runs = status.as_ref().is_some_and(|status| matches!(status.state, SystemState::Running | SystemState::Paused));
     let mut text = headline(system, spec, &view, now_ms);
-    let mut rows: Vec<(&str, String)> = addresses(spec).into_iter().map(|address| ("Address", address)).collect();
+    let mut rows: Vec<(&str, String)> =
+        addresses(spec, &view["stats"]["links"]).into_iter().map(|address| ("Address", address)).collect();
     rows.extend(runs.then(|| ("Log in", login(name, spec))));
     rows.extend(spec.image().map(|image| ("Image", image.to_string())));
     rows.extend(spec.vm.cd.iter().map(|image| ("CD", image.to_string())));
@@ -145,11 +146,17 @@ fn headline(system: &Object, spec: &SystemSpec, view: &Value, now_ms: u64) -> St
     format!("{name}: {state}{since} on {node} ({kind}{marks})\n{problem}")
 }
 
-fn addresses(spec: &SystemSpec) -> Vec<String> {
+fn addresses(spec: &SystemSpec, links: &Value) -> Vec<String> {
     let mut nics: Vec<_> = spec.nics.0.iter().collect();
     nics.sort_by_key(|(_name, nic)| nic.slot);
     let describe = |(name, nic): (&Name, &acp_wire_model::system::NicSpec)| {
-        let known: Vec<&str> = nic.address.iter().chain(&nic.address6).map(String::as_str).collect();
+        let link = links.as_array().into_iter().flatten().find(|link| link["nic"] == name.as_str());
+        let assigned: Vec<&String> = nic.assigned_address().into_iter().chain(&nic.address6).collect();
+        let observed =
+            link.and_then(|link| link["addresses"].as_array()).into_iter().flatten().filter_map(Value::as_str);
+        let observed =
+            observed.filter(|seen| !assigned.iter().any(|own| own == seen)).map(|seen| format!("{seen} (observed)"));
+        let known: Vec<String> = assigned.iter().copied().cloned().chain(observed).collect();
         let address =
             if known.is_empty() { format!("MAC {}", nic.mac.as_deref().unwrap_or_default()) } else { known.join(", ") };
         let ports = nic.forwards.0.values().map(|forward| {

@@ -52,14 +52,15 @@ pub(super) async fn run(session: &mut Session, verb: SystemVerb) -> Result<u8, F
 /// Runs a command. Commands that change a system are executed on its node. Reading works on every node.
 async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure> {
     match verb {
-        SystemVerb::Move { name, node, wait } => {
+        SystemVerb::Move { name, node, pause_max, wait } => {
             let node = match node {
                 Some(node) => node,
                 None => why::best_other(session, &name).await?,
             };
 
             session.acp().nodes().check_online(&node).await?;
-            let fields = Map::from_iter([("to".to_owned(), json!(node))]);
+            let limit = pause_max.map(|time| ("pause_max_ms".to_owned(), json!(time.millis())));
+            let fields = limit.into_iter().chain([("to".to_owned(), json!(node))]).collect();
             method::run(session, MethodCalls::of::<MoveSystem>(&[name], &fields, wait)).await
         }
         SystemVerb::Rebuild { systems, image, wait } => {
@@ -168,12 +169,18 @@ pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Fail
             container::image::resolve(session, &mut patch).await?;
             let set = async |session: &mut Session, name: &Name| {
                 let patch = with_parts_named(session, name, patch.clone()).await?;
+                let before = if patch.get("disks").is_some() {
+                    session.get(Kind::System, name.as_str()).await?.spec
+                } else {
+                    Value::Null
+                };
                 let (written, done) = declare::change(session, Kind::System, name, &patch, is_waiting).await?;
                 if patch.get("disks").is_some() {
                     per_node::note_overcommit(session, &written.spec).await;
                 }
                 let status: Option<SystemStatus> = session.get(Kind::System, name.as_str()).await?.status_as();
                 let later = status.map(|status| pending_changes(&status)).unwrap_or_default();
+                let later = later + grown_disk_hint(&before, &written.spec);
                 session.out.done(&format!("system {name} {done}{later}"), &declare::fields(name, &written))?;
                 Ok(crate::DONE)
             };
@@ -208,6 +215,19 @@ async fn with_parts_named(session: &Session, name: &Name, mut patch: Value) -> R
         acp_wire_model::merge(&mut patch, &json!({ parts: { part.as_str(): change } }));
     }
     Ok(patch)
+}
+
+/// Says how the guest of a virtual machine uses the space of a disk that was resized.
+fn grown_disk_hint(before: &Value, after: &Value) -> &'static str {
+    let mut disks = before["disks"].as_object().into_iter().flatten();
+    match after["type"] != "container"
+        && disks.any(|(name, disk)| disk["size_bytes"].as_u64() < after["disks"][name]["size_bytes"].as_u64())
+    {
+        true => {
+            "; cloud-init enlarges the root file system at the next boot, others need growpart and resize2fs in the guest"
+        }
+        false => "",
+    }
 }
 
 /// Prints the system that a job has created.

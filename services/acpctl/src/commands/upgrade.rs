@@ -42,13 +42,13 @@ const PACKAGE_START: &[u8] = b"!<arch>\ndebian-binary";
 pub(super) async fn run(session: &mut Session, verb: Option<UpgradeVerb>) -> Result<u8, Failure> {
     match verb.unwrap_or(UpgradeVerb::Show) {
         UpgradeVerb::Show => progress::show(session).await,
-        UpgradeVerb::Plan(what) => {
+        UpgradeVerb::Plan(what) | UpgradeVerb::Start { what, only_plan: true, .. } => {
             let (_request, plan) = plan(session, what).await?;
             let obstacles = plan.obstacles.iter().map(|obstacle| format!("not possible: {obstacle}"));
             session.out.done(&summary(&plan).into_iter().chain(obstacles).collect::<Vec<_>>().join("\n"), &plan)?;
             Ok(if plan.obstacles.is_empty() { crate::DONE } else { CANNOT })
         }
-        UpgradeVerb::Start { what, follow } => start(session, what, follow.no_wait).await,
+        UpgradeVerb::Start { what, follow, .. } => start(session, what, follow.no_wait).await,
         UpgradeVerb::Pause => {
             let upgrade = order::<PauseUpgrade>(session, Empty {}).await?.upgrade;
             stopped(session, &upgrade, "is paused", "to continue: acpctl upgrade resume")

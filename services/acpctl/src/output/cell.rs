@@ -98,7 +98,16 @@ impl Style {
     /// Formats a value as a cell. `now_ms` is the present time in milliseconds since 1970, `row` the whole row.
     pub(super) fn cell(self, value: Option<&Value>, row: &Value, now_ms: u64) -> Cell {
         let value = value.or_else(|| (self == Self::Nodes).then_some(&Value::Null));
-        let text = value.and_then(|value| self.text(value, now_ms)).filter(|text| !text.is_empty());
+        let mut text = value.and_then(|value| self.text(value, now_ms)).filter(|text| !text.is_empty());
+        if self == Self::Each("address") {
+            // A guest can use many addresses, and `show` has all of them.
+            let observed =
+                row["stats"]["addresses"][0].as_str().filter(|text| text.parse::<std::net::IpAddr>().is_ok());
+            text = text
+                .into_iter()
+                .chain(observed.map(str::to_owned))
+                .reduce(|assigned, observed| format!("{assigned},{observed}"));
+        }
         let tone = match (self, &text) {
             (Self::State, Some(text)) => Tone::of_state(text),
             (Self::Age, Some(_)) if is_stale(row) => Tone::Watch,

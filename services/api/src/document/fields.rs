@@ -32,8 +32,16 @@ const TITLES: [(&str, &str); 21] = [
 const SPELLINGS: &str = "2FA CD CPU CPUs DHCP DNS ID MAC MTU NAT NIC NICs NUMA OS QEMU SHA256 TLS TPM URL UTC VLAN VNI";
 
 /// Fields with texts of several lines.
-const MULTILINE: [&str; 7] =
-    ["ca", "chain", "content", "user_data", "CertificateSpec.key", "IssuerSpec.key", "RepositorySpec.login"];
+const MULTILINE: [&str; 8] = [
+    "ca",
+    "chain",
+    "content",
+    "user_data",
+    "network_config",
+    "CertificateSpec.key",
+    "IssuerSpec.key",
+    "RepositorySpec.login",
+];
 
 /// Fields in milliseconds that are points in time. All others are durations.
 const TIMES: [&str; 7] = ["until_ms", "since_ms", "expires_ms", "renew_ms", "started_ms", "ended_ms", "taken_ms"];

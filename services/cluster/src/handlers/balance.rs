@@ -119,7 +119,12 @@ impl App {
         let from = Some(&system.spec.node).filter(|from| **from != self.here());
         let hypervisor = self.maintainer.client.on(from).service("hypervisor").deadline(ANSWER_LIMIT);
         hypervisor
-            .call::<CheckMove>(MoveSystemRequest { name: system.name.clone(), to: to.clone(), reason: None })
+            .call::<CheckMove>(MoveSystemRequest {
+                name: system.name.clone(),
+                to: to.clone(),
+                reason: None,
+                pause_max_ms: None,
+            })
             .await
     }
 

@@ -9,12 +9,11 @@ use serde_json::Value;
 /// Rejects cloud-init user data that a guest would not understand at its first start. This is not a rule of the log,
 /// because cloud-init changes with its versions.
 pub(super) fn check_first_boot(kind: Kind, spec: &Value) -> Result<(), Failure> {
-    match spec["vm"]["cloud_init"]["user_data"].as_str().filter(|_| kind == Kind::System) {
-        Some(text) => {
-            seed::check_user_data(text).map_err(|reason| Failure::invalid(format!("vm.cloud_init.user_data: {reason}")))
-        }
-        None => Ok(()),
-    }
+    let check = |field: &str, check: fn(&str) -> Result<(), String>| {
+        let text = spec["vm"]["cloud_init"][field].as_str().filter(|_| kind == Kind::System);
+        text.map_or(Ok(()), check).map_err(|reason| Failure::invalid(format!("vm.cloud_init.{field}: {reason}")))
+    };
+    check("user_data", seed::check_user_data).and(check("network_config", seed::check_network_config))
 }
 
 /// Rejects an unknown time zone. This is checked here because the log must not depend on files of a host.

@@ -70,11 +70,9 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<Prepared
         spec["node"] = json!(app.node_for(&name, &spec).await?);
     }
     app.wait_for_probe(kind, &spec).await?;
-    if kind == Kind::System
-        && spec.is_object()
-        && spec["vm"]["cpu_model"].is_null()
-        && let Some(model) = app.placer.cpu_model(&name, &spec).await?
-    {
+    let is_system = kind == Kind::System && spec.is_object();
+    let (model, machine) = if is_system { app.placer.hardware(&name, &spec).await? } else { (None, None) };
+    if let Some(model) = model {
         spec["vm"]["cpu_model"] = json!(model);
     }
     if kind == Kind::Repository && spec.is_object() && spec["key"].is_null() {
@@ -84,10 +82,10 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<Prepared
     check_first_boot(kind, &spec)?;
     check_time_zone(kind, &spec)?;
     let host = app.check_host(kind, &spec).await?;
-    if let Some(newest) = host.and_then(|host| host.machine_newest)
+    if let Some((oldest, newest)) = host.and_then(|host| host.machine_oldest.zip(host.machine_newest))
         && spec["vm"]["machine"].is_null()
     {
-        spec["vm"]["machine"] = json!(newest);
+        spec["vm"]["machine"] = json!(machine.unwrap_or(newest).min(newest).max(oldest));
     }
     let action = Action::Create { kind, name, uid: uid.unwrap_or_else(new_uid), spec };
     let is_open = is_placed && !app.peers.borrow().is_alone();

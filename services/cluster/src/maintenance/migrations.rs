@@ -12,6 +12,7 @@ use acp_client::until_end;
 use acp_core_cdb::Spec;
 use acp_core_maintenance::leaves;
 use acp_core_placement::{System, View, turn};
+use acp_core_system::convergence::too_short;
 use acp_io_rpc::until;
 use acp_wire_api::{
     cluster::{Drain, PlannedMove, RemainingSystem},
@@ -170,8 +171,12 @@ impl Maintainer {
     async fn migrate_system(&self, maintenance: &Maintenance, system: &System) {
         let name = &system.name;
         let came_back = self.failed.lock().get(name).copied();
-        let is_listed = self.progress.borrow().unmovable.iter().any(|stay| stay.system == *name);
-        if is_listed && came_back.is_some_and(|instant| instant.elapsed() < RETRY_AFTER) {
+        let listed =
+            self.progress.borrow().unmovable.iter().find(|stay| stay.system == *name).map(|stay| stay.reason.clone());
+        // Each attempt slows the guest, so one that needs a longer pause waits until its limit is changed.
+        let too_short = system.spec.vm.pause_max_ms.map(|limit| too_short(Duration::from_millis(limit.get().into())));
+        let is_hopeless = listed.as_ref().zip(too_short).is_some_and(|(reason, text)| reason.contains(&text));
+        if is_hopeless || listed.is_some() && came_back.is_some_and(|instant| instant.elapsed() < RETRY_AFTER) {
             return;
         }
         let until = Instant::now() + CHANGE_LIMIT;
@@ -230,7 +235,7 @@ impl Maintainer {
             MaintenanceAction::Shutdown => "about to shut down",
         };
         let reason = Some(format!("node {} is {state}; node {to} has room for the system", self.here()));
-        let request = MoveSystemRequest { name: system.name.clone(), to, reason };
+        let request = MoveSystemRequest { name: system.name.clone(), to, reason, pause_max_ms: None };
         let started = loop {
             match self.hypervisor().call::<MoveSystem>(request.clone()).await {
                 // Other migrations use up the limit.
@@ -252,7 +257,8 @@ impl Maintainer {
                 reasons.push(format!("{node} {reason}"));
                 continue;
             }
-            let request = MoveSystemRequest { name: system.name.clone(), to: node.clone(), reason: None };
+            let request =
+                MoveSystemRequest { name: system.name.clone(), to: node.clone(), reason: None, pause_max_ms: None };
             match self.hypervisor().deadline(PLAN_LIMIT).call::<CheckMove>(request).await {
                 Ok(plan) if plan.obstacles.is_empty() => return Ok(node),
                 Ok(plan) => reasons.extend(plan.obstacles),
@@ -262,7 +268,7 @@ impl Maintainer {
             }
         }
         // A migration that is already running may be the reason why no node has room. Only the hypervisor knows of it.
-        let request = MoveSystemRequest { name: system.name.clone(), to: here, reason: None };
+        let request = MoveSystemRequest { name: system.name.clone(), to: here, reason: None, pause_max_ms: None };
         if let Err(failure) = self.hypervisor().deadline(PLAN_LIMIT).call::<CheckMove>(request).await
             && failure.busy_with.as_deref() == Some(MIGRATION)
         {

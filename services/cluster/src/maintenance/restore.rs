@@ -125,7 +125,7 @@ impl Maintainer {
             return Ok(());
         }
         let reason = Some(format!("the {} of node {} is over", ending.action.word(), node.name));
-        let request = MoveSystemRequest { name, to: node.name, reason };
+        let request = MoveSystemRequest { name, to: node.name, reason, pause_max_ms: None };
         let depart = || async {
             let obstacles = self.hypervisor().call::<CheckMove>(request.clone()).await?.obstacles;
             if !obstacles.is_empty() {

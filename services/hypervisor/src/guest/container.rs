@@ -114,7 +114,8 @@ pub(crate) async fn link(client: &Client, system: Uid, spec: &SystemSpec) -> Res
     }
     let (mut steps, mut has_route) = (Vec::new(), false);
     for nic in spec.nics.0.keys() {
-        let request = OpenTapRequest { system, nic: nic.clone(), process, incoming: None, queues: None };
+        let request =
+            OpenTapRequest { system, nic: nic.clone(), process, incoming: None, queues: None, checks_address: false };
         let (mut reply, _none) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;
         // The first interface with a gateway gets the default route.
         if let Some(link) = &mut reply.inside {

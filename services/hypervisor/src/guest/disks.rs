@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{ByteSize, Change, Code, Failure, Name, Retry, Uid};
 use acp_io_failpoint::point;
-use acp_io_rpc::Client;
+use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_api::{
     Empty,
     cluster::{Get, GetRequest, GetStatus},
@@ -17,6 +17,7 @@ use acp_wire_api::{
         CreateVolume, CreateVolumeRequest, DeleteVolume, DeleteVolumeRequest, ExpandVolume, ExpandVolumeRequest,
         OpenVolume, OpenVolumeRequest, PACK_MAX,
     },
+    vmm::{Apply, ApplyRequest, Inspect},
 };
 use acp_wire_model::{
     Kind,
@@ -207,6 +208,15 @@ async fn make_one(
     };
     point("hypervisor.create.volume-made")?;
     Ok(size)
+}
+
+/// Sets the limits of the disks in a new QEMU.
+pub(crate) async fn limit(vmm: &ServiceClient, spec: &SystemSpec) -> Result<(), Failure> {
+    if spec.has_disk_limits() {
+        let steps = acp_core_system::change::limit_disks(spec, &vmm.call::<Inspect>(Empty {}).await?, None);
+        vmm.call::<Apply>(ApplyRequest { steps }).await?;
+    }
+    Ok(())
 }
 
 /// Returns the failure of a start whose disks cannot be opened. A floating system is started until they can: the node

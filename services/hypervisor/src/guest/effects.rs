@@ -225,6 +225,7 @@ impl StepContext {
         if self.system.spec.is_container() {
             container::link(&self.client, self.system.uid, &self.system.spec).await?;
         }
+        disks::limit(&self.client.instance(VMM, &self.system.uid.simple()), &self.system.spec).await?;
         memory::load(&self.client, &self.system).await?;
         self.press::<vmm::Resume>("hypervisor.start.resumed").await
     }
@@ -235,6 +236,9 @@ impl StepContext {
         }
         let decided = self.system.verdict.wait_for(Option::is_some).await;
         let verdict = decided.map_err(|_closed| Failure::unavailable("the hypervisor is ending"))?;
+        if let Some(reason) = verdict.as_ref().and_then(|verdict| verdict.check_kvm().err()) {
+            return Err(Failure::unavailable(format!("node {} {reason}", self.node)));
+        }
         let accelerator = verdict.as_ref().map_or(Accelerator::Tcg, |verdict| verdict.accelerator);
         Ok(Outcome::Accelerator(accelerator))
     }
@@ -263,9 +267,13 @@ impl StepContext {
         let is_incoming = self.purpose == Purpose::Receive;
         let coming =
             is_incoming.then(|| IncomingSystem { name: self.system.name.clone(), spec: self.system.spec.clone() });
-        let (uid, spec) = (self.system.uid, &self.system.spec);
-        let opening =
-            spec.nics.0.iter().map(|nic| open_nic(&self.client, uid, nic, spec.vm.nic_queues, coming.clone()));
+        // An address conflict must not keep a system down after a failover or a reboot of its node.
+        let (uid, spec, is_requested) = (self.system.uid, &self.system.spec, !self.by.is_empty());
+        let opening = spec
+            .nics
+            .0
+            .iter()
+            .map(|nic| open_nic(&self.client, uid, nic, spec.vm.nic_queues, coming.clone(), is_requested));
         let nics = try_join_all(opening).await?;
         point("hypervisor.start.taps-opened")?;
         Ok(Outcome::Nics(nics))

@@ -37,9 +37,6 @@ use crate::{guest::subject::Subject, host::accelerator, names::VMM, persist};
 /// Size of the header in front of the memory, which describes the machine. QEMU writes and reads the part after it.
 const HEAD_BYTES: usize = 16 << 10;
 
-/// Time limit for loading the memory: shorter than the state machine waits for the guest to resume.
-const LOAD_MAX: Duration = Duration::from_secs(540);
-
 /// Interval between two checks whether the memory is loaded.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
@@ -100,6 +97,13 @@ impl SavedMachine {
                 .filter(|(_name, has)| *has)
                 .map(|(name, _has)| name.to_owned())
                 .chain(counts)
+                .chain(
+                    spec.vm
+                        .boot
+                        .iter()
+                        .filter(|device| device.starts_with("nic."))
+                        .map(|device| format!("boot={device}")),
+                )
                 .chain(spec.vm.cpu_features.iter().map(ToString::to_string))
                 .collect(),
             additions: Vec::new(),
@@ -253,7 +257,7 @@ pub(crate) async fn load(client: &Client, system: &Subject) -> Result<(), Failur
             file.ok_or_else(|| Failure::unavailable("the snapshot with the memory was deleted"))?;
         vmm.call_fds::<Apply>(ApplyRequest { steps: migrate::receive_memory() }, vec![file]).await?;
     }
-    let begun = Instant::now();
+    let (begun, limit) = (Instant::now(), acp_core_system::convergence::load_max(system.spec.memory_bytes));
     loop {
         let progress = vmm.call::<GetProgress>(Empty {}).await?;
         let (name, snapshot) = (&system.name, &memory.snapshot);
@@ -266,8 +270,8 @@ pub(crate) async fn load(client: &Client, system: &Subject) -> Result<(), Failur
                     "the memory in {name}/{snapshot} cannot be loaded: {reason}; {cure}"
                 )));
             }
-            _ if begun.elapsed() >= LOAD_MAX => {
-                let text = format!("the memory in {name}/{snapshot} was not loaded within {LOAD_MAX:?}; {cure}");
+            _ if begun.elapsed() >= limit => {
+                let text = format!("the memory in {name}/{snapshot} was not loaded within {limit:?}; {cure}");
                 return Err(Failure::new(Code::DeadlineExceeded, text));
             }
             _ => sleep(LOOK_EVERY).await,

@@ -111,10 +111,12 @@ pub(crate) async fn open_nic(
     (name, spec): (&Name, &NicSpec),
     queues: Option<QueueCount>,
     incoming: Option<IncomingSystem>,
+    checks_address: bool,
 ) -> Result<OpenNic, Failure> {
     let (slot, queues) = (spec.slot.ok_or_else(|| incomplete(name))?.get(), spec.queues(queues));
     let several = Some(queues).filter(|queues| queues.get() > 1);
-    let request = OpenTapRequest { system, nic: name.clone(), process: None, incoming, queues: several };
+    let request =
+        OpenTapRequest { system, nic: name.clone(), process: None, incoming, queues: several, checks_address };
     let (reply, fds) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;
     if u32::try_from(fds.len()) != Ok(if spec.is_vhost_user() { 1 } else { queues.get() }) {
         return Err(Failure::internal(format!(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_system::{Task, work::Work};
+use acp_core_system::{Task, convergence::in_words, work::Work};
 use acp_io_daemon::{Call, CallContext, Caller, PreparedCall, Router};
 use acp_wire_api::{
     Access, Empty, Method, Scope,
@@ -184,15 +184,21 @@ impl Handlers {
     }
 
     async fn prepare_move(self, Call { request, caller, context, .. }: Call<MoveSystem>) -> PreparedJob {
-        let (MoveSystemRequest { name, to, reason }, by) = (request.clone(), caller.actor());
+        let (MoveSystemRequest { name, to, reason, pause_max_ms }, by) = (request.clone(), caller.actor());
         let mut plan = Plan::default();
         if context.is_plan && to == self.context.node() {
             self.ask_hold(&name).await?;
         } else if context.is_plan {
             // The job asks the target in the same way.
-            let found = self.clone().plan_move(request).await?;
+            let found = self.clone().plan_move(request, true).await?;
             let how = if found.is_running { "while it runs" } else { "as it is off" };
             let effect = format!("system {name} can go to {to} {how}, with {} of disks", found.disk_bytes);
+            let about = |label: &str, millis: Option<u64>| {
+                millis
+                    .map(|millis| format!("{label} about {}", in_words(Duration::from_millis(millis))))
+                    .unwrap_or_default()
+            };
+            let effect = effect + &about("; it takes", found.duration_ms) + &about(", paused for", found.pause_ms);
             let refusal = |all: &[String]| {
                 Failure::precondition(format!("system {name} cannot be migrated to {to}: {}", all.join("; ")))
             };
@@ -200,6 +206,9 @@ impl Handlers {
                 .with_obstacles(found.obstacles.clone())
                 .with_details::<MoveSystem>(&found)
                 .check(refusal)?;
+            if found.duration_ms.is_none() {
+                plan = plan.without_checking("how long it takes");
+            }
         }
         let reason = reason.unwrap_or_else(|| format!("requested by {by}"));
         Ok(PreparedCall::new(plan, async move {
@@ -208,6 +217,7 @@ impl Handlers {
                 to: to.clone(),
                 by: by.clone(),
                 reason: reason.clone(),
+                pause_max_ms,
                 reply,
             };
             self.ask_owner(&name, message).await

@@ -1,8 +1,8 @@
 //! Probe for a working KVM: it boots a small disk.
 //!
 //! `/dev/kvm` can exist, create a machine and even run a few instructions, and still boot nothing. So the probe is a
-//! boot: the firmware reads a sector from a disk, and the code in the sector writes a marker to the serial port. The
-//! verdict is stored and stays valid until the host reboots or QEMU is upgraded.
+//! boot: the firmware reads a sector from a disk, and the code in the sector writes a marker to the serial port. A
+//! success is stored and stays valid until the host reboots or QEMU is upgraded. After a failure, the probe is repeated.
 
 use std::{
     fs::OpenOptions,
@@ -14,6 +14,7 @@ use std::{
 use acp_base::Failure;
 use acp_core_system::command_line::Accelerator;
 use acp_io_command::{Command, ProcessError};
+use acp_io_rpc::Backoff;
 use acp_wire_api::hypervisor::MachineHost;
 use acp_wire_model::{cpu_feature::CpuFeature, cpu_model::CpuModel, machine_type::MachineType, system::SystemSpec};
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,12 @@ const VHOST_USER_QEMU_MIN: u32 = 10;
 /// would leave every guest of the node with emulation.
 const FIRST_START_LIMIT: Duration = Duration::from_secs(300);
 
+/// Pause before a failed probe is repeated.
+const PROBE_PAUSE: Duration = Duration::from_secs(60);
+
+/// Interval of looking for the device of KVM, whose appearance ends that pause.
+const DEVICE_PAUSE: Duration = Duration::from_secs(1);
+
 /// Result of the probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
@@ -42,6 +49,8 @@ pub(crate) struct Verdict {
     pub(crate) accelerator: Accelerator,
     /// Reason for the choice, as a sentence.
     pub(crate) reason: String,
+    /// Whether the processor supports virtualization, but KVM does not work. Virtual machines wait for it.
+    pub(crate) is_kvm_broken: bool,
     /// QEMU version; empty if QEMU is not installed.
     pub(crate) qemu: String,
     /// Oldest and newest machine type that this QEMU supports; `None` if QEMU does not list them.
@@ -51,6 +60,16 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
+    /// Refuses to emulate a guest on a host that should have KVM. The text follows the name of the node.
+    pub(crate) fn check_kvm(&self) -> Result<(), String> {
+        match self.is_kvm_broken {
+            true => Err(format!(
+                "has no working KVM ({}); load its module, or allow slow emulation with accelerator = \"tcg\" in hypervisor.toml",
+                self.reason
+            )),
+            false => Ok(()),
+        }
+    }
     /// Refuses hardware that this node does not support. The text follows the name of the node.
     pub(crate) fn check_hardware(&self, system: &str, spec: &SystemSpec) -> Result<(), String> {
         let major = self.qemu.split('.').next().and_then(|major| major.parse::<u32>().ok());
@@ -97,7 +116,6 @@ impl Verdict {
 struct CachedProbe {
     boot_id: String,
     qemu: String,
-    kvm: bool,
     reason: String,
 }
 
@@ -175,7 +193,10 @@ async fn decide_accelerator(config: &Config, state: &Path) -> Verdict {
     match config.accelerator {
         AcceleratorChoice::Tcg => tcg("the configuration selects tcg".to_owned(), qemu),
         AcceleratorChoice::Kvm => kvm("the configuration selects kvm".to_owned(), qemu),
-        AcceleratorChoice::Probe => kept_or_probed(config, state, qemu).await,
+        AcceleratorChoice::Probe if host::has_virtualization() => kept_or_probed(config, state, qemu).await,
+        AcceleratorChoice::Probe => {
+            tcg("the processor has no virtualization (vmx or svm), or the firmware has disabled it".to_owned(), qemu)
+        }
     }
 }
 
@@ -184,31 +205,36 @@ async fn kept_or_probed(config: &Config, state: &Path, qemu: String) -> Verdict 
     let file = state.join("accelerator.json");
     match persist::read::<CachedProbe>(&file) {
         Ok(Some(kept)) if !boot_id.is_empty() && kept.boot_id == boot_id && kept.qemu == qemu => {
-            return if kept.kvm { kvm(kept.reason, qemu) } else { tcg(kept.reason, qemu) };
+            return kvm(kept.reason, qemu);
         }
         Ok(_) => {}
-        Err(error) => {
-            // A newer version may have written the file, so it is not overwritten.
-            tracing::warn!(%error, "cannot read the stored accelerator verdict; probing again");
-            return probe(config, state, qemu).await;
-        }
+        Err(error) => tracing::warn!(%error, "cannot read the stored accelerator verdict; probing again"),
     }
     let verdict = probe(config, state, qemu).await;
-    tracing::info!(accelerator = %verdict.accelerator, reason = verdict.reason, "accelerator selected");
-    let kept = CachedProbe {
-        boot_id,
-        qemu: verdict.qemu.clone(),
-        kvm: verdict.accelerator == Accelerator::Kvm,
-        reason: verdict.reason.clone(),
-    };
+    tracing::info!(accelerator = %verdict.accelerator, reason = verdict.reason, "KVM was tested");
+    if verdict.accelerator != Accelerator::Kvm {
+        return Verdict { is_kvm_broken: true, ..verdict };
+    }
+    let kept = CachedProbe { boot_id, qemu: verdict.qemu.clone(), reason: verdict.reason.clone() };
     if let Err(error) = persist::write(&file, &kept) {
         tracing::warn!(%error, "cannot store the accelerator verdict; the next start probes again");
     }
     verdict
 }
 
+fn open_device() -> io::Result<std::fs::File> {
+    OpenOptions::new().read(true).write(true).open("/dev/kvm")
+}
+
+/// Waits until a failed probe should be repeated.
+pub(crate) async fn until_next_probe() {
+    let (deadline, mut pause) = (tokio::time::Instant::now() + PROBE_PAUSE, Backoff::new(DEVICE_PAUSE, DEVICE_PAUSE));
+    let was_there = open_device().is_ok();
+    while (was_there || open_device().is_err()) && pause.until(deadline).await {}
+}
+
 async fn probe(config: &Config, state: &Path, qemu: String) -> Verdict {
-    if let Err(error) = OpenOptions::new().read(true).write(true).open("/dev/kvm") {
+    if let Err(error) = open_device() {
         return tcg(format!("/dev/kvm cannot be opened: {error}"), qemu);
     }
     let limit = config.probe_timeout();
@@ -279,11 +305,11 @@ async fn version(qemu: &str) -> Result<String, ProcessError> {
 }
 
 fn kvm(reason: String, qemu: String) -> Verdict {
-    Verdict { accelerator: Accelerator::Kvm, reason, qemu, machines: None, cpu: None }
+    Verdict { accelerator: Accelerator::Kvm, reason, is_kvm_broken: false, qemu, machines: None, cpu: None }
 }
 
 fn tcg(reason: String, qemu: String) -> Verdict {
-    Verdict { accelerator: Accelerator::Tcg, reason, qemu, machines: None, cpu: None }
+    Verdict { accelerator: Accelerator::Tcg, reason, is_kvm_broken: false, qemu, machines: None, cpu: None }
 }
 
 #[cfg(test)]
@@ -316,7 +342,6 @@ mod tests {
         let kept = CachedProbe {
             boot_id: host::boot_id().expect("a boot id"),
             qemu: "1.0".to_owned(),
-            kvm: true,
             reason: "kept".to_owned(),
         };
         persist::write(&directory.path().join("accelerator.json"), &kept).expect("written");
@@ -325,6 +350,9 @@ mod tests {
         assert_eq!(verdict, kvm("kept".to_owned(), "1.0".to_owned()));
         let other = kept_or_probed(&config, directory.path(), "2.0".to_owned()).await;
         assert_eq!(other.accelerator, Accelerator::Tcg, "nothing boots within a millisecond: {other:?}");
+        assert!(other.check_kvm().is_err_and(|reason| reason.contains("accelerator = \"tcg\"")), "{other:?}");
+        let stored = persist::read::<CachedProbe>(&directory.path().join("accelerator.json")).expect("readable");
+        assert_eq!(stored.expect("the success").qemu, "1.0", "a failure is not stored");
     }
 
     #[tokio::test]

@@ -141,6 +141,8 @@ impl Plug {
             failure = self.make_all(&can_be, &has).await;
             left = change::changes(&self.spec, &self.inspect().await?);
         }
+        let now = if wanted.is_empty() { has.clone() } else { self.inspect().await? };
+        self.apply(change::limit_disks(&self.spec, &now, None), Vec::new()).await?;
         let (mut additions, mut failure) = (Additions::of(&has), failure.filter(|_failure| !left.is_empty()));
         if let Some(growth) = &self.growth {
             failure = failure.or(self.grow(growth, &additions).await.err());
@@ -239,7 +241,7 @@ impl Plug {
                 let (slot, queues) = (spec.slot.ok_or_else(|| gone(name))?.get(), spec.queues(self.nic_queues));
                 self.apply(change::forget_queues(slot, queues.get()), Vec::new()).await?;
                 let OpenNic { mut nic, fds, .. } =
-                    open_nic(&self.client, self.uid, (name, spec), self.nic_queues, None).await?;
+                    open_nic(&self.client, self.uid, (name, spec), self.nic_queues, None, true).await?;
                 nic.has_vhost = self.accelerator.is_some_and(crate::host::has_vhost_net);
                 self.apply(change::plug_nic(&nic, &self.spec), fds).await?;
             }

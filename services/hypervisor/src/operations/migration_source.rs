@@ -6,12 +6,15 @@
 mod preflight;
 mod transfer;
 
-use std::time::Duration;
+use std::{sync::OnceLock, time::Duration};
 
-use acp_base::{Code, Failure, Name, Uid};
+use acp_base::{ByteSize, Code, Failure, Mutex, Name, Uid};
 use acp_core_system::{
-    Step, migrate,
+    Step,
+    convergence::in_words,
+    migrate,
     migration_source::{self, Action, Input},
+    write_limit::{WriteLimit, WriteWatch},
 };
 use acp_io_daemon::Context;
 use acp_io_failpoint::point;
@@ -24,22 +27,23 @@ use acp_wire_api::{
     storage::{LeaveReplica, LeaveReplicaRequest},
     vmm::{Apply, ApplyRequest, GetProgress, Inspect, Progress, Resume},
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, system::PauseLimit};
 use futures_util::future::join;
-use tokio::time::{sleep, timeout};
+use preflight::ReceiveCall;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::migration_stream::Traffic;
 use crate::{
     guest::{
         effects::{Purpose, StepContext},
         subject::Subject,
     },
-    names::{QEMU, VMM},
+    names::QEMU,
     operations::migration_stream::location,
     persist::{Endpoints, OutgoingRecord},
     port::{Change, OwnerHandle},
 };
-use preflight::ReceiveCall;
 
 /// Time limit for the target to confirm that it has stored everything. Before that, it loads the rest of the memory and
 /// closes the disks.
@@ -73,6 +77,24 @@ pub(crate) struct MigrationPlan {
     pub(crate) to: Name,
     /// The target, as soon as it is known. It may be renamed during the migration.
     pub(crate) target: Option<Uid>,
+    /// Memory that the guest has used so far.
+    pub(crate) used_memory: ByteSize,
+    /// Longest pause of the guest.
+    pub(crate) pause_max: Option<Duration>,
+}
+
+impl MigrationPlan {
+    /// Sets the limit of the pause: the one of the request, or else the one in the spec.
+    pub(crate) fn with_pause_max(self, asked_ms: Option<PauseLimit>) -> Self {
+        let millis = asked_ms.or(self.system.spec.vm.pause_max_ms);
+        Self { pause_max: millis.map(|millis| Duration::from_millis(millis.get().into())), ..self }
+    }
+
+    /// Lists the volumes that are copied although they do not belong to the system.
+    pub(crate) fn attached_volumes(&self) -> impl Iterator<Item = String> {
+        let spec = &self.system.spec;
+        spec.disks.0.values().filter(|disk| !spec.floating && !disk.is_own()).filter_map(crate::guest::disks::key)
+    }
 }
 
 /// Migration in progress on the source.
@@ -89,6 +111,11 @@ pub(crate) struct OutgoingMigration {
     /// Open call to the target. The target keeps the transferred data as long as the call is open.
     receiving: Option<ReceiveCall>,
     ends: Endpoints,
+    traffic: Traffic,
+    /// Time at which the guest was paused.
+    paused_at: OnceLock<Instant>,
+    begun: Instant,
+    writes: Mutex<WriteWatch>,
 }
 
 impl OutgoingMigration {
@@ -96,7 +123,19 @@ impl OutgoingMigration {
         journey.target = leaves.offered.map(|ends| ends.target);
         // `perform` asks for the nodes before anything is offered to the target.
         let ends = leaves.offered.unwrap_or(Endpoints { source: Uid::from_u128(0), target: Uid::from_u128(0) });
-        Self { journey, job, leaves, owner, ways: CancellationToken::new(), receiving: None, ends }
+        Self {
+            journey,
+            job,
+            leaves,
+            owner,
+            ways: CancellationToken::new(),
+            receiving: None,
+            ends,
+            traffic: Traffic::new(),
+            paused_at: OnceLock::new(),
+            begun: Instant::now(),
+            writes: Mutex::default(),
+        }
     }
 
     /// Performs the migration from the first check to the end.
@@ -190,6 +229,7 @@ impl OutgoingMigration {
                 tracing::info!(system = %self.journey.system.name, %failure, "cannot keep the layers of a migrated system as a replica");
             }
         }
+        self.journey.system.made.extend(self.leaves.attached.iter().map(|volume| (volume.clone(), None)));
         self.remove(&[Step::DeleteVolumes]).await
     }
 
@@ -218,7 +258,11 @@ impl OutgoingMigration {
     /// Adds to a failure that the system is still on this node.
     fn as_before(&self, failure: Failure) -> Failure {
         let (name, node) = (&self.journey.system.name, self.journey.context.node());
-        let how = if self.journey.is_running { "runs" } else { "is" };
+        let how = if self.journey.is_running && !failure.message.contains(acp_wire_api::vmm::GUEST_ENDED) {
+            "runs"
+        } else {
+            "is"
+        };
         Failure { message: format!("{}; {name} still {how} on {node}", failure.message), ..failure }
     }
 
@@ -298,7 +342,14 @@ impl OutgoingMigration {
             progress = self.progress().await?;
         }
         self.forget_copies().await?;
+        self.limit_writes(None).await?;
         self.vmm().call::<Resume>(Empty {}).await.map(drop)
+    }
+
+    /// Slows the guest's writes, or restores the limits of its spec.
+    async fn limit_writes(&self, limit: Option<WriteLimit>) -> Result<(), Failure> {
+        let has = self.vmm().call::<Inspect>(Empty {}).await?;
+        self.apply(acp_core_system::change::limit_disks(&self.journey.system.spec, &has, limit)).await
     }
 
     /// Removes finished copy jobs and their connections from QEMU.
@@ -331,14 +382,18 @@ impl OutgoingMigration {
         let goes_on = async {
             if let Some(mut receiving) = receiving {
                 // If it takes longer, the guest resumes without this wait.
-                drop(timeout(GOES_ON_MAX, receiving.next()).await);
+                let resumed = timeout(GOES_ON_MAX, receiving.next()).await;
+                if let (Ok(Some(Ok(_reply))), Some(pause)) = (resumed, self.paused_at.get().map(Instant::elapsed)) {
+                    let note = format!("it was paused for {}", in_words(pause));
+                    self.job.set_result(serde_json::json!({ "pause_ms": pause.as_millis(), "note": note }));
+                }
             }
         };
         join(removed, goes_on).await.0
     }
 
     fn vmm(&self) -> ServiceClient {
-        self.journey.context.client.instance(VMM, &self.journey.system.uid.simple()).deadline(STEPS_DEADLINE)
+        self.journey.vmm()
     }
 
     async fn progress(&self) -> Result<Progress, Failure> {

@@ -1,37 +1,129 @@
 //! Parts that source and target of a migration share: the connections between their QEMU processes, the progress, and the
 //! location of the system in the log.
 
-use std::os::fd::OwnedFd;
+use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
 
-use acp_base::{Code, Failure};
-use acp_core_system::{migration_source::Location, work::Work};
+use acp_base::{ByteSize, Code, Failure, Mutex};
+use acp_core_system::{
+    convergence::{STALL_MAX, in_words},
+    migration_source::Location,
+    work::Work,
+};
 use acp_io_daemon::Context;
 use acp_io_rpc::{UpgradedStream, socket_pair};
 use acp_wire_api::cluster::GetReply;
-use tokio::{io::copy_bidirectional_with_sizes, net::UnixStream};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader},
+    net::UnixStream,
+    time::{Instant, sleep_until, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 /// Size of the buffers. Disks and memory are sent in large blocks.
 const PIECE_BYTES: usize = 256 << 10;
+
+/// Time for which a test of the rate sends data, and the time limit for that data to arrive.
+const TEST_TIME: Duration = Duration::from_secs(1);
+const TEST_MAX: Duration = Duration::from_secs(15);
 
 /// Returns a socket for QEMU that is connected to this stream until `end` is cancelled.
 pub(crate) fn to_descriptor(
     context: &Context,
     stream: UpgradedStream,
     end: CancellationToken,
+    traffic: Traffic,
 ) -> Result<OwnedFd, Failure> {
     let (near, far) = socket_pair()?;
     context.tasks.spawn("way of a system", async move {
-        let _ended = end.run_until_cancelled(join(stream, near)).await;
+        let _ended = end.run_until_cancelled(join(stream, near, traffic)).await;
     });
     Ok(far)
 }
 
+/// Time at which the connections of a migration last carried data. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Traffic(Arc<Mutex<Instant>>);
+
+impl Traffic {
+    pub(crate) fn new() -> Self {
+        Self(Arc::new(Mutex::new(Instant::now())))
+    }
+
+    /// Notes progress.
+    pub(crate) fn note(&self) {
+        *self.0.lock() = Instant::now();
+    }
+
+    /// Fails if there was no progress for this long.
+    pub(crate) fn check(&self, limit: Duration) -> Result<(), Failure> {
+        let silent = self.0.lock().elapsed();
+        match silent < limit {
+            true => Ok(()),
+            false => Err(Failure::unavailable(format!(
+                "the copy failed: the other node has accepted no data for {}",
+                in_words(limit)
+            ))),
+        }
+    }
+
+    /// Returns when there was no progress for [`STALL_MAX`].
+    pub(crate) async fn stalled(&self) -> Failure {
+        loop {
+            let last = *self.0.lock();
+            sleep_until(last + STALL_MAX).await;
+            if let Err(failure) = self.check(STALL_MAX) {
+                return failure;
+            }
+        }
+    }
+}
+
 /// Forwards data in both directions until both sides have finished or one has failed.
-pub(crate) async fn join(mut stream: UpgradedStream, mut socket: UnixStream) {
-    if let Err(error) = copy_bidirectional_with_sizes(&mut stream, &mut socket, PIECE_BYTES, PIECE_BYTES).await {
+pub(crate) async fn join(stream: UpgradedStream, socket: UnixStream, traffic: Traffic) {
+    let ((from_node, to_node), (from_qemu, to_qemu)) = (tokio::io::split(stream), socket.into_split());
+    if let Err(error) = tokio::try_join!(forward(from_node, to_qemu, &traffic), forward(from_qemu, to_node, &traffic)) {
         tracing::debug!(%error, "the connection between two QEMU processes was interrupted");
     }
+}
+
+async fn forward(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    traffic: &Traffic,
+) -> io::Result<()> {
+    let mut piece = vec![0; PIECE_BYTES];
+    loop {
+        let count = from.read(&mut piece).await?;
+        if count == 0 {
+            return to.shutdown().await;
+        }
+        to.write_all(&piece[..count]).await?;
+        to.flush().await?;
+        traffic.note();
+    }
+}
+
+/// Sends data for [`TEST_TIME`] to a node that [`discard`]s it. Returns the rate per second.
+pub(crate) async fn measure(mut stream: UpgradedStream) -> io::Result<ByteSize> {
+    let (begun, piece, mut sent) = (Instant::now(), vec![0; PIECE_BYTES], 0);
+    let test = async {
+        while begun.elapsed() < TEST_TIME {
+            stream.write_all(&piece).await?;
+            sent += PIECE_BYTES as u64;
+        }
+        // Much of it is still in buffers. The other node closes the connection when it has everything.
+        stream.shutdown().await?;
+        stream.read(&mut [0]).await
+    };
+    timeout(TEST_MAX, test).await??;
+    Ok(ByteSize(sent * 1000 / u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)))
+}
+
+/// The other end of [`measure`].
+pub(crate) async fn discard(stream: UpgradedStream) {
+    let mut stream = BufReader::with_capacity(PIECE_BYTES, stream);
+    // The caller reports failures.
+    drop(timeout(TEST_MAX, tokio::io::copy_buf(&mut stream, &mut tokio::io::sink())).await);
 }
 
 /// Reads the location of a system from the log's answer. `None`: the system was deleted, or its node was removed from
@@ -49,6 +141,9 @@ pub(crate) fn location(answer: Result<GetReply, Failure>) -> Result<Option<Locat
 
 /// Name of the operation in `busy_with` of the failure of a node that cannot receive more systems at the moment.
 pub(crate) const BUSY_RECEIVING: &str = Work::Come.name();
+
+/// Part of the obstacle of a node that cleans up after a migration. That takes moments.
+pub(crate) const REMOVING: &str = "data of an earlier migration";
 
 /// Returns the progress in percent, or `None` if the total is not known yet.
 pub(crate) fn percent(done: u64, total: u64) -> Option<u32> {

@@ -28,9 +28,11 @@ use acp_wire_api::{
 };
 use acp_wire_model::{Kind, system::SystemSpec};
 use futures_util::future::BoxFuture;
+use incoming::{Calls, ExpectedDisks, IncomingMigration, KeepCall, being_deleted, expected};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::migration_stream::Traffic;
 use crate::{
     guest::subject::Subject,
     host::accelerator::Verdict,
@@ -38,8 +40,6 @@ use crate::{
     persist::{Record, Store},
     port::{Change, OwnerHandle},
 };
-
-use incoming::{Calls, ExpectedDisks, IncomingMigration, KeepCall, being_deleted, expected};
 
 /// Maximum number of systems that are received at the same time. Each has a QEMU, and they share the network.
 const ARRIVALS_MAX: usize = 4;
@@ -167,7 +167,7 @@ impl IncomingMigrations {
             Part::Memory => self.memory_stream(&arrival).await?,
         };
         Ok((Empty {}, move |stream: UpgradedStream| -> BoxFuture<'static, ()> {
-            Box::pin(crate::operations::migration_stream::join(stream, way))
+            Box::pin(crate::operations::migration_stream::join(stream, way, Traffic::new()))
         }))
     }
 

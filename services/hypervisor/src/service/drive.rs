@@ -9,6 +9,7 @@ use acp_core_system::{
     work::Work,
 };
 use acp_io_daemon::boot_now;
+use acp_wire_model::node::NodeSpec;
 
 use super::{Message, Owner};
 use crate::{
@@ -219,7 +220,7 @@ impl Owner {
             entry.accelerator = Some(accelerator);
             entry.guest.used = acp_base::ByteSize(0);
             entry.gathered.accelerator = Some(accelerator);
-            entry.system.allow_start_delay(acp_core_system::passthrough::start_delay(entry.run()));
+            entry.system.allow_delays_of(entry.started.as_ref().unwrap_or(&entry.spec));
         }
         Ok(())
     }
@@ -282,7 +283,16 @@ impl Owner {
     pub(super) fn host_memory(&self) -> Result<HostMemory, Failure> {
         let sample = host::HostSample::take()
             .map_err(|error| Failure::unavailable(format!("cannot read the host's free memory: {error}")))?;
-        Ok(sample.memory(self.config.host_reserve_bytes))
+        Ok(self.memory_of(&sample))
+    }
+
+    /// Applies the reserve and the overcommitment of this node to a measurement.
+    pub(super) fn memory_of(&self, sample: &host::HostSample) -> HostMemory {
+        let node = self.context.node_uid().and_then(|uid| self.objects.get(uid)?.spec_as::<NodeSpec>().ok());
+        sample.memory(
+            self.config.host_reserve_bytes,
+            node.and_then(|node| node.overcommit_percent).map_or(100, |percent| percent.get()),
+        )
     }
 
     /// Returns the huge pages of the host, with those of all other systems.

@@ -323,7 +323,7 @@ impl Entry {
         };
         let (disks_now, disks_then) = (restored(&now.disks), restored(&then.disks));
         let disks = different("disk", &disks_now, &disks_then);
-        // Changes of firewall rules and port forwarding apply at once.
+        // Changes of firewall rules, rates and port forwarding apply at once.
         let bare = |nics: &Named<NicSpec>| {
             Named(
                 nics.0
@@ -332,7 +332,14 @@ impl Entry {
                         let forwards = Named::default();
                         (
                             name.clone(),
-                            NicSpec { firewall: None, trusted: false, forwards, aliases: Vec::new(), ..nic.clone() },
+                            NicSpec {
+                                firewall: None,
+                                trusted: false,
+                                forwards,
+                                aliases: Vec::new(),
+                                rate: None,
+                                ..nic.clone()
+                            },
                         )
                     })
                     .collect(),

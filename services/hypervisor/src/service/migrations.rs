@@ -9,8 +9,9 @@ use acp_io_jobs::InterruptedJob;
 use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
     Kind,
+    deletion::VolumeRecord,
     job::SYSTEM_MOVE,
-    system::{PowerIntent, SystemSpec, SystemState},
+    system::{PauseLimit, PowerIntent, SystemSpec, SystemState},
 };
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -18,7 +19,10 @@ use tokio::sync::oneshot;
 use super::{Message, Owner, floating, work::Cancel};
 use crate::{
     guest::subject::Subject,
-    operations::migration_source::{MigrationPlan, OutgoingMigration},
+    operations::{
+        migration_source::{MigrationPlan, OutgoingMigration},
+        migration_stream::REMOVING,
+    },
     persist::{OutgoingRecord, Record},
     port::{Change, LeaseWatch},
     service::entry::Entry,
@@ -30,7 +34,13 @@ const DEPARTURES_MAX: usize = 2;
 
 impl Owner {
     /// Begins a migration that was admitted. `by` is the user who requested it, and the reason.
-    pub(super) fn depart(&mut self, uid: Uid, to: Name, (by, reason): (String, String)) -> Result<StartedJob, Failure> {
+    pub(super) fn depart(
+        &mut self,
+        uid: Uid,
+        to: Name,
+        (by, reason): (String, String),
+        pause_max_ms: Option<PauseLimit>,
+    ) -> Result<StartedJob, Failure> {
         let entry = self.entries.get(&uid).ok_or_else(|| Failure::internal("the system was deleted meanwhile"))?;
         let here = self.context.node_uid().map(|uid| uid.to_string());
         if to == self.context.node() || here.as_deref() == Some(to.as_str()) {
@@ -47,14 +57,21 @@ impl Owner {
             let text = format!("{DEPARTURES_MAX} systems are already leaving this node: wait for one of them");
             return Err(Failure::new(Code::ResourceExhausted, text));
         }
-        let leaves = OutgoingRecord { to, version: journey.version, by, reason, offered: None };
+        let leaves = OutgoingRecord {
+            to,
+            version: journey.version,
+            by,
+            reason,
+            offered: None,
+            attached: journey.attached_volumes().collect(),
+        };
         let job = self.jobs.begin(SYSTEM_MOVE, Kind::System, name.as_str(), json!(uid), true)?;
         if let Err(failure) = self.persist_change(uid, Change::Leaves(leaves.clone())) {
             job.finish(Err(failure.clone()));
             return Err(failure);
         }
         let started = StartedJob::new(job.id());
-        let departure = OutgoingMigration::new(journey, job, leaves, self.port.clone());
+        let departure = OutgoingMigration::new(journey.with_pause_max(pause_max_ms), job, leaves, self.port.clone());
         self.rest(uid, departure, OutgoingMigration::perform);
         Ok(started)
     }
@@ -77,7 +94,23 @@ impl Owner {
                 name = entry.name
             ))
         });
-        obstacles(entry).into_iter().chain(shared).collect()
+        let attached = entry
+            .spec
+            .disks
+            .0
+            .values()
+            .filter(|disk| !entry.spec.floating && !disk.is_own())
+            .filter_map(|disk| disk.place());
+        let protected = attached.filter_map(|(pool, volume)| {
+            let pool = self.objects.get(pool.as_str().parse().ok()?)?;
+            let is_it =
+                |record: &&VolumeRecord| record.volume.name == *volume && record.volume.node == self.context.node_uid();
+            let name = pool.runtime.volumes.iter().find(is_it).map(|_record| format!("{}/{volume}", pool.name))?;
+            Some(format!(
+                "volume {name} is protected, and would be deleted on this node: acpctl unprotect volume/{name}"
+            ))
+        });
+        obstacles(entry).into_iter().chain(shared).chain(protected).collect()
     }
 
     fn migration_plan(&self, entry: &Entry, to: Name) -> MigrationPlan {
@@ -101,6 +134,8 @@ impl Owner {
             is_running,
             to,
             target: None,
+            used_memory: entry.guest.used,
+            pause_max: None,
         }
     }
 
@@ -207,7 +242,7 @@ impl Owner {
     /// is the spec of its guest.
     pub(super) fn lacks_room(&self, uid: Uid, needs: Option<&SystemSpec>) -> Option<String> {
         if let Some(entry) = self.entries.get(&uid) {
-            return Some(format!("data of an earlier migration of {} is still being removed", entry.name));
+            return Some(format!("{REMOVING} of {} is still being removed", entry.name));
         }
         let accelerator = self.verdict.borrow().as_ref()?.accelerator;
         let host = match self.host_memory() {
@@ -302,14 +337,6 @@ fn obstacles(entry: &Entry) -> Vec<String> {
     {
         obstacles
             .push(format!("{name} has PCI devices, and can only be moved while it is off: acpctl system stop {name}"));
-    }
-    // The disks of a floating system are in shared pools.
-    let is_others = |disk: &&Name| !entry.spec.floating && entry.spec.disks.0[*disk].size_bytes.is_none();
-    for disk in entry.spec.disks.0.keys().filter(is_others) {
-        obstacles.push(format!(
-            "disk {disk} of {name} uses a volume that existed before and cannot be migrated; to migrate {name} \
-             without it: acpctl system set {name} --unset disk.{disk}"
-        ));
     }
     obstacles
 }

@@ -18,7 +18,8 @@ impl Owner {
     pub(super) fn take_object(&mut self, change: Change) {
         match change {
             Change::Put(object) if object.kind == Kind::Pool => self.check_pool_space(),
-            Change::Ended(object) if object.kind == Kind::Pool => {}
+            Change::Put(object) if object.kind == Kind::Node => {}
+            Change::Ended(object) if object.kind != Kind::System => {}
             Change::Put(object) => self.put(&object),
             // The system was deleted, or a floating system is on another node now.
             Change::Ended(object) => {

@@ -226,7 +226,7 @@ impl Owner {
         entry.guest.measured = Some(busy);
         // The cgroup usually does not count huge pages.
         let memory_bytes = entry.guest.used.max(entry.run().huge_memory()).0;
-        let stats = SystemStats { cpu_percent: busy.percent, memory_bytes };
+        let stats = SystemStats { cpu_percent: busy.percent, memory_bytes, addresses: Vec::new() };
         self.reporter.put(Kind::System, entry.uid, None, Facet::Stats, &stats);
         let before = std::mem::replace(&mut entry.guest.oom_kills, unit.stats.oom_kills);
         if before < entry.guest.oom_kills {
@@ -249,7 +249,7 @@ impl Owner {
                 return;
             }
         };
-        let promises = self.promises(None);
+        let (promises, memory) = (self.promises(None), self.memory_of(&look));
         let committed: u64 = promises.iter().map(|promise| promise.limit.0).sum();
         let used: u64 = promises.iter().map(|promise| promise.used.0.min(promise.limit.0)).sum();
         let huge = Some(self.huge_pages(None)).filter(|huge| huge.total.0 > 0);
@@ -257,8 +257,7 @@ impl Owner {
             cpu_percent: look.cpu_percent_since(&self.last_look),
             memory_available_bytes: look.memory_available.0,
             memory_committed_bytes: committed + huge.map_or(0, |huge| huge.committed.0),
-            memory_systems_bytes: (look.memory_available.0 + used)
-                .saturating_sub(look.memory(self.config.host_reserve_bytes).reserve.0),
+            memory_systems_bytes: (memory.available.0 + used).saturating_sub(memory.reserve.0),
             hugepages_bytes: huge.map(|huge| huge.total.0),
             hugepages_available_bytes: huge.map(|huge| huge.available().0),
             hugepages_systems_bytes: huge.map(|huge| huge.for_systems().0),
@@ -275,6 +274,8 @@ impl Owner {
         if let Some(verdict) = &*self.verdict.borrow() {
             self.node_status.accelerator = verdict.accelerator.name().to_owned();
             self.node_status.accelerator_reason.clone_from(&verdict.reason);
+            self.node_status.is_kvm_broken = verdict.is_kvm_broken;
+            crate::host::vendor_id().clone_into(&mut self.node_status.cpu_vendor);
             self.node_status.qemu.clone_from(&verdict.qemu);
             let [oldest, newest] = verdict.machines.map_or([None; 2], |machines| machines.map(Some));
             (self.node_status.machine_oldest, self.node_status.machine_newest) = (oldest, newest);

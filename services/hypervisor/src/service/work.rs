@@ -13,6 +13,7 @@ use acp_core_system::{
 };
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{hypervisor::MoveDiskRequest, jobs::StartedJob};
+use acp_wire_model::system::PauseLimit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -87,7 +88,7 @@ pub(crate) enum PendingCall {
     /// Moves a disk to another pool.
     MoveDisk { request: MoveDiskRequest, by: String, reply: StartedReply },
     /// Migrates the system. `by` is the user who has requested it, and the reason.
-    Move { to: Name, by: (String, String), reply: StartedReply },
+    Move { to: Name, by: (String, String), pause_max_ms: Option<PauseLimit>, reply: StartedReply },
 }
 
 /// Call that waits for other operations to end.
@@ -268,7 +269,9 @@ impl Owner {
             (Ok(true), PendingCall::MoveDisk { request, by, reply }) => {
                 drop(reply.send(self.move_disk(uid, request, by)))
             }
-            (Ok(true), PendingCall::Move { to, by, reply }) => drop(reply.send(self.depart(uid, to, by))),
+            (Ok(true), PendingCall::Move { to, by, pause_max_ms, reply }) => {
+                drop(reply.send(self.depart(uid, to, by, pause_max_ms)))
+            }
         }
     }
 

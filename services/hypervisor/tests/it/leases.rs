@@ -153,7 +153,8 @@ async fn a_migrating_guest_keeps_its_lease_when_the_hypervisor_restarts() {
     node.act::<StartSystem>().await.expect("it starts");
     node.world.hold("Get system");
     let asked = node.world.count("Get system");
-    let request = MoveSystemRequest { name: name(), to: "there".parse().expect("a name"), reason: None };
+    let request =
+        MoveSystemRequest { name: name(), to: "there".parse().expect("a name"), reason: None, pause_max_ms: None };
     let job = node.call::<MoveSystem>(request).await.expect("it begins").job.expect("a job");
     node.wait("it is on its way", |node| node.world.count("Get system") > asked).await;
     node.die().await;

@@ -156,7 +156,9 @@ async fn a_start_without_enough_memory_is_rejected() {
     let failure = node.begin::<StartSystem>().await.expect_err("nobody has 4 TiB");
     assert_eq!(failure.code, Code::ResourceExhausted);
     assert!(failure.message.starts_with("system demo: it needs 4"), "{failure}");
-    assert!(failure.message.contains("256MiB reserved for the host"), "{failure}");
+    let total = rustix::system::sysinfo().totalram;
+    let reserve = acp_core_system::limits::host_reserve(ByteSize(total));
+    assert!(failure.message.contains(&format!("{reserve} reserved for the host")), "{failure}");
     let status = node.wait_for_state(uid, SystemState::Stopped).await;
     assert_eq!(status.intent, PowerIntent::Off);
     assert_eq!(node.world.count("OpenVolume"), 1, "to see that there was none");

@@ -14,7 +14,8 @@ use crate::{
 
 /// Begins the migration, and returns its job.
 async fn leave(node: &Node) -> Uid {
-    let request = MoveSystemRequest { name: name(), to: target::NODE.parse().expect("a name"), reason: None };
+    let request =
+        MoveSystemRequest { name: name(), to: target::NODE.parse().expect("a name"), reason: None, pause_max_ms: None };
     node.call::<MoveSystem>(request).await.expect("it begins").job.expect("a job")
 }
 

@@ -49,9 +49,18 @@ impl Guest {
             async || seen(std::fs::read_link(format!("/proc/{id}/ns/net")).ok(), |link| *link != Some(own.clone()));
         wait_for_async("its own links", LIMIT, theirs).await.expect("it has them");
         let nic = network.parse().expect("a name");
-        let request = api::OpenTapRequest { system: uid, nic, process: Some(id), incoming: None, queues: None };
-        let opened = node.client.service("network").call_fds::<api::OpenTap>(request, Vec::new()).await;
-        let link = opened.expect("a pair of links").0.inside.expect("one of them is inside");
+        let request = api::OpenTapRequest {
+            system: uid,
+            nic,
+            process: Some(id),
+            incoming: None,
+            queues: None,
+            checks_address: false,
+        };
+        // The daemon learns of the system by a watch.
+        let open = async || node.client.service("network").call_fds::<api::OpenTap>(request.clone(), Vec::new()).await;
+        let opened = wait_for_async("a pair of links", LIMIT, open).await;
+        let link = opened.expect("they are created").0.inside.expect("one of them is inside");
         let (address, gateway) = (link.address.expect("an address"), link.gateway.expect("a way out"));
         let (address6, gateway6) = (link.address6.expect("an address"), link.gateway6.expect("a way out"));
         let name = link.name;

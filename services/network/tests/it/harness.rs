@@ -131,6 +131,7 @@ impl Node {
             process: None,
             incoming: None,
             queues: None,
+            checks_address: false,
         };
         let (reply, fds) = self.client.service("network").call_fds::<api::OpenTap>(request, Vec::new()).await?;
         let [tap] = fds.try_into().expect("one descriptor comes with the reply");

@@ -185,7 +185,8 @@ async fn sign_of_life(acp: &Connection, copy: &Name, test: &BackupTest) -> Resul
         }
     }
     Err(Failure::precondition(format!(
-        "the guest did not print {text:?} within {} s; choose another text with --expect, or look at its screen with --screenshot",
+        "the guest did not print {text:?} within {} s; give it more time with --within, choose another text with --expect, \
+         or look at its screen with --screenshot",
         within.as_secs()
     )))
 }

@@ -70,8 +70,12 @@ impl Migration {
             system = read().await?;
         }
         if system.spec.node != self.to {
-            let request =
-                MoveSystemRequest { name: system.name.clone(), to: self.to.clone(), reason: Some(self.reason.clone()) };
+            let request = MoveSystemRequest {
+                name: system.name.clone(),
+                to: self.to.clone(),
+                reason: Some(self.reason.clone()),
+                pause_max_ms: None,
+            };
             calls.act::<MoveSystem>(&system, request).await?;
         }
         let (earlier, line) = (calls.run.output("summary"), format!("system {} is moved to {}", system.name, self.to));

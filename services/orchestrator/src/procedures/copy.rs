@@ -151,7 +151,9 @@ async fn copy_of_replica(acp: &Connection, origin: &Object, node: Name) -> Resul
     let own = spec.disks.0.values().filter_map(DiskSpec::place).filter(|(_pool, volume)| has(*volume));
     let volumes = Some(own.map(|(pool, volume)| format!("{pool}/{volume}")).collect());
     let copy = copy_of(&spec, &DiskSnapshot { snapshot, volumes });
-    Ok(SystemSpec { node, nics: Named::default(), shares: Named::default(), autostart: false, ..copy })
+    let mut copy = SystemSpec { node, nics: Named::default(), shares: Named::default(), autostart: false, ..copy };
+    copy.forget_missing_boot_devices();
+    Ok(copy)
 }
 
 /// Builds the spec of the copy. Disks that are not part of the snapshot are left out.

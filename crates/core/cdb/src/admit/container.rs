@@ -252,6 +252,8 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
                 ("devices", !spec.devices.is_empty()),
                 ("reserve", disks().any(|disk| disk.reserve)),
                 ("bus", disks().any(|disk| disk.bus.is_some())),
+                ("iops", disks().any(|disk| disk.iops.is_some())),
+                ("rate_bytes", disks().any(|disk| disk.rate_bytes.is_some())),
                 ("model", spec.nics.0.values().any(|nic| nic.model.is_some())),
             ];
             ("vm", json!(spec.vm), parts, "containers do not support this field")

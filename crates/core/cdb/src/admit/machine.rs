@@ -12,6 +12,9 @@ use serde_json::{Value, json};
 
 use crate::refusal::Refusal;
 
+/// Valid limits for the data of a disk per second. With less, a guest's requests time out.
+const DISK_RATES: std::ops::RangeInclusive<ByteSize> = ByteSize(64 << 10)..=ByteSize::gib(1024);
+
 /// Returns the size that the installer of Windows 11 requires.
 pub(super) fn windows_template() -> Value {
     json!({ "cpus": 2, "memory_bytes": ByteSize::gib(4) })
@@ -21,6 +24,9 @@ pub(super) fn windows_template() -> Value {
 pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
     spec.vm.cpu_features.sort_unstable();
     spec.vm.cpu_features.dedup();
+    if old.is_some_and(|old| old.vm.boot == spec.vm.boot) {
+        spec.forget_missing_boot_devices();
+    }
     if spec.has_secure_boot() {
         spec.vm.firmware.get_or_insert(Firmware::Uefi);
     }
@@ -82,7 +88,39 @@ pub(super) fn admit(spec: &SystemSpec) -> Result<(), Refusal> {
     {
         return Err(Refusal::invalid(format!("vm.cpu_features: {feature} needs --cpu-model {}", feature.model_min())));
     }
+    admit_boot(spec)?;
+    admit_rates(spec)?;
     admit_numa(spec)
+}
+
+fn admit_boot(spec: &SystemSpec) -> Result<(), Refusal> {
+    for (position, device) in spec.vm.boot.iter().enumerate() {
+        if !spec.has_boot_device(device) {
+            let disks = spec.disks.0.keys().map(|name| format!("disk.{name}, "));
+            let all: String = disks.chain(spec.nics.0.keys().map(|name| format!("nic.{name}, "))).collect();
+            return Err(Refusal::invalid(format!("vm.boot: the system has no {device:?}; its devices are {all}cd")));
+        } else if spec.boot_position(device) != Some(position) {
+            return Err(Refusal::invalid(format!("vm.boot: {device} is listed twice")));
+        }
+    }
+    Ok(())
+}
+
+fn admit_rates(spec: &SystemSpec) -> Result<(), Refusal> {
+    if let Some((name, _disk)) =
+        spec.disks.0.iter().find(|(_name, disk)| disk.rate_bytes.is_some_and(|rate| !DISK_RATES.contains(&rate)))
+    {
+        let (least, most) = DISK_RATES.into_inner();
+        return Err(Refusal::invalid(format!(
+            "disks.{name}.rate_bytes: give {least} to {most} per second, like rate=200MiB"
+        )));
+    }
+    match spec.nics.0.iter().find(|(_name, nic)| nic.rate.is_some() && nic.is_vhost_user()) {
+        Some((name, _nic)) => Err(Refusal::invalid(format!(
+            "nics.{name}.rate: packets of vhost-user bypass the host's kernel, which applies the limit; leave out one of the two"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn admit_numa(spec: &SystemSpec) -> Result<(), Refusal> {

@@ -51,3 +51,20 @@ fn a_system_without_failovers_is_reported_next_to_its_lost_node() {
         assert_eq!(said.contains("db; used up; ; acpctl why db"), !has_lease, "{said}");
     }
 }
+
+#[test]
+fn a_node_whose_kvm_does_not_work_is_reported_until_it_does() {
+    let mut world = World::new(3);
+    for is_broken in [false, true] {
+        let status = json!({"is_kvm_broken": is_broken, "accelerator_reason": "/dev/kvm cannot be opened"});
+        world.put(Kind::Node, 2, "n2", json!({}), "hypervisor@n2", status);
+        let said = world.says(20);
+        assert_eq!(
+            said.contains("/dev/kvm cannot be opened") && said.contains("modprobe kvm_intel"),
+            is_broken,
+            "{said}"
+        );
+    }
+    world.put(Kind::Node, 2, "n2", json!({}), "hypervisor@n2", json!({}));
+    assert!(!world.says(600).contains("KVM"));
+}

@@ -35,6 +35,13 @@ impl DesiredState {
                 has_management: nic.management,
                 is_vhost_user: nic.is_vhost_user(),
                 is_expected: system.spec.autostart || system.runtime.is_on(),
+                is_observed: !nic.is_vhost_user()
+                    && nic
+                        .network
+                        .as_ref()
+                        .and_then(|name| networks.get(name))
+                        .is_some_and(|network| !network.spec.is_routed()),
+                rate: nic.rate.map(|rate| rate.bits_per_s()),
             };
             let Some(bridge) = self.bridges.get(uid) else {
                 self.taps.insert(link, tap);
@@ -82,9 +89,13 @@ pub fn default_nic<'a, 'b>(
 ) -> Option<&'a Name> {
     let leads_out = |nic: &NicSpec| {
         let spec = nic.network.as_ref().and_then(&network);
-        spec.is_some_and(
-            |spec| if spec.address.is_some() { spec.nat } else { spec.uplink.is_some() || spec.trunk.is_some() },
-        )
+        spec.is_some_and(|spec| {
+            if spec.is_routed() {
+                spec.nat
+            } else {
+                !nic.is_bare() && (spec.is_physical() || spec.gateway.is_some() || nic.default_route)
+            }
+        })
     };
     let leading = system.nics.0.iter().filter(|(_name, nic)| leads_out(nic));
     leading.min_by_key(|(_name, nic)| (!nic.default_route, nic.slot)).map(|(name, _nic)| name)

@@ -21,6 +21,9 @@ pub(crate) const QUEUE_RESET: &str = "queue_reset";
 /// ports, and guests would find its disks after those of the others.
 const SLOT_SATA: u32 = 0x13;
 
+/// Size of the boot ROM of a network card. It is fixed, because a migration fails if the ROM on the target is larger.
+pub(crate) const ROM_BYTES: u32 = 512 << 10;
+
 /// Number of ports of a SATA controller.
 const SATA_PORTS: u32 = 6;
 
@@ -36,6 +39,17 @@ pub(crate) fn nic_driver(spec: &SystemSpec, slot: u32) -> &'static str {
         NicModel::Virtio | NicModel::VhostUser => "virtio-net-pci",
         NicModel::E1000e => E1000E,
     }
+}
+
+/// Returns the boot index of a device. Those that the spec does not list follow in their usual order.
+pub(super) fn boot_index(spec: &SystemSpec, device: &str, usual: usize) -> usize {
+    spec.boot_position(device).unwrap_or(spec.vm.boot.len() + usual)
+}
+
+/// Returns the boot index of the network interface in this slot, if the spec lists it. It then has the ROM of iPXE.
+pub(crate) fn network_boot(spec: &SystemSpec, slot: u32) -> Option<usize> {
+    let (name, _nic) = spec.nics.0.iter().find(|(_name, nic)| nic.slot == SlotNumber::new(slot))?;
+    spec.boot_position(&format!("nic.{name}"))
 }
 
 /// Returns the SATA controller and its port for a disk.
@@ -60,6 +74,7 @@ impl Line {
             } else {
                 ("virtio-blk-pci", format!("bus=disks,addr={slot:#04x}"))
             };
+            let boot = boot_index(machine.spec, &format!("disk.{}", disk.name), boot);
             let (drive, serial) = (disk_fd(slot, 0), disk.serial());
             self.option(
                 "-device",
@@ -87,9 +102,11 @@ impl Line {
         } else {
             self.option("-netdev", format!("tap,id=net{slot},{key}={}{vhost}", fds.join(":")));
         }
+        let rom = network_boot(spec, *slot)
+            .map_or_else(|| "romfile=".to_owned(), |boot| format!("romsize={ROM_BYTES},bootindex={boot}"));
         self.option(
             "-device",
-            format!("{driver},id=nic{slot},netdev=net{slot},mac={mac},romfile=,bus=nics,addr={slot:#04x}{features}"),
+            format!("{driver},id=nic{slot},netdev=net{slot},mac={mac},{rom},bus=nics,addr={slot:#04x}{features}"),
         );
     }
 }

@@ -8,9 +8,10 @@ use super::{AfterRemoval, Phase};
 use crate::{Effect, Guest, Step, System, UnitObservation, exit, policy};
 
 impl System {
-    /// Gives QEMU more time for its first answer.
-    pub fn allow_start_delay(&mut self, delay: std::time::Duration) {
-        self.start_delay = delay;
+    /// Gives the QEMU of a large guest more time for its first answer, and for loading memory.
+    pub fn allow_delays_of(&mut self, run: &acp_wire_model::system::SystemSpec) {
+        self.start_delay = crate::passthrough::start_delay(run);
+        self.load_delay = crate::convergence::load_max(run.memory_bytes);
     }
 
     pub(super) fn begin_start(&mut self, out: &mut Vec<Effect>) {
@@ -103,7 +104,7 @@ impl System {
 
     pub(super) fn resume(&mut self, now: BootInstant, out: &mut Vec<Effect>) {
         self.enter(Phase::Resuming);
-        self.deadline = Some(now + policy::RESUME_MAX);
+        self.deadline = Some(now + policy::RESUME_MAX + self.load_delay);
         self.perform(Step::Resume, out);
     }
 

@@ -18,4 +18,7 @@ pub struct CloudSpec {
     /// Additional configuration: a script, or a text that begins with `#cloud-config`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_data: Option<String>,
+    /// Network configuration in a format of cloud-init. It replaces the one that ACP generates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_config: Option<String>,
 }

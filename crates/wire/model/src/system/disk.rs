@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 use super::SlotNumber;
-use crate::snapshot::FrozenVolume;
+use crate::{resource::BoundedU32, snapshot::FrozenVolume};
 
 /// Controller to which a disk of a virtual machine is connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
@@ -54,6 +54,12 @@ pub struct DiskSpec {
     /// Whether to allocate all its space in advance. Needs an `lvm`, `btrfs` or unshared `directory` pool.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reserve: bool,
+    /// Limit for its reads and writes per second. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub iops: Option<BoundedU32<1, 10_000_000>>,
+    /// Limit for the data that it reads and writes per second, at least 64 KiB. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate_bytes: Option<ByteSize>,
     /// Repository from which `backup restore --start` is still fetching the data. Only the restore changes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restoring: Option<Name>,

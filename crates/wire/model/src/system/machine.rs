@@ -7,6 +7,9 @@ use zlink::introspect::Type;
 use super::{CloudSpec, QueueCount, SlotNumber, SystemSpec};
 use crate::{cpu_feature::CpuFeature, cpu_model::CpuModel, machine_type::MachineType, resource::BoundedU32};
 
+/// Limit for the pause of a live migration, in milliseconds.
+pub type PauseLimit = BoundedU32<10, 86_400_000>;
+
 /// Settings of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -37,8 +40,8 @@ pub struct VmSpec {
     /// Whether it has a TPM 2.0, whose state is kept with its boot disk. Default: no, except for Windows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tpm: Option<bool>,
-    /// Machine type, that is, the version of the virtual hardware. Default: the newest one that the node's QEMU
-    /// supports when the system is created.
+    /// Machine type, that is, the version of the virtual hardware. Default: the newest one that all its possible
+    /// nodes support when the system is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineType>,
     /// CPU model: `x86-64-v2`, `x86-64-v3`, `x86-64-v4`, or `host` for all features of its node, such as nested
@@ -60,9 +63,14 @@ pub struct VmSpec {
     /// ISO image in its CD drive. The system boots from it if it cannot boot from its disks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cd: Option<Name>,
-    /// Whether it tries its CD drive before its disks, for example to boot a rescue system.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub boot_from_cd: bool,
+    /// Devices to boot from first, like `cd` or `disk.root,nic.lan`. Only a listed interface boots from the network.
+    /// Default: the disks, then the CD drive.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub boot: Vec<String>,
+    /// Longest pause that a live migration may cause, in milliseconds. A migration that needs a longer one fails.
+    /// Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_max_ms: Option<PauseLimit>,
     /// Configuration for cloud-init in the guest, for example SSH keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloud_init: Option<CloudSpec>,
@@ -145,6 +153,25 @@ impl SystemSpec {
             nics.filter_map(|nic| Some((nic.slot?, &nic.mac))).collect::<std::collections::BTreeSet<_>>()
         });
         now.symmetric_difference(&then).map(|(slot, _mac)| *slot).collect()
+    }
+
+    /// Returns the position of a device like `nic.lan` in the list of boot devices.
+    pub fn boot_position(&self, device: &str) -> Option<usize> {
+        self.vm.boot.iter().position(|listed| listed == device)
+    }
+
+    /// Returns whether an entry of the list of boot devices names one of its devices.
+    pub fn has_boot_device(&self, device: &str) -> bool {
+        match device.split_once('.') {
+            Some(("disk", disk)) => self.disks.0.keys().any(|name| name.as_str() == disk),
+            Some(("nic", nic)) => self.nics.0.keys().any(|name| name.as_str() == nic),
+            _ => device == "cd",
+        }
+    }
+
+    /// Removes the devices that it no longer has from the list of boot devices.
+    pub fn forget_missing_boot_devices(&mut self) {
+        self.vm.boot = self.vm.boot.iter().filter(|device| self.has_boot_device(device)).cloned().collect();
     }
 
     /// Whether its guest is Windows.

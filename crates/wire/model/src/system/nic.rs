@@ -8,6 +8,7 @@ use zlink::introspect::Type;
 
 use super::SlotNumber;
 use crate::{
+    bit_rate::BitRate,
     forward::Forward,
     prefix::Prefix,
     resource::{BoundedU32, Named},
@@ -48,8 +49,9 @@ pub struct NicSpec {
     /// MAC address, for example `52:54:00:xx:xx:xx`. Default: assigned automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<String>,
-    /// IPv4 address in the subnet of the network. Default: assigned automatically if the network has DHCP. On a
-    /// physical network, the guest asks the DHCP server of the site.
+    /// IPv4 address in the subnet of the network. Default: assigned automatically if the network has DHCP. On a network
+    /// without an address of its own, the guest asks a DHCP server (`dhcp`); `auto` takes an address from the network's
+    /// range, and with `none` the guest has no address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// IPv6 address in the subnet of the network. Default: assigned automatically if the network has `address6` and
@@ -79,9 +81,21 @@ pub struct NicSpec {
     /// Network card: `virtio`, `e1000e` for guests without virtio drivers, or `vhost_user` for DPDK. Default: `virtio`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<NicModel>,
+    /// Limit for its traffic in each direction, like `100Mbit`. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<BitRate>,
 }
 
 impl NicSpec {
+    /// Returns its assigned IPv4 address.
+    pub fn assigned_address(&self) -> Option<&String> {
+        self.address.as_ref().filter(|_| !self.is_bare())
+    }
+
+    /// Returns whether the guest gets no address on it.
+    pub fn is_bare(&self) -> bool {
+        self.address.as_deref() == Some("none")
+    }
     /// Returns its number of queues in a system with this setting. Only virtio supports several.
     pub fn queues(&self, setting: Option<QueueCount>) -> QueueCount {
         setting.filter(|_| self.model != Some(NicModel::E1000e)).unwrap_or_default()

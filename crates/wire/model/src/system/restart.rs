@@ -43,7 +43,7 @@ impl SystemSpec {
             ("clock", now.vm.clock.unwrap_or_default() != then.vm.clock.unwrap_or_default()),
             ("time-zone", now.vm.time_zone != then.vm.time_zone),
             ("watchdog", now.vm.watchdog != then.vm.watchdog),
-            ("boot-from-cd", now.vm.boot_from_cd != then.vm.boot_from_cd),
+            ("boot", now.vm.boot != then.vm.boot),
             ("shares", now.shares != then.shares),
             ("devices", now.devices_of(DeviceClass::Pci) != then.devices_of(DeviceClass::Pci)),
             ("cloud-init", now.vm.cloud_init != then.vm.cloud_init),

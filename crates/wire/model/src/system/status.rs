@@ -151,4 +151,7 @@ pub struct SystemStats {
     pub cpu_percent: f64,
     /// Memory of QEMU's cgroup in bytes, without the file cache.
     pub memory_bytes: u64,
+    /// Addresses that the guest was seen to use on interfaces without an assigned one. A guest can use any address there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<String>,
 }

@@ -233,7 +233,7 @@ async fn options(
         guest_login::key_files().into_iter().map(|public| public.with_extension("")).chain([directory.join(KEY_FILE)]);
     options.extend(keys.filter(|key| key.exists()).map(|key| ("IdentityFile", file(key))));
     let mut direct = None;
-    for (network, address) in spec.nics.0.values().filter_map(|nic| nic.network.as_ref().zip(nic.address.as_ref())) {
+    for (network, address) in spec.nics.0.values().filter_map(|nic| nic.network.as_ref().zip(nic.assigned_address())) {
         if session.get(Kind::Network, network.as_str()).await?.spec["address"].is_string() {
             let program = std::env::current_exe()
                 .map_err(|error| Failure::internal(format!("cannot find this program: {error}")))?;

@@ -42,7 +42,7 @@ async fn voters_are_shown_with_their_lag() {
     assert_eq!(bench.run("hub transfer n3 -o json").await.json()["leader"], "n3");
     assert_eq!(bench.run("hub transfer -o json").await.json()["leader"], "n2");
     let said = bench.run("cluster voters 5").await.success();
-    assert!(said.contains("Voters:\n") && said.contains("Name: n3\n"), "{said}");
+    assert!(said.starts_with("the maximum number of voters is 5; that needs 5 nodes"), "{said}");
     let heard: Vec<Value> = bench.heard.take().into_iter().map(|(_name, request)| request).collect();
     assert_eq!(heard, [json!({ "to": "n3" }), json!({}), json!({ "voters": 5 })]);
 }

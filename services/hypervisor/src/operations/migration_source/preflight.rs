@@ -3,39 +3,152 @@
 use std::time::Duration;
 
 use acp_base::{ByteSize, Failure, Uid};
-use acp_io_rpc::{Client, Replies, ServiceClient};
+use acp_core_system::{
+    convergence::{Convergence, Workload},
+    migrate,
+};
+use acp_io_rpc::{Backoff, Client, Replies, ServiceClient};
 use acp_wire_api::{
-    cluster::ListRequest,
-    hypervisor::{CheckMoveReply, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest},
+    Empty,
+    cluster::{Get, GetRequest, ListRequest},
+    hypervisor::{CheckMoveReply, MeasureLink, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest},
     storage::{OpenVolume, OpenVolumeRequest},
+    vmm::{Inspect, MeasureDirtyRate},
 };
 use acp_wire_model::{
     Kind, Object,
     resource::Named,
     snapshot::{Consistency, Label, SnapshotStatus},
     system::DiskSpec,
+    volume::VolumeStatus,
 };
 use tokio::time::timeout;
 
 use super::MigrationPlan;
-use crate::host::{accelerator, passthrough::migration_obstacles};
+use crate::{
+    guest::disks,
+    host::{accelerator, passthrough::migration_obstacles},
+    names::VMM,
+    operations::migration_stream,
+};
 
-/// Time limit for the target to prepare: it creates a volume for each disk, and starts a QEMU.
+/// Time limit for the target to prepare: it creates a volume for each disk, and starts a QEMU. Neither takes longer for a large guest.
 const READY_MAX: Duration = Duration::from_secs(120);
+
+/// Time for which a migration waits while the target removes the data of an earlier attempt.
+const REMOVAL_MAX: Duration = Duration::from_secs(10);
 
 /// Open call to the target. The target keeps the transferred data as long as the call is open.
 pub(super) type ReceiveCall = Replies<ReceiveSystem>;
 
 impl MigrationPlan {
     /// Lists all obstacles of a migration, in addition to those that the state machine has found.
-    pub(crate) async fn plan(&self, mut obstacles: Vec<String>) -> Result<CheckMoveReply, Failure> {
+    pub(crate) async fn plan(&self, mut obstacles: Vec<String>, predicts: bool) -> Result<CheckMoveReply, Failure> {
         if !self.system.spec.is_container() || obstacles.is_empty() {
             obstacles.extend(self.obstacles().await?);
         }
         let disks = self.system.spec.disks.0.values().filter(|_disk| !self.system.spec.floating);
         let disks = disks.filter_map(|disk| disk.size_bytes);
         let disk_bytes = ByteSize(disks.map(ByteSize::bytes).sum());
-        Ok(CheckMoveReply { obstacles, is_running: self.is_running, disk_bytes })
+        let mut reply =
+            CheckMoveReply { obstacles, is_running: self.is_running, disk_bytes, duration_ms: None, pause_ms: None };
+        if predicts && reply.obstacles.is_empty() {
+            match self.workload().await.map(|workload| workload.predict()) {
+                Ok((duration, pause)) => {
+                    reply.duration_ms = u64::try_from(duration.as_millis()).ok();
+                    reply.pause_ms = u64::try_from(pause.as_millis()).ok().filter(|_| self.is_running);
+                }
+                Err(failure) => tracing::info!(system = %self.system.name, %failure, "cannot predict a migration"),
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Returns an obstacle if something else needs an attached volume, because the migration ends by deleting it here.
+    async fn other_user(&self, key: &str) -> Result<Option<String>, Failure> {
+        let cluster = self.context.client.service("cluster");
+        let list = async |kind| {
+            cluster
+                .list(ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, local: Some(true) })
+                .await
+        };
+        let own =
+            GetRequest { node: Some(self.context.node()), local: Some(true), ..GetRequest::named(Kind::Volume, key) };
+        let name = cluster.call::<Get>(own).await?.object.name;
+        let is_above = |object: &Object| {
+            let below = |status: VolumeStatus| {
+                status
+                    .backing
+                    .filter(|backing| backing.kind == Kind::Volume)
+                    .map(|backing| format!("{}/{}", status.pool, backing.name))
+            };
+            object.status_as().and_then(below).as_ref() == Some(&name)
+        };
+        let is_of_it = |object: &Object| {
+            object.status_as().is_some_and(|status: SnapshotStatus| {
+                status.system_uid != self.system.uid && status.volumes.contains(&name)
+            })
+        };
+        let (volumes, snapshots) = (list(Kind::Volume).await?, list(Kind::Snapshot).await?);
+        let user = volumes.into_iter().find(is_above).or_else(|| snapshots.into_iter().find(is_of_it));
+        Ok(user.map(|user| {
+            format!("{} {} needs volume {name} on this node: delete it, or detach the disk", user.kind, user.name)
+        }))
+    }
+
+    /// Measures the guest and the link to the target.
+    async fn workload(&self) -> Result<Workload, Failure> {
+        let (mut memory, mut changed_per_s, mut misses_writes) = (ByteSize(0), ByteSize(0), false);
+        if self.is_running {
+            memory = self.used_memory.max(self.system.spec.huge_memory()).min(self.system.spec.memory_bytes);
+            changed_per_s = ByteSize(self.vmm().call::<MeasureDirtyRate>(Empty {}).await?.changed_bytes);
+            misses_writes = self.misses_writes().await?;
+        }
+        let (_empty, stream) = self.there().bulk().upgrade::<MeasureLink>(Empty {}).await?;
+        let link_per_s =
+            migration_stream::measure(stream).await.map_err(|error| Failure::unavailable(error.to_string()))?;
+        Ok(Workload { disks: self.stored_bytes().await?, memory, changed_per_s, link_per_s, misses_writes })
+    }
+
+    /// Returns the space that the disks to copy use, with their snapshots and images.
+    async fn stored_bytes(&self) -> Result<ByteSize, Failure> {
+        let (cluster, spec, mut bytes) = (self.context.client.service("cluster"), &self.system.spec, 0);
+        let get = async |request| {
+            cluster.call::<Get>(GetRequest { local: Some(true), ..request }).await.map(|reply| reply.object)
+        };
+        for disk in spec.disks.0.values().filter(|_disk| !spec.floating) {
+            let Some(name) = disks::key(disk) else { continue };
+            let volume =
+                get(GetRequest { node: Some(self.context.node()), ..GetRequest::named(Kind::Volume, name) }).await?;
+            bytes += volume.status().and_then(|status| status.data["allocated_bytes"].as_u64()).unwrap_or_default();
+            if let Some(image) = &disk.image {
+                bytes +=
+                    get(GetRequest::named(Kind::Image, image)).await?.spec["size_bytes"].as_u64().unwrap_or_default();
+            }
+        }
+        let snapshots = self.snapshots().await?.into_iter().filter(|_snapshot| !spec.floating);
+        Ok(ByteSize(bytes + snapshots.map(|snapshot| snapshot.allocated_bytes.0).sum::<u64>()))
+    }
+
+    /// See [`migrate::misses_writes`].
+    pub(super) async fn misses_writes(&self) -> Result<bool, Failure> {
+        let host = accelerator::machine_host(&self.system.verdict, &self.system.spec).await?;
+        Ok(migrate::misses_writes(&host.accelerator, &self.vmm().call::<Inspect>(Empty {}).await?.qemu))
+    }
+
+    pub(super) fn vmm(&self) -> ServiceClient {
+        self.context.client.instance(VMM, &self.system.uid.simple()).deadline(super::STEPS_DEADLINE)
+    }
+
+    async fn snapshots(&self) -> Result<Vec<SnapshotStatus>, Failure> {
+        let request =
+            ListRequest { kind: Some(Kind::Snapshot), selectors: Vec::new(), min_index: None, local: Some(true) };
+        let snapshots = self.context.client.service("cluster").list(request).await?;
+        Ok(snapshots
+            .iter()
+            .filter_map(Object::status_as::<SnapshotStatus>)
+            .filter(|status| status.system_uid == self.system.uid)
+            .collect())
     }
 
     pub(super) async fn obstacles(&self) -> Result<Vec<String>, Failure> {
@@ -49,11 +162,28 @@ impl MigrationPlan {
                 staying.join(" ")
             )
         });
-        let (_call, mut reply) = self.ask(None, false, None, Vec::new()).await?;
+        let (deadline, mut pause) =
+            (tokio::time::Instant::now() + REMOVAL_MAX, Backoff::new(super::DECIDE_PAUSE, super::DECIDE_PAUSE));
+        let mut reply = loop {
+            let (_call, reply) = self.ask(None, false, None, Vec::new()).await?;
+            if !reply.obstacles.iter().any(|text| text.contains(migration_stream::REMOVING))
+                || !pause.until(deadline).await
+            {
+                break reply;
+            }
+        };
         if self.is_running {
             reply
                 .obstacles
                 .extend(migration_obstacles(&self.context.client, &self.system.name, &self.system.spec).await?);
+        }
+        if self.is_running && self.pause_max.is_some() {
+            reply.obstacles.extend(
+                Convergence::new(self.pause_max, self.misses_writes().await?).err().map(|failure| failure.message),
+            );
+        }
+        for volume in self.attached_volumes() {
+            reply.obstacles.extend(self.other_user(&volume).await?);
         }
         let halfway = self.system.check_reverted().err().map(|failure| failure.message);
         Ok(kept.into_iter().chain(halfway).chain(reply.obstacles).collect())
@@ -96,11 +226,7 @@ impl MigrationPlan {
     /// Lists the snapshots that cannot be migrated: those that are not layers below the current disks, and those with
     /// memory.
     async fn staying_snapshots(&self) -> Result<Vec<String>, Failure> {
-        let request =
-            ListRequest { kind: Some(Kind::Snapshot), selectors: Vec::new(), min_index: None, local: Some(true) };
-        let snapshots = self.context.client.service("cluster").list(request).await?;
-        let mut found: Vec<SnapshotStatus> = snapshots.iter().filter_map(Object::status_as).collect();
-        found.retain(|status| status.system_uid == self.system.uid);
+        let mut found = self.snapshots().await?;
         if found.is_empty() {
             return Ok(Vec::new());
         }

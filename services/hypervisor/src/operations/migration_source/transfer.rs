@@ -3,20 +3,25 @@
 use std::{collections::BTreeMap, os::fd::OwnedFd, pin::pin, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
-use acp_core_system::{additions::Additions, freeze, migrate, passthrough::take_all_usb};
+use acp_core_system::{
+    additions::Additions,
+    convergence::{Convergence, STALL_MAX, silent_work_max},
+    freeze, migrate,
+    passthrough::take_all_usb,
+};
 use acp_io_failpoint::point;
 use acp_io_rpc::while_passing;
 use acp_wire_api::{
-    Empty,
+    Empty, Method,
     hypervisor::{
-        FreezePart, FreezePartRequest, MachineHost, Part, ReceiveSystemReply, TransferFirmware,
-        TransferFirmwareRequest, TransferPart, TransferPartRequest,
+        FreezePart, FreezePartRequest, Part, ReceiveSystemReply, TransferFirmware, TransferFirmwareRequest,
+        TransferPart, TransferPartRequest,
     },
     storage::{
         CompleteReplica, CompleteReplicaRequest, FirmwareContent, ListLayers, ListLayersRequest, ReadFirmware,
         ReadFirmwareRequest,
     },
-    vmm::{Apply, ApplyRequest, Hardware, Inspect, MachineState, Step, Watch},
+    vmm::{Apply, ApplyRequest, GetProgress, Hardware, Inspect, MachineState, Pause, Progress, Step, Watch},
 };
 use acp_wire_model::{resource::Named, snapshot::Label};
 use futures_util::future::{pending, try_join3};
@@ -28,7 +33,6 @@ use crate::{
         effects::{Purpose, StepContext},
         images, replicas,
     },
-    host::accelerator,
     operations::migration_stream::{self, BUSY_RECEIVING, percent},
 };
 
@@ -41,12 +45,11 @@ const LOOK_AT_DISKS: Duration = Duration::from_millis(100);
 /// The same while the guest runs and its memory is copied. The pause of the guest is reported by an event.
 const LOOK_AT_MEMORY: Duration = Duration::from_millis(250);
 
-/// Maximum time to wait while the target receives other systems.
-const TURN_MAX: Duration = Duration::from_secs(3_600);
+/// Time limit for sending the rest of a paused guest. Long before that, a lack of progress ends the call.
+const SWITCH_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-/// Time limit for copying the memory. A guest that writes faster than the network transfers is throttled; if that does
-/// not help in time, the migration is cancelled.
-const MEMORY_MAX: Duration = Duration::from_secs(1_800);
+/// Most data that the target can have in its page cache when a copy of a disk is flushed.
+const UNFLUSHED_MAX: ByteSize = ByteSize::gib(64);
 
 /// Time limit for an answer of the control plane before the handover: longer than the election of a leader takes.
 const CONTROL_PLANE_MAX: Duration = Duration::from_secs(5);
@@ -84,15 +87,15 @@ impl OutgoingMigration {
         let firmware = self.read_firmware(&frozen).await?;
         let has_earlier_parts = !frozen.is_empty() || !firmware.is_empty();
         let bases = self.skip_replicated(&mut frozen).await;
-        let (sizes, begun) = (self.sizes(&has)?, Instant::now());
+        let sizes = self.sizes(&has)?;
         let (mut receiving, reply) = loop {
             match self
                 .journey
                 .ask(Some(sizes.clone()), has_earlier_parts, bases.clone(), Additions::of(&has).ids())
                 .await
             {
-                // Several nodes may be drained at the same time.
-                Err(failure) if failure.busy_with.as_deref() == Some(BUSY_RECEIVING) && begun.elapsed() < TURN_MAX => {
+                // Several nodes may be drained at the same time. The wait ends, because each of their migrations does.
+                Err(failure) if failure.busy_with.as_deref() == Some(BUSY_RECEIVING) => {
                     self.job.step(&format!("reserving space on {} after other migrations", self.journey.to), None);
                     sleep(DECIDE_PAUSE).await;
                 }
@@ -176,8 +179,9 @@ impl OutgoingMigration {
 
     /// Sends the rest of disks and memory. QEMU performs the steps without further calls.
     async fn switch(&self) -> Result<(), Failure> {
+        self.traffic.note();
         let steps = migrate::finish(&self.progress().await?.jobs, self.journey.is_running);
-        let sent = self.apply(steps).await;
+        let sent = self.while_data_flows::<Apply>(ApplyRequest { steps }).await.map(drop);
         sent.map_err(|failure| self.check(&failure.message).err().unwrap_or(failure))
     }
 
@@ -274,15 +278,19 @@ impl OutgoingMigration {
         Ok(())
     }
 
+    /// Copies one disk after the other. Before QEMU starts a copy, it waits for the buffers of all others to be sent, and
+    /// the guest waits too: for many seconds on a slow link.
     async fn copy_disks(&self, has: &Hardware, frozen: &FrozenLayers) -> Result<(), Failure> {
         for (name, slot) in self.slots() {
             let steps = migrate::copy_disk(slot, frozen.contains_key(&slot), has).ok_or_else(|| lacks(&name))?;
             self.apply_with(steps, self.open_stream(Part::Disk).await?).await?;
+            self.wait_for_copies("ready", "disks").await?;
         }
-        self.wait_for_copies("ready", "disks").await
+        Ok(())
     }
 
     async fn wait_for_copies(&self, wanted: &str, what: &str) -> Result<(), Failure> {
+        let mut done_before = None;
         loop {
             let progress = self.progress().await?;
             let (mut done, mut total, mut is_done) = (0, 0, true);
@@ -291,10 +299,21 @@ impl OutgoingMigration {
                 (done, total) = (done + job.done_bytes, total + job.total_bytes);
                 is_done &= job.status == wanted;
             }
-            self.job.step(&format!("copying {what} to {}", self.journey.to), percent(done, total));
+            let slowed =
+                if wanted == "ready" && self.slow_fast_writer(&progress).await? { ", writes slowed" } else { "" };
+            self.job.step(&format!("copying {what} to {}{slowed}", self.journey.to), percent(done, total));
             if is_done {
                 return Ok(());
             }
+            // Empty parts of a disk cause no traffic, and neither does the flush at the end.
+            if done_before.replace(done) != Some(done) {
+                self.traffic.note();
+            }
+            self.traffic.check(if done < total {
+                STALL_MAX
+            } else {
+                silent_work_max(UNFLUSHED_MAX.min(ByteSize(total)))
+            })?;
             sleep(LOOK_AT_DISKS).await;
         }
     }
@@ -312,46 +331,64 @@ impl OutgoingMigration {
             // If the machine monitor restarts, the progress checks continue.
             pending().await
         });
-        let MachineHost { accelerator, .. } =
-            accelerator::machine_host(&self.journey.system.verdict, &self.journey.system.spec).await?;
-        let misses_writes = migrate::misses_writes(&accelerator, &self.vmm().call::<Inspect>(Empty {}).await?.qemu);
-        self.apply_with(migrate::send_memory(misses_writes), self.open_stream(Part::Memory).await?).await?;
-        let (begun, mut allowed, mut runs) =
-            (Instant::now(), migrate::pause_after(Duration::ZERO, misses_writes), true);
-        while !self.migration_is("pre-switchover").await? {
-            let gone = begun.elapsed();
-            if gone >= MEMORY_MAX {
-                return Err(Failure::precondition(format!(
-                    "its guest writes to memory faster than it can be copied: the copy did not finish within \
-                     {MEMORY_MAX:?}"
-                )));
+        let mut convergence = Convergence::new(self.journey.pause_max, self.journey.misses_writes().await?)?;
+        self.apply_with(migrate::send_memory(convergence.allowed()), self.open_stream(Part::Memory).await?).await?;
+        self.traffic.note();
+        let (begun, mut runs) = (Instant::now(), true);
+        loop {
+            let progress = self.while_data_flows::<GetProgress>(Empty {}).await?;
+            match progress.migration.as_str() {
+                "pre-switchover" => break,
+                "failed" | "cancelled" => return Err(broken(&progress.migration_error)),
+                "active" if runs => self.steer(&mut convergence, begun.elapsed(), &progress).await?,
+                _ => {}
             }
-            if allowed != migrate::pause_after(gone, misses_writes) {
-                allowed = migrate::pause_after(gone, misses_writes);
-                self.apply(migrate::allow_pause(allowed)).await?;
-            }
+            migrate::copies(&progress.jobs).try_for_each(|job| self.check(&job.error))?;
+            self.traffic.check(STALL_MAX)?;
             tokio::select! {
-                () = &mut stands, if runs => runs = false,
+                () = &mut stands, if runs => {
+                    runs = false;
+                    self.paused_at.get_or_init(Instant::now);
+                }
                 () = sleep(if runs { LOOK_AT_MEMORY } else { LOOK_EVERY }) => {}
             }
         }
+        self.paused_at.get_or_init(Instant::now);
         Ok(())
     }
 
-    /// Returns whether the migration has reached this state, and reports progress while the guest runs.
-    async fn migration_is(&self, wanted: &str) -> Result<bool, Failure> {
-        let progress = self.progress().await?;
-        match progress.migration.as_str() {
-            now if now == wanted => return Ok(true),
-            "failed" | "cancelled" => return Err(broken(&progress.migration_error)),
-            "active" => {
-                let done = progress.memory_bytes.saturating_sub(progress.memory_left_bytes);
-                let step = format!("copying memory to {}", self.journey.to);
-                self.job.step(&step, percent(done, progress.memory_bytes));
-            }
-            _ => {}
+    /// Limits the writes of a guest that is faster than the copies of its disks. Returns whether they are limited.
+    async fn slow_fast_writer(&self, progress: &Progress) -> Result<bool, Failure> {
+        let limit = self.writes.lock().step(self.begun.elapsed(), migrate::copies(&progress.jobs));
+        if limit.is_some() && self.journey.is_running {
+            self.limit_writes(limit).await?;
         }
-        Ok(false)
+        Ok(self.writes.lock().is_limited())
+    }
+
+    /// Makes a call that QEMU may only answer after it has sent much data. Fails when it sends nothing any more.
+    async fn while_data_flows<M: Method>(&self, request: M::Request) -> Result<M::Reply, Failure> {
+        let vmm = self.vmm().deadline(SWITCH_MAX);
+        tokio::select! {
+            reply = vmm.call::<M>(request) => reply,
+            failure = self.traffic.stalled() => Err(failure),
+        }
+    }
+
+    /// Reports the progress of the memory, and adjusts the allowed pause.
+    async fn steer(&self, convergence: &mut Convergence, gone: Duration, progress: &Progress) -> Result<(), Failure> {
+        let before = convergence.allowed();
+        convergence.step(gone, progress)?;
+        self.slow_fast_writer(progress).await?;
+        let done = percent(progress.memory_bytes.saturating_sub(progress.memory_left_bytes), progress.memory_bytes);
+        self.job
+            .step(&format!("copying memory to {}, {}", self.journey.to, convergence.describe(gone, progress)), done);
+        if convergence.must_pause() {
+            self.vmm().call::<Pause>(Empty {}).await?;
+        } else if convergence.allowed() != before {
+            self.apply(migrate::allow_pause(convergence.allowed())).await?;
+        }
+        Ok(())
     }
 
     /// Converts an error of a copy job to a failure.
@@ -367,7 +404,7 @@ impl OutgoingMigration {
     async fn open_stream(&self, part: Part) -> Result<OwnedFd, Failure> {
         let request = TransferPartRequest { system: self.journey.system.uid, part };
         let (_empty, stream) = self.journey.there().bulk().upgrade::<TransferPart>(request).await?;
-        migration_stream::to_descriptor(&self.journey.context, stream, self.ways.clone())
+        migration_stream::to_descriptor(&self.journey.context, stream, self.ways.clone(), self.traffic.clone())
     }
 
     async fn apply_with(&self, steps: Vec<Step>, fd: OwnedFd) -> Result<(), Failure> {

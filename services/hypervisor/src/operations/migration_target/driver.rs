@@ -160,6 +160,9 @@ impl IncomingMigrations {
             arrival.disks.additions.clone(),
         )
         .await?;
+        if purpose == Purpose::Receive {
+            disks::limit(&self.vmm(arrival), &record.spec).await?;
+        }
         let listener = crate::guest::effects::disk_server::listen(&self.socket(arrival.uid))?;
         let steps = migrate::open_disks(&slots(&record.spec));
         self.vmm(arrival).call_fds::<Apply>(ApplyRequest { steps }, vec![listener]).await?;
@@ -230,6 +233,8 @@ impl IncomingMigrations {
     async fn take_over(&self, arrival: &IncomingMigration) -> Result<(), Failure> {
         point("hypervisor.receive.given")?;
         let mut record = arrival.record().clone();
+        let attached: Vec<String> =
+            record.spec.disks.0.values().filter(|disk| !disk.is_own()).filter_map(disks::key).collect();
         let (has_floated, is_running) = (record.spec.floating, record.power == PowerIntent::On);
         if let Some(object) = arrival.declared().as_ref()
             && let Ok(spec) = object.spec_as()
@@ -237,6 +242,8 @@ impl IncomingMigrations {
             record.started = is_running.then(|| run_of(&record.spec, &spec));
             (record.spec, record.runtime) = (spec, object.runtime.clone());
         }
+        // Attached volumes still outlive the system.
+        record.made.retain(|volume, _size| !attached.contains(volume));
         record.comes = record.comes.map(|comes| IncomingRecord { progress: Progress::Taken, ..comes });
         tracing::info!(system = %record.name, "a system was migrated to this node");
         let is_leased = has_floated || record.spec.floating;

@@ -1,6 +1,7 @@
 //! Checks of the target node before a migration. All obstacles are reported at once, each as a sentence.
 
 use acp_base::{Code, Failure, Name};
+use acp_core_system::migrate::release;
 use acp_wire_api::{
     cluster::{Get, GetRequest},
     hypervisor::ReceiveSystemRequest,
@@ -15,7 +16,7 @@ use super::{
     IncomingMigrations,
     incoming::{ExpectedDisks, missing},
 };
-use crate::{guest::disks, host::accelerator, names::name_of, port::Request};
+use crate::{guest::disks, host::accelerator, names::name_of, operations::migration_stream::REMOVING, port::Request};
 
 impl IncomingMigrations {
     pub(super) async fn obstacles(
@@ -45,7 +46,7 @@ impl IncomingMigrations {
             obstacles.push(format!("{here} {reason}"));
         }
         if self.shared.live.lock().contains_key(&request.system) {
-            obstacles.push(format!("{here} is still removing data of an earlier migration of {name}: try again"));
+            obstacles.push(format!("{here} is still removing {REMOVING} of {name}: try again"));
         }
         if let Some(theirs) = &request.machine {
             let ours = accelerator::machine_host(&self.shared.verdict, spec).await?;
@@ -62,6 +63,11 @@ impl IncomingMigrations {
         obstacles.extend(crate::guest::firmware::missing_package(spec).map(|reason| format!("{here} {reason}")));
         let decided = self.shared.verdict.borrow().clone();
         if let Some(reason) = decided.as_ref().and_then(|verdict| verdict.check_hardware(name, spec).err()) {
+            obstacles.push(format!("{here} {reason}"));
+        }
+        if let Some(reason) =
+            decided.as_ref().filter(|_| !spec.is_container()).and_then(|verdict| verdict.check_kvm().err())
+        {
             obstacles.push(format!("{here} {reason}"));
         }
         if let Some((machine, verdict)) = spec.vm.machine.zip(decided)
@@ -139,11 +145,7 @@ impl IncomingMigrations {
 /// Returns whether QEMU can load the memory of a guest from another QEMU: its major and minor version must be the same
 /// or newer. The patch level and the packager do not matter.
 fn takes_memory(ours: &str, theirs: &str) -> bool {
-    let version = |text: &str| -> Option<(u32, u32)> {
-        let mut numbers = text.split(|character: char| !character.is_ascii_digit());
-        Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
-    };
-    ours == theirs || version(ours).zip(version(theirs)).is_some_and(|(ours, theirs)| ours >= theirs)
+    ours == theirs || release(ours).zip(release(theirs)).is_some_and(|(ours, theirs)| ours >= theirs)
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ export const rowKey = (row: Row): string =>
   "group" in row ? `group ${row.group}` : row.tag ? `${row.system.uid} ${row.tag}` : row.system.uid;
 
 export const addressOf = (system: Resource<"system">): string | undefined =>
-  named(system.spec.nics).find((nic) => nic.address)?.address ?? undefined;
+  named(system.spec.nics).find((nic) => nic.address && nic.address !== "none")?.address ?? system.stats.addresses?.[0];
 const inOrder = (address = ""): string => address.replace(/\d+/g, (digits) => digits.padStart(3, "0"));
 const cpuOf = ({ state, spec, stats }: Resource<"system">): number =>
   state === "running" ? (stats.cpu_percent ?? 0) / (spec.cpus || 1) : -1;

@@ -168,11 +168,11 @@ export function Parts({ system, open, edit }: PartsProps) {
             vm.tpm && "TPM 2.0",
             vm.clock === "local" && `clock in ${vm.time_zone ?? "the node's time zone"}`,
             vm.watchdog && "watchdog",
-            vm.boot_from_cd && "boots from CD",
+            !!vm.boot?.length && `boots from ${vm.boot.join(", ")}`,
           ]
             .filter(Boolean)
             .join(", "),
-          later("firmware", "secure-boot", "tpm", "os", "clock", "time-zone", "watchdog", "boot-from-cd"),
+          later("firmware", "secure-boot", "tpm", "os", "clock", "time-zone", "watchdog", "boot"),
         )}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
@@ -202,6 +202,7 @@ export function Parts({ system, open, edit }: PartsProps) {
           nic.name !== nic.network && `on ${nic.network}`,
           nic.address,
           nic.model !== "virtio" && nic.model?.replace("_", "-"),
+          nic.rate && `at most ${nic.rate}`,
           nic.firewall && `behind ${nic.firewall}`,
           ...Object.values(nic.forwards ?? {}).map((ports) => `port ${ports.replace(":", " → ")}`),
           nic.mac,

@@ -170,9 +170,9 @@ export function Firmware({ system, close }: FormProps) {
     clock = "utc",
     time_zone = null,
     watchdog = false,
-    boot_from_cd = false,
+    boot = [],
   } = system.spec.vm ?? {};
-  const [from] = useState({ os, firmware, secure_boot, tpm, clock, time_zone, watchdog, boot_from_cd });
+  const [from] = useState({ os, firmware, secure_boot, tpm, clock, time_zone, watchdog, boot });
   const [now, setNow] = useState(from);
   const set = (fields: Partial<typeof from>) => setNow({ ...now, ...fields });
   const patch = patchBack(now, from);
@@ -238,10 +238,21 @@ export function Firmware({ system, close }: FormProps) {
         <Checkbox checked={now.watchdog} change={() => set({ watchdog: !now.watchdog })} /> Watchdog: the guest can use
         it to be reset if it hangs
       </label>
-      <label className="row">
-        <Checkbox checked={now.boot_from_cd} change={() => set({ boot_from_cd: !now.boot_from_cd })} /> Boot from CD:
-        try the drive before the disks
-      </label>
+      {["cd", ...Object.keys(system.spec.nics ?? {}).map((nic) => `nic.${nic}`)].map((device) => (
+        <label className="row" key={device}>
+          <Checkbox
+            checked={now.boot.includes(device)}
+            change={() =>
+              set({
+                boot: now.boot.includes(device) ? now.boot.filter((other) => other !== device) : [...now.boot, device],
+              })
+            }
+          />{" "}
+          {device === "cd"
+            ? "Boot from CD: try the drive before the disks"
+            : `Boot from the network on ${device.slice(4)}`}
+        </label>
+      ))}
       {from.tpm && changesHardware && (
         <p className="warn small wrapped">An encrypted disk may ask for its recovery key after this change.</p>
       )}
