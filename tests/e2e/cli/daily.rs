@@ -144,7 +144,7 @@ fn mistakes(world: &World) -> Result<()> {
 
 fn questions(world: &World) -> Result<()> {
     run(world, "run demo asked; snapshot create asked; network create spare; volume create default/spare --size 1M")?;
-    run(world, "system create source --image demo; image publish source spare")?;
+    run(world, "system create source --image demo; image publish spare --from source")?;
     let (before, pid) =
         (world.specs()?, || world.node.json(&["show", "asked"]).map(|system| system["status"]["pid"].clone()));
     let first = pid()?;
