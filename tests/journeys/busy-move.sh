@@ -76,7 +76,7 @@ ssh -n 'until test -e enough; do sudo dd if=/dev/vda of=large bs=4M count=64 ofl
 writer=$!
 servers+=($writer)
 eventually ssh -n test -s large
-link 20mbit
+link 100mbit
 start_job
 eventually prints 'copying disks to n2, writes slowed' acpctl job list
 run acpctl job cancel "$job"

@@ -62,7 +62,13 @@ head --bytes 20M /dev/zero >large
 serve client python3 -m http.server 80
 run ssh "$web" 'truncate --size 1G large && sudo systemd-run --quiet --same-dir python3 -m http.server 80'
 eventually at client curl --fail --silent --head --output /dev/null "http://$web/large"
-sent() { at client curl --silent --max-time 15 --output /dev/null --write-out '%{speed_download}' "http://$web/large" || :; }
+# The time starts with the first byte: an emulated server can need a second to answer.
+sent() {
+    local figures
+    figures=$(at client curl --silent --max-time 15 --output /dev/null \
+        --write-out '%{size_download} %{time_total} %{time_starttransfer}' "http://$web/large") || :
+    awk '{ printf "%d", $1 / ($2 - $3) }' <<<"$figures"
+}
 received="import time, urllib.request as web; file = web.urlopen('http://$client/large'); file.read(1 << 20); start = time.time()
 print(len(file.read()) / (time.time() - start))"
 run is_near "$(sent)" 1000000
