@@ -92,12 +92,13 @@ step "The plan predicts the pause, and the migration ends"
 eventually prints 'paused for about' acpctl move db n2 --plan
 planned_ms=$(acpctl -o json move db n2 --plan | jq '[.. | .pause_ms? | numbers][0]')
 serve client ping -D -i 0.1 $db
-start_job
+run acpctl -o json move db n2 >moved.json &
+move=$!
 eventually prints 'copying memory to n2, pass [0-9]+ at .*guest slowed by [0-9]+%, pause about' acpctl job list
-run acpctl job watch "$job"
+run wait $move
 run ssh -n 'sudo touch /mnt/stop'
 gap_ms=$(awk -F '[][]' '/bytes from/ { if (last && $2 - last > gap) gap = $2 - last; last = $2 } END { printf "%d", gap * 1000 }' ping.log)
-reported_ms=$(acpctl -o json job show "$job" | jq '[.. | .pause_ms? | numbers][0]')
+reported_ms=$(jq '[.. | .pause_ms? | numbers][0]' moved.json)
 step "Pause: $planned_ms ms in the plan, $reported_ms ms in the result, $gap_ms ms by ping"
 run test $((gap_ms < 2 * planned_ms && planned_ms < 2 * gap_ms && reported_ms < gap_ms + 500)) = 1
 run wait $load
