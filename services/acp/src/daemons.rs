@@ -18,6 +18,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-device-bind", acp_hypervisor::bind_device),
     ("acp-dns", acp_dns::main),
     ("acp-framework", acp_framework::main),
+    ("acp-host-network", acp_network::host_network_helper),
     ("acp-hub", acp_hub::main),
     ("acp-hypervisor", acp_hypervisor::main),
     ("acp-import", acp_io_import::main),

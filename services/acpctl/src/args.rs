@@ -53,7 +53,10 @@ pub use self::{
     hub::HubVerb,
     import::ImportArgs,
     method::MethodCalls,
-    node::{JoinArgs, NodeListArgs, NodeOrTag, NodeVerb, RebootArgs, RejoinArgs, TokenSource},
+    node::{
+        FirewallVerb, JoinArgs, LinkArgs, LinkVerb, NodeListArgs, NodeOrTag, NodeVerb, RebootArgs, RejoinArgs,
+        TokenSource,
+    },
     object::ObjectVerb,
     people::{AccessVerb, ContextVerb, LoginArgs, UserVerb},
     pipeline::{PipelineVerb, SourceVerb},

@@ -261,7 +261,7 @@ async fn check_references(api: &Api, new: &NewSystem, spec: &mut SystemSpec) -> 
     }
     let is_missing = |image: &mut Name| images.contains(image);
     spec.disks.0.values_mut().for_each(|disk| drop(disk.image.take_if(is_missing)));
-    drop(spec.vm.cd.take_if(is_missing));
+    spec.vm.cd.retain_mut(|image| !is_missing(image));
     if missing.is_empty() {
         return Ok(());
     }

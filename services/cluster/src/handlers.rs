@@ -151,6 +151,7 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::ListLeases, _>(leases::list);
     routes.once::<api::RankNodes, _>(placement::rank);
     routes.once::<api::WhatIf, _>(placement::ask_what_if);
+    routes.once::<acp_wire_api::cluster::ListMisfits, _>(placement::list_misfits);
     routes.once::<api::FindMigrations, _>(balance::find);
     routes.once::<api::BalanceSystem, _>(balance::migrate);
     routes.planned::<api::DrainNode, _>(maintenance::drain);

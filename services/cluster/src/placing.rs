@@ -248,13 +248,8 @@ fn add(view: &mut View, members: &Members, object: &Object) {
             let alone = (NodeVerdict::Online, false, false);
             let (standing, parked, is_controller) = members.get(&record.uid).copied().unwrap_or(alone);
             view.set_tags(name.clone(), Notes::of(&record.value).tags);
-            let status: Option<NodeStatus> = said(object, Facet::Status);
-            if let Some(machine) = status.as_ref().and_then(|status| status.machine_newest) {
-                view.set_newest_machine(name.clone(), machine);
-            }
-            if let Some(NodeStatus { cpu_model: Some(model), cpu_features, .. }) = status {
-                view.set_cpu_features(name.clone(), cpu_features);
-                view.set_cpu_model(name.clone(), model);
+            if let Some(status) = said(object, Facet::Status) {
+                view.set_status(name.clone(), status);
             }
             view.set_node(
                 name,
@@ -283,17 +278,7 @@ fn host(object: &Object, now: BootInstant) -> Option<Host> {
     let hugepages = ByteSize(stats.as_ref().and_then(|stats| stats.hugepages_systems_bytes).unwrap_or(0));
     let memory = stats.map(|stats| stats.memory_systems_bytes).filter(|bytes| *bytes > 0);
     let accelerator = if status.accelerator == Accelerator::Kvm.name() { Accelerator::Kvm } else { Accelerator::Tcg };
-    let machines = status.machine_oldest.zip(status.machine_newest).map(<[_; 2]>::from);
-    Some(Host {
-        cpus: status.cpus,
-        memory: ByteSize(memory.unwrap_or(status.memory_bytes)),
-        hugepages,
-        accelerator,
-        machines,
-        qemu: acp_core_system::migrate::release(&status.qemu),
-        vendor: acp_core_system::cpu::Vendor::of(&status.cpu_vendor),
-        is_kvm_broken: status.is_kvm_broken,
-    })
+    Some(Host { cpus: status.cpus, memory: ByteSize(memory.unwrap_or(status.memory_bytes)), hugepages, accelerator })
 }
 
 /// Returns the first slot of this facet that can be decoded.
@@ -379,16 +364,8 @@ mod tests {
     fn memory_is_reserved_for_starting_systems() {
         let (mut view, mut recent) = (View::default(), Recent::new());
         for name in ["n1", "n2"] {
-            let host = Host {
-                qemu: None,
-                vendor: acp_core_system::cpu::Vendor::Other,
-                is_kvm_broken: false,
-                cpus: 100,
-                memory: ByteSize::gib(10),
-                hugepages: ByteSize(0),
-                accelerator: Accelerator::Kvm,
-                machines: None,
-            };
+            let host =
+                Host { cpus: 100, memory: ByteSize::gib(10), hugepages: ByteSize(0), accelerator: Accelerator::Kvm };
             let node = Node {
                 standing: NodeVerdict::Online,
                 parked: false,

@@ -43,7 +43,11 @@ pub(crate) fn open_windows(state: &State) -> OpenWindows {
         _ => None,
     });
     let nodes: Vec<_> = state.objects(Kind::Node).map(|record| record.name.clone()).collect();
-    OpenWindows::at(windows, &nodes, wall_now())
+    OpenWindows::in_time_zones(windows, &nodes, wall_now(), |zone, time| {
+        let time = i64::try_from(time.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+        time.zip(jiff::tz::TimeZone::get(zone).ok())
+            .map_or(0, |(time, zone)| i64::from(zone.to_offset(time).seconds()) * 1_000)
+    })
 }
 
 /// Does the tasks of open windows. A new leader repeats a plan, and may repeat a migration that has failed.

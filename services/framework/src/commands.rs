@@ -224,7 +224,8 @@ impl Service {
         let cpu_percent = tighter(unit.template.limits.cpu_percent, asked.percent);
         let limits = Limits { cpu_percent, cpu_weight: Some(asked.weight), ..Limits::default() };
         let failed = |error| Failure::unavailable(format!("cannot change the limits of {name}: {}", sentence(&error)));
-        unit.group.limit_cpu(&limits).map_err(failed)
+        let processors: Vec<u32> = asked.cpu_set.iter().flat_map(|set| set.numbers()).collect();
+        unit.group.limit_cpu(&limits).and_then(|()| unit.group.pin(&processors)).map_err(failed)
     }
 
     fn set_memory_limit(&mut self, asked: &SetMemoryLimitRequest, caller: &Caller) -> Result<(), Failure> {

@@ -4,6 +4,7 @@ pub(crate) mod container;
 pub(crate) mod disks;
 pub(crate) mod effects;
 pub(crate) mod firmware;
+pub(crate) mod identity;
 pub(crate) mod images;
 pub(crate) mod lease;
 pub(crate) mod memory;

@@ -91,6 +91,9 @@ impl Handlers {
         let mut routes = router.with(&self.arrivals);
         routes.stream::<ReceiveSystem, _>(|arrivals, call, sink| arrivals.receive(call, sink));
         routes.upgrade::<TransferPart, _, _, _>(|arrivals, call| arrivals.connect_stream(call));
+        routes.upgrade::<acp_wire_api::hypervisor::FreezePartWithMemory, _, _, _>(|arrivals, call| {
+            std::future::ready(arrivals.freeze_with_memory(call))
+        });
         routes.upgrade::<MeasureLink, _, _, _>(|_arrivals, _call| {
             std::future::ready(Ok((Empty {}, crate::operations::migration_stream::discard)))
         });

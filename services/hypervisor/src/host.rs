@@ -6,10 +6,9 @@ pub(crate) mod passthrough;
 
 use std::{io, sync::LazyLock};
 
-use acp_base::{ByteSize, Failure, fnv1a};
+use acp_base::{ByteSize, Failure};
 use acp_core_system::{
     command_line::Accelerator,
-    cpu::Vendor,
     limits::HostMemory,
     memory::{HUGE_PAGES_DIRECTORY, HugePages},
 };
@@ -150,13 +149,18 @@ pub(crate) fn local_time(zone: &str, now: jiff::Timestamp) -> Result<String, Fai
     Ok(local.strftime("%Y-%m-%dT%H:%M:%S").to_string())
 }
 
-/// Identifies the model of the host's processor: its name, and a hash of its feature flags.
-pub(crate) fn processor() -> String {
-    processor_in(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default())
+/// Returns the model name of the processors.
+pub(crate) fn cpu_name() -> &'static str {
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        cpu_line(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default(), "model name").to_owned()
+    });
+    &NAME
 }
 
-fn processor_in(text: &str) -> String {
-    format!("{} ({:x})", cpu_line(text, "model name"), fnv1a(cpu_line(text, "flags").bytes()))
+/// Returns the memory that the kernel saves by merging equal pages, if any.
+pub(crate) fn merged_bytes() -> Option<u64> {
+    let pages: u64 = std::fs::read_to_string("/sys/kernel/mm/ksm/pages_sharing").ok()?.trim().parse().ok()?;
+    (pages > 0).then_some(pages << 12)
 }
 
 /// Returns the maker of the processors as they report it, like `GenuineIntel`.
@@ -171,11 +175,6 @@ pub(crate) fn vendor_id() -> &'static str {
 pub(crate) fn has_virtualization() -> bool {
     let text = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     cpu_line(&text, "flags").split(' ').any(|flag| flag == "vmx" || flag == "svm")
-}
-
-/// Returns the maker of the processors.
-pub(crate) fn vendor() -> Vendor {
-    Vendor::of(vendor_id())
 }
 
 fn cpu_line<'a>(text: &'a str, key: &str) -> &'a str {
@@ -241,14 +240,6 @@ mod tests {
         assert_eq!(at("Europe/Oslo", "2026-03-29T00:59:59.5Z").expect("known"), "2026-03-29T01:59:59");
         assert_eq!(at("Europe/Oslo", "2026-03-29T01:00:00Z").expect("known"), "2026-03-29T03:00:00");
         assert!(at("../../../etc/localtime", "2026-03-29T01:00:00Z").is_err());
-    }
-
-    #[test]
-    fn processors_are_compared_by_their_features() {
-        let text =
-            |flags: &str| format!("processor : 0\nmodel name\t: Some CPU\nflags\t\t: {flags}\n\nprocessor : 1\n");
-        let [small, large] = ["fpu sse2", "fpu sse2 avx2"].map(|flags| processor_in(&text(flags)));
-        assert!(small != large && small.starts_with("Some CPU ("), "{small} {large}");
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub(crate) enum Request {
     },
     /// The watchdog of a machine has reset its guest.
     WatchdogReset { uid: Uid },
+    /// A guest has reported a crash.
+    Panicked { uid: Uid },
     /// All units with their measurements; empty if they are not available.
     Measured(Vec<Unit>),
     /// The USB devices of the host, their mappings or their connections have changed.

@@ -341,6 +341,10 @@ impl Owner {
                     self.drive(uid, Input::Machine(guest));
                 }
             }
+            Request::Panicked { uid } => {
+                self.note_kill(uid, acp_io_daemon::wall_now(), acp_wire_api::vmm::PANICKED.to_owned());
+                self.publish_system(uid);
+            }
             Request::WatchdogReset { uid } => self.notes.tell(uid, "", "the guest hung, and its watchdog reset it"),
             Request::Measured(units) => self.measured(&units),
             Request::UsbChanged => self.usb_changed(),

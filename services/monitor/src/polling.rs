@@ -14,7 +14,7 @@ use acp_io_rpc::Client;
 use acp_io_time_series::Sample;
 use acp_wire_api::{
     Empty,
-    cluster::{GetDomain, GetFailover, List, ListRequest, Outcome, Selector, WhatIf, WhatIfRequest},
+    cluster::{GetDomain, GetFailover, List, ListMisfits, ListRequest, Outcome, Selector, WhatIf, WhatIfRequest},
     hub::{GetStatus, ListNodes, ListNodesReply, ListRoles, NodeFilter, NodePresence},
 };
 use acp_wire_model::{Kind, Object, alarm::RuleSpec};
@@ -99,11 +99,13 @@ pub(crate) async fn measurements(
     let client = &context.client;
     let mut counters = Counters::default();
     let (mut homeless, mut asked) = (BTreeMap::new(), None::<Instant>);
-    let mut forecasts = BTreeMap::new();
+    let (mut forecasts, mut misfits) = (BTreeMap::new(), Vec::new());
     while reconciler.due().await {
         let is_due = asked.is_none_or(|asked| asked.elapsed() >= HOMELESS_PERIOD);
         if is_due {
             asked = Some(Instant::now());
+            misfits =
+                client.service("cluster").call::<ListMisfits>(Empty {}).await.map_or(misfits, |reply| reply.systems);
             homeless = unplaceable_if_lost(client).await.unwrap_or_else(|failure| {
                 tracing::debug!(%failure, "cannot compute which systems would have no place after the loss of a node");
                 BTreeMap::new()
@@ -112,6 +114,7 @@ pub(crate) async fn measurements(
         reconciler.done(match measure(client, &context.node(), &mut counters).await {
             Ok((mut measured, samples)) => {
                 measured.take_homeless(homeless.clone());
+                measured.take_misfits(&misfits);
                 if is_due {
                     forecasts.clear();
                     for place @ (pool, node) in measured.pools() {

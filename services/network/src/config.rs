@@ -19,6 +19,19 @@ pub struct Config {
     /// Default: the name servers of the node that guests can reach, also behind a local resolver such as
     /// systemd-resolved. Changes are followed.
     pub name_servers: Option<Vec<Ipv4Addr>>,
+    /// With `register`, the default, ACP adds rules for its guests to ufw, firewalld and Docker if they drop their traffic. With
+    /// `leave`, `health` only prints these rules.
+    pub host_firewall: HostFirewall,
+}
+
+/// Treatment of the host's firewall.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HostFirewall {
+    /// Add rules.
+    Register,
+    /// Change nothing.
+    Leave,
 }
 
 const RECONCILE_INTERVAL_MS: std::ops::RangeInclusive<u64> = 500..=60_000;
@@ -28,7 +41,12 @@ pub(crate) const NAME_SERVERS_MAX: usize = 3;
 
 impl Default for Config {
     fn default() -> Self {
-        Self { nft: "nft".to_owned(), reconcile_interval_ms: 5_000, name_servers: None }
+        Self {
+            nft: "nft".to_owned(),
+            reconcile_interval_ms: 5_000,
+            name_servers: None,
+            host_firewall: HostFirewall::Register,
+        }
     }
 }
 

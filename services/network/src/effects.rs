@@ -129,9 +129,10 @@ pub(crate) fn set_sysctl(key: &str, value: &str) -> Result<(), StepError> {
 
 async fn create_bridge(netlink: &Netlink, network: Uid, link: &str, mac: [u8; 6]) -> Result<(), StepError> {
     match netlink.create_bridge(link, mac).await {
-        Err(error) if error.is(Errno::EXIST) => bridge(netlink, network, link).await.map(drop),
-        result => Ok(result?),
+        Err(error) if error.is(Errno::EXIST) => bridge(netlink, network, link).await.map(drop)?,
+        result => result?,
     }
+    set_sysctl(&acp_core_network::own_arp_sysctl(link), "1")
 }
 
 async fn bridge(netlink: &Netlink, network: Uid, name: &str) -> Result<ObservedLink, StepError> {

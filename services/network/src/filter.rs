@@ -1,10 +1,10 @@
-//! nftables tables of ACP, one per family, and those of other programs.
+//! nftables tables of ACP, one per family.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use acp_base::{Failure, sentence};
+use acp_base::Failure;
 use acp_core_network::{
-    ForeignFilters, TABLE_NAME, TableContent,
+    TABLE_NAME, TableContent,
     guest_addresses::{self, Senders},
     refused, tracking_probe,
 };
@@ -16,10 +16,6 @@ use crate::metrics;
 
 /// Time limit for nft. It needs milliseconds but may wait for the transaction of another nft process.
 const NFT_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// Maximum size in bytes of the list of all tables, which is enough for thousands of rules. A longer list is not
-/// analysed, because this would take too much processor time on an idle node.
-const RULESET_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum number of attempts to set the table while another program changes it.
 const ATTEMPTS_MAX: u32 = 3;
@@ -97,19 +93,6 @@ impl Filter {
             "another program keeps changing the nftables table {} {TABLE_NAME}, which belongs to ACP",
             self.family
         )))
-    }
-
-    /// Returns the packet filters of other programs, or nothing if they cannot be read.
-    pub(crate) async fn foreign(&self) -> ForeignFilters {
-        let list = self.command().args(["-j", "-t", "list", "ruleset"]).stdout_bytes_max(RULESET_BYTES_MAX);
-        let listing = list.run_ok().await.map_err(|error| sentence(&error));
-        match listing.and_then(|output| serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())) {
-            Ok(listing) => ForeignFilters::of_listing(&listing),
-            Err(reason) => {
-                tracing::debug!(reason, "cannot read the packet filters of other programs");
-                ForeignFilters::default()
-            }
-        }
     }
 
     async fn replace(&mut self, document: &Value) -> Result<(), Failure> {

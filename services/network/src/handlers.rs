@@ -45,6 +45,13 @@ impl Handlers {
     async fn open_tap(mut self, call: Call<api::OpenTap>) -> Result<(api::OpenTapReply, Vec<OwnedFd>), Failure> {
         let deadline = call.context.deadline;
         is_known(&mut self.snapshots, deadline).await?;
+        if call.request.checks_address && call.request.process.is_some() {
+            // A container has no tap, so a temporary one sends the probe. It fails if the link of an earlier run still exists.
+            if let Ok((reply, queues)) = self.ask(api::OpenTapRequest { process: None, ..call.request.clone() }).await?
+            {
+                crate::address_probe::check(&reply, &queues).await?;
+            }
+        }
         let begun = Instant::now();
         loop {
             match self.ask(call.request.clone()).await? {

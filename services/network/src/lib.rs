@@ -10,6 +10,8 @@ mod faults;
 mod filter;
 mod guests;
 mod handlers;
+mod host_helper;
+mod host_network;
 mod links;
 mod metrics;
 mod observe;
@@ -20,6 +22,7 @@ mod report;
 mod resolver_probe;
 mod resolvers;
 mod service;
+mod shared_addresses;
 mod snapshot;
 mod switch;
 mod taps;
@@ -31,7 +34,8 @@ use acp_io_netlink::{Monitor, Netlink};
 use acp_io_rpc::Mirror;
 use acp_wire_api::Interface;
 use acp_wire_model::Kind;
-pub use config::Config;
+pub use config::{Config, HostFirewall};
+pub use host_helper::host_network_helper;
 pub use switch::switch_ports;
 use tokio::sync::{mpsc, watch};
 
@@ -53,7 +57,8 @@ pub fn main() -> std::process::ExitCode {
 
 impl Daemon for Network {
     const NOUN: &'static str = "network";
-    const INTERFACES: fn() -> Vec<Interface> = || vec![acp_wire_api::network::interface()];
+    const INTERFACES: fn() -> Vec<Interface> =
+        || vec![acp_wire_api::network::interface(), acp_wire_api::jobs::interface()];
     type Config = Config;
 
     fn check(config: &Config) -> Result<(), String> {
@@ -73,9 +78,17 @@ impl Daemon for Network {
         let dhcp = dhcp::Dhcp::new(&config, &context, wanted_seen, dhcp_status);
         context.spawn("dhcp", dhcp.run());
 
+        // Other users can enter the state directory.
+        let jobs = context.paths.state.join("jobs");
+        std::os::unix::fs::DirBuilderExt::mode(std::fs::DirBuilder::new().recursive(true), 0o700)
+            .create(&jobs)
+            .map_err(|error| acp_base::Failure::unavailable(format!("cannot create {}: {error}", jobs.display())))?;
+        let jobs = acp_io_jobs::Jobs::open(&jobs, Self::NOUN, reporter.clone())?;
+        let host = host_network::HostNetwork::start(&context, netlink.clone(), config.nft.clone(), jobs);
         let (uplinks_wanted, wanted_seen) = watch::channel(None);
         let (uplinks_status, uplinks_seen) = watch::channel(uplinks::Status::default());
-        let uplinks = uplinks::Uplinks::new(&config, &context, netlink.clone(), wanted_seen, uplinks_status);
+        let uplinks =
+            uplinks::Uplinks::new(&config, &context, (netlink.clone(), host.clone()), wanted_seen, uplinks_status);
         let uplinks =
             uplinks.map_err(|error| Fatal::temporary(format!("cannot read the records of uplinks: {error}")))?;
         context.spawn("uplinks", uplinks.run());
@@ -95,12 +108,23 @@ impl Daemon for Network {
         router
             .with(&tunnel::Tunnels::new(&context))
             .upgrade::<acp_wire_api::network::OpenTunnel, _, _, _>(|own, call| own.open(call.request));
+        host.routes(&mut router);
+        let host_monitor = host_network::monitor::HostMonitor::start(&host, &config, &mut router);
         let _server = context.serve(router)?;
         context.ready();
 
         let objects = Mirror::new(context.client.clone(), KINDS.to_vec()).on_node();
         let inputs = service::Inputs { monitor, commands: commands_taken, dhcp: dhcp_seen, ways: ways_seen };
-        let outputs = service::Outputs { netlink, wanted, uplinks: uplinks_wanted, need, reporter, snapshot };
+        let outputs = service::Outputs {
+            netlink,
+            wanted,
+            uplinks: uplinks_wanted,
+            need,
+            reporter,
+            snapshot,
+            host,
+            monitor: host_monitor,
+        };
         service::Service::new(&config, &context, objects, uplinks_seen, protected, outputs).run(inputs, &context).await
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use acp_core_network::{DesiredState, LinkKind, ObservedLink};
+use acp_core_network::{BRIDGE_PREFIX, DesiredBridge, DesiredState, LinkKind, ObservedLink};
 use acp_wire_model::node::NodeLink;
 
 use crate::observe::Observation;
@@ -10,6 +10,9 @@ use crate::observe::Observation;
 /// Maximum number of reported links: more than a host has network cards. Other programs may create a link for each of
 /// their guests.
 const LINKS_MAX: usize = 32;
+
+/// Maximum number of reported addresses of a link.
+const ADDRESSES_MAX: usize = 16;
 
 /// Returns the links to the outside, with their current users.
 pub(crate) fn of_node(desired: &DesiredState, seen: &Observation) -> Vec<NodeLink> {
@@ -19,6 +22,15 @@ pub(crate) fn of_node(desired: &DesiredState, seen: &Observation) -> Vec<NodeLin
         carrier: seen.carriers.contains(&link.index),
         speed_mbit: speed(link),
         used_by: user(link, desired, seen),
+        mtu: link.mtu,
+        addresses: link
+            .addresses
+            .iter()
+            .map(ToString::to_string)
+            .chain(link.addresses6.iter().map(ToString::to_string))
+            .take(ADDRESSES_MAX)
+            .collect(),
+        manager: None,
     });
     described.collect()
 }
@@ -30,11 +42,25 @@ fn leads_outside(link: &ObservedLink) -> bool {
         LinkKind::Tap | LinkKind::Unknown => false,
         LinkKind::Other(kind) => ["physical", "bond", "team", "vlan", "veth"].contains(&kind.as_str()),
     };
-    is_wire && !link.is_ours() && link.bridge_network().is_none() && link.name != "lo" && link.mac.is_some()
+    let is_internal = ["acpq", "acp-probe", BRIDGE_PREFIX].iter().any(|prefix| link.name.starts_with(prefix));
+    is_wire
+        && !is_internal
+        && !link.is_ours()
+        && link.bridge_network().is_none()
+        && link.name != "lo"
+        && link.mac.is_some()
 }
 
 fn user(link: &ObservedLink, desired: &DesiredState, seen: &Observation) -> String {
     let master = link.master.and_then(|master| seen.observed.links.iter().find(|link| link.index == master));
+    let is_behind = |bridge: &&DesiredBridge| {
+        seen.observed
+            .host_bridge(bridge.uid)
+            .is_some_and(|of_host| [Some(link.index), link.master].contains(&Some(of_host.index)))
+    };
+    if let Some(bridge) = desired.bridges.values().find(is_behind) {
+        return format!("network {}", bridge.name);
+    }
     match master {
         Some(master) => {
             let bridge = desired.bridges.values().find(|bridge| bridge.link == master.name);

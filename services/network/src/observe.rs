@@ -50,7 +50,13 @@ pub(crate) async fn observe(
         links: links.into_iter().map(observed_link).collect(),
         routes: netlink.routes().await?.into_iter().map(observed_route).collect(),
         name_servers: name_servers.cloned().or_else(resolvers::of_node),
-        listening: if desired.forwards.is_empty() { BTreeSet::new() } else { listening() },
+        listening: if desired.forwards.is_empty()
+            && desired.bridges.values().all(|bridge| bridge.shared_address.is_none())
+        {
+            BTreeSet::new()
+        } else {
+            listening()
+        },
         sysctls,
         overlays,
         vlans,
@@ -118,7 +124,7 @@ fn observed_route(route: Route) -> ObservedRoute {
     ObservedRoute { destination: Cidr::observed(address, prefix), link: route.link, metric: route.metric }
 }
 
-fn observed_link(link: Link) -> ObservedLink {
+pub(crate) fn observed_link(link: Link) -> ObservedLink {
     let kind = match link.kind {
         Kind::Bridge => LinkKind::Bridge,
         Kind::Tap => LinkKind::Tap,

@@ -31,7 +31,7 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 const WG_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// UDP port for encrypted packets between nodes.
-const TUNNEL_PORT: u16 = 4790;
+pub(crate) const TUNNEL_PORT: u16 = 4790;
 
 /// Length of the common prefix of the nodes' addresses inside the tunnel, in bits.
 const PREFIX_LENGTH: u8 = 64;

@@ -13,6 +13,7 @@ use acp_wire_model::{
     Kind,
     firewall::{FirewallStatus, Reach},
     network::{LinkStats, NetworkStats, NetworkStatus, TapStatus},
+    node::HostNetworkProblem,
     object::Facet,
 };
 use serde_json::json;
@@ -89,9 +90,16 @@ impl Reports {
 
     /// Reports the links of the node, its ports for guests, and its public key for the tunnel between nodes. The
     /// hypervisor reports the other statistics of the node.
-    pub(crate) fn node(&self, node: Uid, desired: &DesiredState, seen: &Observation, tunnel_key: Option<&str>) {
+    pub(crate) fn node(
+        &self,
+        node: Uid,
+        desired: &DesiredState,
+        seen: &Observation,
+        tunnel_key: Option<&str>,
+        problem: Option<&HostNetworkProblem>,
+    ) {
         let (links, guest_access) = (links::of_node(desired, seen), desired.guest_access(&seen.observed));
-        let said = json!({ "links": links, "tunnel_key": tunnel_key, "guest_access": guest_access });
+        let said = json!({ "links": links, "tunnel_key": tunnel_key, "guest_access": guest_access, "network_problem": problem });
         self.reporter.put(Kind::Node, node, None, Facet::Stats, &said);
     }
 

@@ -60,9 +60,9 @@ impl ProbeHistory {
     }
 }
 
-/// Asks a name server on this node for the test name below `domain`, and returns its answer.
+/// Asks a name server for the test name below `domain`, and returns its answer.
 pub(crate) async fn ask(server: Ipv4Addr, domain: &str) -> io::Result<Vec<u8>> {
-    let socket = UdpSocket::bind(SocketAddr::from((server, 0))).await?;
+    let socket = UdpSocket::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))).await?;
     socket.connect((server, 53)).await?;
     socket.send(&question(domain)).await?;
     let mut answer = [0; 512];

@@ -3,6 +3,7 @@
 //! A reconcile is triggered by a changed spec, an event from the kernel, a message from the DHCP reconciler, or a
 //! timer. Only taps are created on request.
 
+mod physical;
 mod requests;
 mod status;
 mod switch_ports;
@@ -15,8 +16,8 @@ use std::{
 
 use acp_base::{Name, Uid, sentence};
 use acp_core_network::{
-    BRIDGE_FAMILY, DesiredBridge, DesiredState, ForeignFilters, NetworkInput, Plan, Problem, SystemInput, TABLE_FAMILY,
-    bridge_document, dhcp::UplinkOptions, nft_document, plan, switch_link,
+    BRIDGE_FAMILY, DesiredState, NetworkInput, Plan, Problem, SystemInput, TABLE_FAMILY, bridge_document,
+    dhcp::UplinkOptions, host_firewall::Traffic, nft_document, plan, switch_link,
 };
 use acp_io_daemon::{Context, Fatal, Health, Pace, Reconciler};
 use acp_io_netlink::{Monitor, Netlink, NetlinkError};
@@ -41,14 +42,16 @@ use crate::{
     filter::Filter,
     guests::Guests,
     handlers::OpenTap,
+    host_network::{HostNetwork, monitor::HostMonitor},
     metrics,
     observe::{Observation, observe},
     overlay_paths::{self, OverlayNeed},
     protected_hosts::ProtectedHosts,
     report::{Reports, is_present},
+    shared_addresses::SharedAddresses,
     snapshot::Snapshot,
     switch::{Switch, sockets::VhostSockets},
-    uplinks::{self, DesiredUplink},
+    uplinks::{self},
 };
 
 /// Time for which triggers are collected. A starting system changes its links several times within milliseconds.
@@ -79,6 +82,8 @@ pub(crate) struct Outputs {
     pub(crate) need: watch::Sender<OverlayNeed>,
     pub(crate) reporter: Reporter,
     pub(crate) snapshot: watch::Sender<Snapshot>,
+    pub(crate) host: HostNetwork,
+    pub(crate) monitor: HostMonitor,
 }
 
 /// The reconciler.
@@ -100,8 +105,9 @@ pub(crate) struct Service {
     tracks_bridges: Option<bool>,
     /// Guests behind firewalls on other nodes.
     guests: Guests,
-    /// Packet filters of other programs, or `None` if they have not been read, or if there is no network.
-    foreign: Option<ForeignFilters>,
+    host: HostNetwork,
+    monitor: HostMonitor,
+    shared: SharedAddresses,
     /// Name servers in the configuration.
     name_servers: Option<Vec<Ipv4Addr>>,
     wanted: watch::Sender<dhcp::DesiredDhcp>,
@@ -152,7 +158,9 @@ impl Service {
             unfiltered: None,
             tracks_bridges: None,
             guests: Guests::new(context.client.clone()),
-            foreign: None,
+            host: outputs.host,
+            monitor: outputs.monitor,
+            shared: SharedAddresses::start(context, config.reconcile_interval()),
             name_servers: config.name_servers.clone(),
             wanted: outputs.wanted,
             dhcp: dhcp::Status::default(),
@@ -177,6 +185,7 @@ impl Service {
 
     /// Runs until the daemon is drained. All links remain, so guests are not affected.
     pub(crate) async fn run(mut self, mut inputs: Inputs, context: &Context) -> Result<(), Fatal> {
+        let mut blocked = self.monitor.blocked.subscribe();
         loop {
             tokio::select! {
                 () = context.drain.cancelled() => return Ok(()),
@@ -202,6 +211,8 @@ impl Service {
                 }
                 Ok(()) = self.uplinks.changed() => self.look_soon(),
                 Ok(()) = self.protected.changed() => self.look_soon(),
+                Ok(()) = blocked.changed() => self.look_soon(),
+                Ok(()) = self.shared.problems.changed() => self.look_soon(),
                 Ok(()) = self.switch.reports.changed() => self.look_soon(),
                 Some(command) = inputs.commands.recv() => self.answer(command).await,
                 is_due = self.schedule.due() => match is_due {
@@ -283,18 +294,15 @@ impl Service {
             desired.taps.values().any(|tap| tap.system == *system && self.vhost_links.contains_key(&tap.link))
         };
         self.coming.retain(|uid, _system| self.objects.get(*uid).is_none() && (has_tap(uid) || has_socket(uid)));
-        // This is read now, because an address is recorded before it is moved to a bridge.
-        let held = self.uplinks.borrow().held.clone();
-        let left = desired.keep_own_addresses(&held, &seen.observed);
+        desired.note_node_addresses(&seen.observed);
         self.set_overlay_peers(&mut desired, &seen);
         let not_forwarded = desired.remove_unusable_forwards(&seen.observed);
         let desired = &desired;
         let mut plan = plan(desired, &seen.observed);
         plan.problems.extend(not_forwarded);
         plan.problems.extend(self.cables.problems(desired, &seen));
-        plan.problems.extend(self.filtered(desired, &seen, is_round).await);
+        plan.problems.extend(self.monitor.problems(desired, &seen.observed));
         let mut faults = Faults::of(&plan);
-        left.into_iter().for_each(|uid| faults.failed(Some(uid), "its link is being released".to_owned()));
         self.perform(&plan, &mut faults).await;
         self.say(plan.problems);
         if !plan.steps.is_empty() {
@@ -314,6 +322,7 @@ impl Service {
         self.want_dhcp(desired, &faults, self.way_out(desired, &seen));
         self.want_uplinks(desired, &seen);
         self.want_ports(desired, &mut faults);
+        self.want_shared_addresses(desired, &seen, &mut faults);
         let statuses = self.statuses(desired, &faults);
         self.reports.networks(&statuses, desired, &seen);
         if is_round {
@@ -333,7 +342,7 @@ impl Service {
         // was searched.
         let is_known = self.ways.ways.tunnel.is_some() || *self.need.borrow() < OverlayNeed::Tunnel;
         if let Some(node) = self.context.node_uid().filter(|_| is_known) {
-            self.reports.node(node, desired, seen, self.ways.key.as_deref());
+            self.reports.node(node, desired, seen, self.ways.key.as_deref(), self.monitor.problem.borrow().as_ref());
         }
     }
 
@@ -361,17 +370,6 @@ impl Service {
             }
         }
         set
-    }
-
-    /// Returns the traffic of guests that packet filters of other programs block. With `is_round`, these are read
-    /// again.
-    async fn filtered(&mut self, desired: &DesiredState, seen: &Observation, is_round: bool) -> Vec<Problem> {
-        if desired.bridges.is_empty() {
-            self.foreign = None;
-        } else if is_round || self.foreign.is_none() {
-            self.foreign = Some(self.filter.foreign().await);
-        }
-        self.foreign.as_ref().map(|foreign| foreign.problems(desired, &seen.observed)).unwrap_or_default()
     }
 
     /// Executes the steps in order. After a failure, the remaining steps for the same link are skipped.
@@ -418,7 +416,8 @@ impl Service {
     /// If name servers for guests are configured, guests use those instead of this node.
     fn way_out(&self, desired: &DesiredState, seen: &Observation) -> UplinkOptions {
         let domain = desired.domain.clone().filter(|_domain| self.name_servers.is_none());
-        let unheard = self.foreign.as_ref().map(|foreign| foreign.unheard(desired)).unwrap_or_default();
+        let is_blocked = self.monitor.blocked.borrow().traffic.contains(&Traffic::Dns);
+        let unheard = desired.networks.keys().copied().filter(|_| is_blocked).collect();
         UplinkOptions { domain, unheard, ..seen.observed.way_out() }
     }
 
@@ -442,23 +441,6 @@ impl Service {
         let nodes = self.objects.objects().filter(|object| object.kind == Kind::Node);
         let nodes = nodes.filter_map(|node| Some((node.name.parse().ok()?, node.uid))).collect();
         desired.lead_overlays(self.context.node_uid(), &nodes, &self.ways.ways, &seen.observed);
-    }
-
-    fn want_uplinks(&self, desired: &DesiredState, seen: &Observation) {
-        let seen = |link: &str| seen.observed.link(link).cloned();
-        let wish = |bridge: &DesiredBridge| {
-            let link = bridge.uplink.clone()?;
-            let bond = self.objects.get(bridge.uid).and_then(|network| network.spec_as::<NetworkSpec>().ok()?.bond);
-            let seen = [seen(&link), seen(&bridge.link)];
-            let link = uplinks::uplink_id(&link, bond.unwrap_or_default());
-            Some((bridge.uid, DesiredUplink { name: bridge.name.clone(), version: bridge.version, seen, link }))
-        };
-        let wanted = Some(desired.bridges.values().filter_map(wish).collect());
-        self.uplinks_wanted.send_if_modified(|current| {
-            let is_changed = *current != wanted;
-            *current = wanted;
-            is_changed
-        });
     }
 }
 

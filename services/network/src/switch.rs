@@ -12,10 +12,9 @@ use std::{collections::BTreeMap, fs, io, path::PathBuf, time::Duration};
 use acp_base::Failure;
 use acp_io_daemon::{Context, Pace};
 use acp_io_rpc::{Helper, Unit};
+pub use ovs::switch_ports;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-
-pub use ovs::switch_ports;
 
 /// Time limit of the helper, which runs up to four commands of Open vSwitch, and gives VPP the time of one.
 const HELPER_LIMIT: Duration = ovs::COMMAND_LIMIT.saturating_mul(6);
@@ -28,7 +27,7 @@ pub(crate) struct Port {
     pub(crate) vlan: u32,
     pub(crate) mtu: u32,
     pub(crate) is_vhost_user: bool,
-    /// Whether `bridge` is a bridge domain of VPP.
+    /// Whether `bridge` is a bridge domain of VPP, or with a VLAN an interface of VPP.
     #[serde(default)]
     pub(crate) is_vpp: bool,
 }

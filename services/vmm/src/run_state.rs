@@ -115,7 +115,7 @@ impl Notice {
 }
 
 fn panicked() -> String {
-    "the guest's kernel panicked".to_owned()
+    acp_wire_api::vmm::PANICKED.to_owned()
 }
 
 #[cfg(test)]

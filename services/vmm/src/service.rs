@@ -312,6 +312,9 @@ impl Monitor {
                 self.status.send_modify(|status| status.watchdog_resets += 1);
             }
             Notice::Restarted => {
+                self.status.send_if_modified(|status| {
+                    (status.reason == acp_wire_api::vmm::PANICKED).then(|| status.reason.clear()).is_some()
+                });
                 self.restarts.add(Instant::now());
                 self.status.send_modify(|status| status.restarts += 1);
                 self.judge_restarts();

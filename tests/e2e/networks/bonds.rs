@@ -102,7 +102,7 @@ fn by_agreement(exec: &dyn Fn(&str) -> Result<String>) -> Result<()> {
     let bridge = bridge(exec, "wire")?;
     exec(&format!("ip -n open address add 10.42.0.2/24 dev eth0 && ip link set open0 master {bridge}"))?;
     wait_for("the switch's other side to be reached", LIMIT, || {
-        let agreed = "grep -q 'Number of ports: 2' /proc/net/bonding/acpo* && ip netns exec open busybox ping -c 1 -W 2 10.42.0.1";
+        let agreed = "grep -q 'Number of ports: 2' /proc/net/bonding/acp* && ip netns exec open busybox ping -c 1 -W 2 10.42.0.1";
         exec(agreed).map(drop).map_err(|error| format!("{error:#}"))
     })?;
     exec("acpctl --yes network delete wire").map(drop)

@@ -1,5 +1,5 @@
 //! A network interface with the node's own address becomes the uplink of a network, and is released later. Open
-//! connections survive this, even if the daemon is killed at any step.
+//! connections survive this, even if the helper is killed at any step.
 
 use std::{
     io::{Read as _, Write as _},
@@ -40,8 +40,8 @@ const ROUTER: Ipv4Addr = Ipv4Addr::new(198, 18, 7, 1);
 
 /// Maximum pause of an open connection. Lost packets are repeated after 200 ms, and then with growing pauses.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The same if the node must first detect that the router does not answer, or if its daemon must restart.
-const TRIAL_MAX: Duration = Duration::from_secs(30);
+/// The same if the node must first detect that the router does not answer, which takes a minute.
+const TRIAL_MAX: Duration = Duration::from_secs(150);
 
 /// The node's interface, and the router at its other end.
 struct Site<'a> {
@@ -87,17 +87,6 @@ impl<'a> Site<'a> {
         let places = self.places().map_err(|error| format!("{error:#}"))?;
         let is_there = places.iter().all(|place| matches!(&place[..], [link] if link.starts_with(wanted)));
         if is_there { Ok(()) } else { Err(format!("address and route are at {places:?}")) }
-    }
-
-    /// Waits until the daemon has died at this failpoint. The node must have its address then. Starts the daemon
-    /// without the usual pause, which grows with each failure.
-    fn revive(&self, points: &Failpoints, point: &str) -> Result<()> {
-        wait_for(&format!("the daemon to die after {point}"), LIMIT, || {
-            if points.has_fired(point) { Ok(()) } else { Err("it goes on") }
-        })?;
-        let [addresses, _routes] = self.places()?;
-        ensure!(!addresses.is_empty(), "killed after {point}, the node is without its address");
-        self.world.node.run(&["service", "start", "network"]).map(drop)
     }
 
     fn create(&self) -> Result<acp_dev_testkit::node::CommandOutput> {
@@ -179,7 +168,7 @@ fn taken_over(world: &World, pause_max: Duration) -> Result<()> {
     let chat = BusyConnection::begin(&site)?;
     let said = site.create()?;
     ensure!(said.status == 0, "{said:?}");
-    site.is_on("acpb").map_err(anyhow::Error::msg)?;
+    site.is_on("acph").map_err(anyhow::Error::msg)?;
     wait_for("the node to report the user of its link", LIMIT, || {
         let node = world.node.json(&["node", "show", "n1"]).map_err(|error| format!("{error:#}"))?;
         let links = node["stats"]["links"].as_array().cloned().unwrap_or_default();
@@ -201,46 +190,36 @@ fn put_back(world: &World) -> Result<()> {
     let site = Site::build(world)?;
     site.node("nft add table arp silence")?;
     site.node("nft add chain arp silence in { type filter hook input priority 0 ; }")?;
-    site.node("nft add rule arp silence in iifname acpb* drop")?;
+    site.node("nft add rule arp silence in iifname acph* drop")?;
     let chat = BusyConnection::begin(&site)?;
     let said = site.create()?;
+
+    let sentence = format!("the change of {LINK} was rolled back: the gateway {ROUTER} does not answer");
+    ensure!(said.status != 0, "{said:?}");
+    wait_for("the rollback", TRIAL_MAX, || match world.node.json(&["network", "show", NETWORK]) {
+        Ok(network) if network.to_string().contains(&sentence) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })?;
     site.node("nft delete table arp silence")?;
-    let sentence = format!("{LINK} was restored: {ROUTER} did not answer through the bridge");
-    ensure!(said.status != 0 && said.stderr.contains(&sentence), "{said:?}");
     site.is_on(LINK).map_err(anyhow::Error::msg)?;
     chat.end()?;
     site.delete()
 }
 
-/// The daemon is killed after each of its steps, in both directions.
+/// The helper is killed after each of its steps. The node keeps its address.
 fn killed(world: &World) -> Result<()> {
     let site = Site::build(world)?;
     let points = Failpoints::open(world.node.layout())?;
-    points.trace()?;
-    site.create()?;
-    site.delete()?;
-    let traced =
-        points.traced()?.into_iter().map(|(point, _)| point).filter(|point| point.starts_with("network.uplink."));
-    let traced: Vec<String> = traced.collect();
-    ensure!(traced.len() >= 11, "only these steps were seen: {traced:?}");
-    let back = traced.iter().position(|point| point == "network.uplink.return-noted").context("no way back")?;
-    for (step, point) in traced.iter().enumerate() {
-        let chat = BusyConnection::begin(&site)?;
-        points.arm(point, Mode::Kill, 1)?;
-        world.node.run(&["network", "create", NETWORK, "--uplink", LINK, "--no-wait"])?;
-        if step < back {
-            site.revive(&points, point)?;
-        }
-        wait_for("the link to be taken over", LIMIT, || site.is_on("acpb"))?;
-        if step >= back {
-            world.node.run(&["--yes", "network", "delete", NETWORK])?;
-            site.revive(&points, point)?;
-            wait_for("the link to be given back", LIMIT, || site.is_on(LINK)).with_context(|| point.clone())?;
-        } else {
-            site.delete().with_context(|| format!("killed after {point}"))?;
-        }
-        points.disarm(point)?;
-        chat.end().with_context(|| format!("killed after {point}"))?;
+    for step in ["armed", "written", "released", "applied", "journal-written", "file-written"] {
+        let (point, chat) = (format!("network.link.{step}"), BusyConnection::begin(&site)?);
+        points.arm(&point, Mode::Kill, 1)?;
+        site.create()?;
+        ensure!(points.has_fired(&point), "{point} was not reached");
+        points.disarm(&point)?;
+        // After the journal, the change is completed. Before it, it is undone.
+        let place = if step.contains('-') { "acph" } else { LINK };
+        wait_for("the node to have its address", LIMIT, || site.is_on(place)).with_context(|| point.clone())?;
+        site.delete().and_then(|()| chat.end()).with_context(|| format!("killed after {point}"))?;
     }
     Ok(())
 }

@@ -3,11 +3,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{BootInstant, Name, Uid, WallTime};
-use acp_wire_api::{cluster::FloatingSystem, hub::Role};
+use acp_wire_api::{
+    cluster::{FloatingSystem, Misfit},
+    hub::Role,
+};
 use acp_wire_model::{
     Kind, Object,
     alarm::RuleSpec,
     network::{AddressProblem, LinkStats},
+    node::HostNetworkProblem,
     object::Facet,
 };
 
@@ -39,6 +43,10 @@ pub struct Measurements {
     pub(crate) homeless: BTreeMap<Name, String>,
     /// Explanations for the systems that are down and have used up their failovers, by name.
     pub(crate) failover_limits: BTreeMap<String, String>,
+    /// Systems that are misplaced or stuck, by name.
+    pub(crate) misfits: BTreeMap<String, Misfit>,
+    /// Problems with the networks of hosts.
+    pub(crate) host_networks: BTreeMap<(Uid, Name), HostNetworkProblem>,
     /// Roles with their nodes.
     pub(crate) roles: Vec<Role>,
     /// Objects that match a rule of the operators, with the name of the rule.
@@ -78,6 +86,8 @@ impl Measurements {
                     }
                 }
                 (Kind::Node, Facet::Stats) => {
+                    let problem = serde_json::from_value(slot.data["network_problem"].clone()).ok();
+                    self.host_networks.extend(problem.map(|problem| ((object.uid, node.clone()), problem)));
                     let size = object.slots.iter().find_map(|slot| slot.data["memory_bytes"].as_f64());
                     // Huge pages are never available to the host.
                     let size = size.map(|size| size - number("hugepages_bytes").unwrap_or(0.0));
@@ -111,6 +121,11 @@ impl Measurements {
     /// Sets the systems that would fit nowhere, by the node whose failure would cause it.
     pub fn take_homeless(&mut self, homeless: BTreeMap<Name, String>) {
         self.homeless = homeless;
+    }
+
+    /// Sets the systems that are misplaced or stuck.
+    pub fn take_misfits(&mut self, misfits: &[Misfit]) {
+        self.misfits = misfits.iter().map(|misfit| (misfit.system.to_string(), misfit.clone())).collect();
     }
 
     /// Lists the measured pools with their nodes.

@@ -11,6 +11,7 @@ use acp_wire_api::{
     framework::{RestartUnit, StartUnit, UnitRequest},
     hub::{NodeRequest, Park, RoleRequest, SetRole},
     hypervisor::MoveSystem,
+    network::{SetLink, SetLinkRequest},
     remedy::{Request, abandon_job, cancel_job, restart_system, resume_job, view},
     storage::DeleteVolume,
 };
@@ -58,6 +59,23 @@ pub(crate) fn release_address(system: &str, nic: &Name) -> Remedy {
     let patch = json!({ "nics": { nic.as_str(): { "address": "dhcp" } } });
     Request::patch(Kind::System, system, patch, &format!("--nic {nic},address=dhcp"))
         .remedy("Use DHCP", Risk::Disruptive)
+}
+
+pub(crate) fn links(node: &Name) -> Remedy {
+    Remedy::host("Show links", Risk::Safe, Some(node), format!("acpctl node link list {node}"))
+}
+
+/// Applies the edited configuration of a card. It is rolled back if the host loses its connection.
+pub(crate) fn copy_link_again(node: &Name, link: &str) -> Remedy {
+    let request = Request::of::<SetLink>(&SetLinkRequest {
+        link: link.to_owned(),
+        copy_again: true,
+        ..SetLinkRequest::default()
+    });
+    request
+        .on(node)
+        .with_command(format!("node link set {node} {link} --copy-again"))
+        .remedy("Apply the edit", Risk::Disruptive)
 }
 
 pub(crate) fn load_kvm(node: &Name) -> Remedy {
@@ -298,6 +316,8 @@ pub fn examples() -> Vec<Remedy> {
         assign_address("web", &node),
         release_address("web", &node),
         load_kvm(&node),
+        links(&node),
+        copy_link_again(&node, "eno1"),
         pipeline_log("eth"),
         delete_volume(&node, "bulk", "web-root"),
         set_units(&node, &["dns", "ingress"].into()),

@@ -207,6 +207,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(backups(wall, known));
     found.extend(killed::killed(wall, known));
     found.extend(outcomes::no_address(known).chain(outcomes::emulated(known)));
+    found.extend(outcomes::host_network(known).chain(outcomes::misfits(known)));
     found.extend(pools::purged(wall, known));
     found.extend(placement::misplaced(known));
     found.extend(placement::out_of_failovers(known));
@@ -322,6 +323,7 @@ pub(crate) fn of_complaint(known: &RuleInput<'_>, subject: &Subject, complaint: 
         RemedyKind::Lack => LACKS,
         RemedyKind::Repeated => REPEATED,
         _ if subject.kind == Kind::Job => PAUSED_JOB,
+        _ if subject.kind == Kind::Network && complaint.text.contains(TO_ALLOW) => outcomes::BLOCKED,
         RemedyKind::Start | RemedyKind::Log | RemedyKind::Unknown if is_depended_on(subject.kind) => REASON,
         RemedyKind::Start | RemedyKind::Log | RemedyKind::Unknown => MINOR_REASON,
     };

@@ -1,6 +1,6 @@
 //! Domains of libvirt, as `virsh dumpxml` prints them.
 
-use acp_wire_model::system::{Clock, Firmware};
+use acp_wire_model::system::{Clock, DiskBus, Firmware};
 use roxmltree::Node;
 
 use crate::{
@@ -74,8 +74,18 @@ fn add_drive(machine: &mut Machine, drive: Node<'_, '_>) -> Result<(), ImportErr
         _ => {
             let is_raw = matches!(child_attribute(drive, "driver", "type"), "" | "raw");
             let source = DiskSource::File(FileReference { path: path.to_owned(), is_raw, ..FileReference::default() });
-            let is_virtio = child_attribute(drive, "target", "bus") == "virtio" || id.starts_with("vd");
-            machine.disks.push(Disk { id: id.to_owned(), source, is_virtio });
+            let has_virtio_scsi = || {
+                drive
+                    .parent()
+                    .into_iter()
+                    .flat_map(|devices| devices.children())
+                    .any(|device| attribute(device, "model") == "virtio-scsi")
+            };
+            let bus = match child_attribute(drive, "target", "bus") {
+                "scsi" => has_virtio_scsi().then_some(DiskBus::Scsi),
+                bus => (bus == "virtio" || id.starts_with("vd")).then_some(DiskBus::Virtio),
+            };
+            machine.disks.push(Disk { id: id.to_owned(), source, bus });
             if child(drive, "shareable").is_some() {
                 machine.omit(format!("sharing of disk {id}: the system gets its own copy"));
             }

@@ -3,7 +3,7 @@
 use acp_base::Name;
 use acp_wire_model::{
     mac::Mac,
-    system::{Clock, Firmware},
+    system::{Clock, DiskBus, Firmware},
 };
 
 /// Maximum length of a name that is derived from a description. It leaves room for the disk in `SYSTEM-DISK`.
@@ -37,8 +37,8 @@ pub struct Disk {
     pub id: String,
     /// Location of its content.
     pub source: DiskSource,
-    /// Whether it is a virtio block device, so that the guest is known to have the driver.
-    pub is_virtio: bool,
+    /// Its bus, if ACP has the same controller, so that the guest is known to have the driver.
+    pub bus: Option<DiskBus>,
 }
 
 /// Location of the content of a [`Disk`].

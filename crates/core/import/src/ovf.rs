@@ -95,7 +95,7 @@ fn read_disks<'a>(envelope: Node<'a, 'a>, items: &[Node<'a, 'a>], machine: &mut 
             Some(disk) => source(envelope, *disk)?,
             None => file(envelope, id)?,
         };
-        machine.disks.push(Disk { id: id.to_owned(), source, is_virtio: false });
+        machine.disks.push(Disk { id: id.to_owned(), source, bus: None });
     }
     for id in declared.iter().map(|disk| attribute(*disk, "diskId")) {
         if !machine.disks.iter().any(|disk| disk.id == id) {

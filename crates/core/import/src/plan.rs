@@ -106,7 +106,7 @@ fn add_disk(plan: &mut ImportPlan, disk: &SurveyedDisk, options: &ImportOptions)
         volume: format!("{}-{name}", plan.name).parse().map_err(too_long)?,
         name,
         size_bytes: disk.size_bytes.map(ByteSize),
-        is_virtio: disk.is_virtio || options.virtio,
+        bus: disk.bus.unwrap_or(if options.virtio { DiskBus::Virtio } else { DiskBus::Sata }),
         is_empty: disk.is_empty,
         files: disk.files.clone(),
     });
@@ -166,7 +166,7 @@ pub fn spec(plan: &ImportPlan, conversion: &Conversion) -> SystemSpec {
             pool: Some(plan.pool.clone()),
             volume: Some(disk.volume.clone()),
             size_bytes: conversion.sizes_bytes.get(&disk.id).copied().map(ByteSize).or(disk.size_bytes),
-            bus: (!disk.is_virtio).then_some(DiskBus::Sata),
+            bus: Some(disk.bus).filter(|bus| *bus != DiskBus::Virtio),
             ..DiskSpec::default()
         };
         spec.disks.0.insert(disk.name.clone(), disk_spec);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use acp_wire_model::system::{Clock, Firmware};
+use acp_wire_model::system::{Clock, DiskBus, Firmware};
 
 use crate::{
     Disk, DiskSource, FileReference, ImportError, Machine,
@@ -47,7 +47,7 @@ fn machine(settings: &BTreeMap<&str, &str>) -> Result<Machine, ImportError> {
     devices.sort_by_key(|((kind, index), ..)| (BUSES.iter().position(|bus| bus == kind), *kind, *index));
     for ((kind, _index), key, value) in devices {
         match kind {
-            _ if BUSES.contains(&kind) => add_drive(&mut machine, key, value),
+            _ if BUSES.contains(&kind) => add_drive(&mut machine, key, value, get("scsihw")),
             "net" => add_nic(&mut machine, key, value),
             "efidisk" if option(value, "pre-enrolled-keys") == "1" => machine.omit(SECURE_BOOT),
             "tpmstate" => machine.omit(TPM),
@@ -73,7 +73,7 @@ fn option<'a>(list: &'a str, key: &str) -> &'a str {
     pairs.find(|(name, _value)| *name == key).map_or("", |(_name, value)| value)
 }
 
-fn add_drive(machine: &mut Machine, id: &str, value: &str) {
+fn add_drive(machine: &mut Machine, id: &str, value: &str, scsi_controller: &str) {
     let unnamed = value.split(',').find(|part| !part.contains('=')).unwrap_or_default();
     let volume = first_of([option(value, "file"), option(value, "volume"), unnamed]);
     if option(value, "media") == "cdrom" {
@@ -88,7 +88,12 @@ fn add_drive(machine: &mut Machine, id: &str, value: &str) {
     let path = volume.split_once(':').filter(|_| !volume.starts_with('/')).map_or(volume, |(_storage, path)| path);
     let is_raw = !has_extension(path, &["qcow2", "vmdk"]) && matches!(option(value, "format"), "" | "raw");
     let source = DiskSource::File(FileReference { path: path.to_owned(), is_raw, ..FileReference::default() });
-    machine.disks.push(Disk { id: id.to_owned(), source, is_virtio: id.starts_with("virtio") });
+    let scsi = (id.starts_with("scsi") && scsi_controller.starts_with("virtio-scsi")).then_some(DiskBus::Scsi);
+    machine.disks.push(Disk {
+        id: id.to_owned(),
+        source,
+        bus: id.starts_with("virtio").then_some(DiskBus::Virtio).or(scsi),
+    });
 }
 
 fn add_nic(machine: &mut Machine, id: &str, value: &str) {

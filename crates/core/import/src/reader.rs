@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use acp_wire_model::{
     job::JobError,
-    system::{Clock, Firmware},
+    system::{Clock, DiskBus, Firmware},
 };
 use serde::{Deserialize, Serialize};
 
@@ -42,8 +42,8 @@ pub struct Survey {
 pub struct SurveyedDisk {
     /// Identifier in the description.
     pub id: String,
-    /// Whether it is a virtio block device.
-    pub is_virtio: bool,
+    /// See [`Disk::bus`](crate::Disk::bus).
+    pub bus: Option<DiskBus>,
     /// Whether it has no content.
     pub is_empty: bool,
     /// Size, if known.

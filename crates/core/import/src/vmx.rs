@@ -91,7 +91,7 @@ fn read_disks(settings: &Settings, machine: &mut Machine) {
         let path = settings.get(&format!("{id}.filename"));
         if has_extension(path, &["vmdk"]) {
             let source = DiskSource::File(FileReference { path: path.to_owned(), ..FileReference::default() });
-            machine.disks.push(Disk { id: id.to_owned(), source, is_virtio: false });
+            machine.disks.push(Disk { id: id.to_owned(), source, bus: None });
         } else if has_extension(path, &["iso"]) {
             machine.omit(CD);
         } else if !settings.get(&format!("{id}.devicetype")).contains("cdrom") {

@@ -27,7 +27,7 @@ fn descriptions_are_read_as_recorded() -> Result<(), Box<dyn std::error::Error>>
         let name = to_name(&name).ok_or("no name")?;
         writeln!(text, "{name}: cpus {cpus:?}, memory {memory_bytes:?}, firmware {firmware:?}, clock {clock:?}")?;
         for disk in disks {
-            writeln!(text, "  disk {}, virtio {}: {:?}", disk.id, disk.is_virtio, disk.source)?;
+            writeln!(text, "  disk {}, bus {:?}: {:?}", disk.id, disk.bus, disk.source)?;
         }
         for nic in nics {
             writeln!(

@@ -26,15 +26,29 @@ pub struct OpenWindows {
 }
 
 impl OpenWindows {
-    /// Selects the windows that are open at this time for at least one of these nodes.
+    /// Selects the windows in UTC that are open at this time for at least one of these nodes.
     pub fn at<'a>(
         windows: impl IntoIterator<Item = (&'a Name, &'a WindowSpec)>,
         nodes: &[Name],
         now: WallTime,
     ) -> Self {
+        Self::in_time_zones(windows, nodes, now, |_zone, _time| 0)
+    }
+
+    /// Does the same for windows with time zones. `offset_ms` returns how far a zone is ahead of UTC at an instant.
+    pub fn in_time_zones<'a>(
+        windows: impl IntoIterator<Item = (&'a Name, &'a WindowSpec)>,
+        nodes: &[Name],
+        now: WallTime,
+        offset_ms: impl Fn(&str, WallTime) -> i64,
+    ) -> Self {
         let mut open = Self::default();
         for (name, window) in windows {
-            let Some(opened_ms) = window.opened_ms(now.0) else { continue };
+            // The offset from before the opening applies. So a window keeps its start and its length when the clocks change.
+            let earliest = WallTime(now.0.saturating_sub(u64::from(window.for_s.get()) * 1_000));
+            let offset_ms = window.time_zone.as_ref().map_or(0, |zone| offset_ms(zone, earliest));
+            let Some(local_ms) = window.opened_ms(now.0.saturating_add_signed(offset_ms)) else { continue };
+            let opened_ms = local_ms.saturating_add_signed(-offset_ms);
             for node in nodes.iter().filter(|node| window.nodes.as_ref().is_none_or(|own| own.contains(node))) {
                 open.tasks.extend(window.tasks.iter().map(|task| (*task, node.clone())));
                 if window.tasks.iter().any(|task| *task != WindowTask::Balance) {

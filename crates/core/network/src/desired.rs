@@ -15,16 +15,8 @@ use acp_wire_model::{
 pub use guests::{default_nic, members, sender, tap_of};
 
 use crate::{
-    Cidr,
-    dhcp::Host,
-    diff::Problem,
-    firewall::Members,
-    guard::Sender,
-    ipv6,
-    isolation::StoragePort,
-    link::{bridge_link, bridge_mac},
-    observed::{ObservedLink, ObservedState},
-    overlay::DesiredOverlay,
+    Cidr, dhcp::Host, diff::Problem, firewall::Members, guard::Sender, ipv6, isolation::StoragePort, link::bridge_link,
+    observed::ObservedState, overlay::DesiredOverlay,
 };
 
 /// A declared network.
@@ -53,14 +45,11 @@ pub struct DesiredBridge {
     pub overlay: Option<DesiredOverlay>,
     /// For a VLAN: the trunk network, and the VLAN tag.
     pub vlan: Option<(Name, u32)>,
-    /// Whether the bridge may carry addresses of the node itself. They must not be removed.
-    pub carries_node: bool,
-    /// Whether the bridge cannot carry addresses of the node at the moment. Any addresses on it are left over from a
-    /// time when the node was the gateway of this network.
-    pub is_bare: bool,
-    /// IPv4 addresses found on the bridge.
+    /// Address that one node of the network has.
+    pub shared_address: Option<Ipv4Addr>,
+    /// IPv4 addresses of the node on the same physical network.
     pub node_addresses: Vec<Ipv4Addr>,
-    /// IPv6 addresses found on the bridge.
+    /// Its IPv6 addresses there.
     pub node_addresses6: Vec<Ipv6Addr>,
     /// Default firewall for interfaces without a firewall of their own.
     pub firewall: Option<Name>,
@@ -257,33 +246,17 @@ impl DesiredState {
         problems
     }
 
-    /// Records the addresses of the node that are on bridges, because guests cannot use them. `held` contains the
-    /// networks whose bridge may have taken over the addresses of an uplink.
-    ///
-    /// Returns the networks in `held` that no longer have an uplink in their spec. The node becomes their gateway only
-    /// after the uplink has been released, because releasing it also removes the bridge's own address.
-    pub fn keep_own_addresses(&mut self, held: &BTreeSet<Uid>, observed: &ObservedState) -> Vec<Uid> {
+    /// Records the addresses that the node has on the bridges of the host behind its networks, because guests cannot use them.
+    pub fn note_node_addresses(&mut self, observed: &ObservedState) {
         for bridge in self.bridges.values_mut() {
-            let is_held = held.contains(&bridge.uid);
-            bridge.carries_node |= is_held;
-            let Some(there) = observed.link(&bridge.link).filter(|_| bridge.carries_node) else { continue };
-            let is_wire = |port: &ObservedLink| port.tap_of().is_none() && port.transport_network().is_none();
-            // A bridge takes over the MAC address of its uplink together with the node's addresses. If the bridge still
-            // has that MAC address but no uplink, the node's addresses stay on the bridge until there is another
-            // uplink.
-            let has_nodes = there.mac != Some(bridge_mac(bridge.uid));
-            bridge.is_bare = !is_held && !has_nodes && !observed.ports(there.index).any(is_wire);
-            bridge.node_addresses = there.addresses.iter().map(Cidr::address).collect();
-            let new = there.addresses6.iter().filter_map(|found| match found.address() {
+            let Some(of_host) = observed.host_bridge(bridge.uid) else { continue };
+            bridge.node_addresses = of_host.addresses.iter().map(Cidr::address).chain(bridge.shared_address).collect();
+            let addresses6 = of_host.addresses6.iter().filter_map(|found| match found.address() {
                 IpAddr::V6(address) => Some(address),
                 IpAddr::V4(_) => None,
             });
-            bridge.node_addresses6 = new.collect();
+            bridge.node_addresses6 = addresses6.collect();
         }
-        let is_left = |uid: &Uid| self.bridges.get(uid).is_some_and(|bridge| bridge.uplink.is_none());
-        let left: Vec<Uid> = held.iter().copied().filter(is_left).collect();
-        left.iter().for_each(|uid| drop(self.networks.remove(uid)));
-        left
     }
 
     /// Whether the bridge `link` belongs to a network in the specs, including networks with an invalid spec.
@@ -299,7 +272,10 @@ impl DesiredState {
 
     /// Returns the sysctls that [`plan`](crate::plan) needs, as paths below `/proc/sys`.
     pub fn sysctls(&self) -> BTreeSet<String> {
-        let links = self.bridges.values().map(|bridge| crate::no_ipv6_sysctl(&bridge.link));
+        let links = self
+            .bridges
+            .values()
+            .flat_map(|bridge| [crate::no_ipv6_sysctl(&bridge.link), crate::own_arp_sysctl(&bridge.link)]);
         let common = [crate::FORWARDING_SYSCTL, crate::BRIDGE_FILTER_SYSCTL].map(str::to_owned);
         links.chain(common).chain(ipv6::sysctls(self)).collect()
     }
@@ -312,7 +288,7 @@ impl DesiredState {
                 let (name, version, firewall) = (name.clone(), *version, spec.firewall.clone());
                 let address6 = spec.address6.as_deref().and_then(|text| Prefix::of_bridge6(text).ok());
                 let has_ipv6 = address6.is_some();
-                let carries_node = uplink.is_some();
+
                 let declared = spec.mtu.map(BoundedU32::get);
                 // The bridge only connects guests, so no other device determines the MTU.
                 let is_alone = uplink.is_none() && spec.vni.is_none() && spec.trunk.is_none();
@@ -337,8 +313,8 @@ impl DesiredState {
                     uplink,
                     overlay,
                     vlan,
-                    carries_node,
-                    is_bare: false,
+
+                    shared_address: spec.shared_address.as_deref().and_then(|text| text.parse().ok()),
                     node_addresses: Vec::new(),
                     node_addresses6: Vec::new(),
                     firewall,

@@ -89,12 +89,10 @@ pub enum Problem {
         reason: &'static str,
     },
     /// The packet filter of another program drops packets that guests need.
-    #[error("the firewall of this node drops {dropped} ({places}); {TO_ALLOW}{remedy}")]
+    #[error("the firewall of this node drops {dropped}; {TO_ALLOW}{remedy}")]
     Filtered {
         /// ID of the network.
         network: Uid,
-        /// The tables and their base chains.
-        places: String,
         /// Description of the dropped packets.
         dropped: String,
         /// Commands that fix the problem.
@@ -243,21 +241,12 @@ fn overlap(network: &DesiredNetwork, desired: &DesiredState, observed: &Observed
         return None;
     }
     let foreign = observed.overlapping(&network.address).map(|(link, found)| (format!("link {}", link.name), found));
-    // After a bridge has taken over an uplink, it carries the node's own addresses.
-    let on_uplinks = || {
-        let bridges = desired.bridges.values().filter(|bridge| bridge.carries_node);
-        let found = bridges.filter_map(|bridge| Some((bridge, observed.link(&bridge.link)?)));
-        let mut addresses =
-            found.flat_map(|(bridge, link)| link.addresses.iter().map(move |address| (bridge, *address)));
-        let (bridge, found) = addresses.find(|(_, found)| found.overlaps(&network.address))?;
-        Some((format!("network {}", bridge.name), found))
-    };
     // A wider route is usually a summary, like 10.0.0.0/8 of a VPN, and is only reported.
     let routed = || {
         let (link, route) = observed.crossing(&network.address)?;
         (route.prefix() >= ROUTE_PREFIX_MIN).then(|| (format!("a route over link {}", link.name), route))
     };
-    let (owner, found) = foreign.or_else(on_uplinks).or_else(routed).or_else(|| {
+    let (owner, found) = foreign.or_else(routed).or_else(|| {
         let mut others = desired.networks.values().filter(|other| other.uid != network.uid);
         let first =
             others.find(|other| other.address.overlaps(&network.address) && (stands(other) || other.uid < network.uid));
@@ -282,15 +271,14 @@ fn obstacle(bridge: &DesiredBridge, link: &ObservedLink) -> Problem {
     Problem::Clash { network: bridge.uid, link: bridge.link.clone(), found: format!("{kind}{alias}") }
 }
 
-/// Returns the MTU for a bridge. `index` is the bridge's index if it exists. If the bridge carries addresses of the
-/// node, its MTU must not exceed that of its narrowest port. Otherwise packets of the node would be lost, and the node
-/// would be cut off from the cluster.
+/// Returns the MTU for a bridge. `index` is the bridge's index if it exists. With an uplink, it is at most that of the
+/// narrowest port, which would drop larger packets.
 fn carried(bridge: &DesiredBridge, index: Option<u32>, observed: &ObservedState) -> Option<u32> {
     let is_uplink =
         |name: &str| bridge.uplink.as_ref().is_some_and(|uplink| uplink.split('+').any(|part| part == name));
     let is_port = |link: &ObservedLink| index.is_some() && link.master == index && link.tap_of().is_none();
     let ways = observed.links.iter().filter(|link| link.mtu > 0 && (is_port(link) || is_uplink(&link.name)));
-    let narrowest = ways.map(|link| link.mtu).min().filter(|_| bridge.carries_node);
+    let narrowest = ways.map(|link| link.mtu).min().filter(|_| bridge.uplink.is_some());
     bridge.mtu.map(|wanted| narrowest.map_or(wanted, |most| wanted.min(most)))
 }
 
@@ -328,11 +316,10 @@ impl Plan {
         if found.alias.is_none() {
             self.steps.push(Step::MarkBridge { network: uid, link: link() });
         }
-        if !bridge.carries_node || bridge.is_bare {
-            self.sysctl(Some(uid), no_ipv6_sysctl(&bridge.link), &switch(!bridge.has_ipv6), observed);
-            for other in found.addresses.iter().filter(|found| Some(**found) != address) {
-                self.steps.push(Step::RemoveAddress { network: uid, link: link(), address: (*other).into() });
-            }
+        self.sysctl(Some(uid), no_ipv6_sysctl(&bridge.link), &switch(!bridge.has_ipv6), observed);
+        self.sysctl(Some(uid), crate::own_arp_sysctl(&bridge.link), "1", observed);
+        for other in found.addresses.iter().filter(|found| Some(**found) != address) {
+            self.steps.push(Step::RemoveAddress { network: uid, link: link(), address: (*other).into() });
         }
         if let Some(address) = address.filter(|address| !found.addresses.contains(address)) {
             self.steps.push(Step::AddAddress { network: uid, link: link(), address: address.into() });

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::{
     TABLE_FAMILY,
-    desired::{DesiredNetwork, DesiredState},
+    desired::{DesiredBridge, DesiredNetwork, DesiredState},
     expressions::{self, any_of, equals, hook, jump, matches, meta, payload, verdict},
     observed::ObservedState,
     storage_servers::NFS_PORT,
@@ -29,6 +29,10 @@ const INPUT: &str = "isolate_input";
 
 /// Base chain for routed packets. Firewalls check the packets that it accepts.
 const FORWARD: &str = "isolate_forward";
+
+/// Base chains for packets from networks in which the node has no address.
+const SWITCH_INPUT: &str = "switch_input";
+const SWITCH_FORWARD: &str = "switch_forward";
 
 /// Chain that changes the source port of connections to NFS servers.
 const NFS_CLIENTS: &str = "nfs_clients";
@@ -89,10 +93,32 @@ fn host_addresses(desired: &DesiredState, observed: &ObservedState) -> BTreeSet<
     addresses.filter(|address| !address.is_loopback()).collect()
 }
 
+/// Returns the chains that keep packets on bridges without an address away from the node and its routes. The kernel would accept
+/// them for any address of the node, and the host's firewall trusts ACP's bridges.
+pub(crate) fn switches(desired: &DesiredState) -> Vec<Value> {
+    let is_switch = |bridge: &&DesiredBridge| !desired.networks.contains_key(&bridge.uid);
+    let mut rules = Vec::new();
+    for (number, bridge) in desired.bridges.values().filter(is_switch).enumerate() {
+        if number == 0 {
+            rules.push(hook(TABLE_FAMILY, SWITCH_INPUT, "input", "filter", PRIORITY));
+            rules.push(hook(TABLE_FAMILY, SWITCH_FORWARD, "forward", "filter", PRIORITY));
+        }
+        let (comment, is_from) = (format!("network {}", bridge.name), equals(meta("iifname"), json!(bridge.link)));
+        rules.push(rule(SWITCH_INPUT, &comment, [is_from.clone()], "drop"));
+        rules.push(rule(
+            SWITCH_FORWARD,
+            &comment,
+            [is_from, matches("!=", meta("oifname"), json!(bridge.link))],
+            "drop",
+        ));
+    }
+    rules
+}
+
 /// Returns the chains and rules for the table `inet acp`. They must precede the other rules of `postrouting`.
 pub(crate) fn rules(desired: &DesiredState, observed: &ObservedState) -> Vec<Value> {
     let Some(all) = bridges(desired, |_network| true) else { return Vec::new() };
-    [input(desired, observed, &all), forward(desired, &all), nfs_clients(desired, &all)].concat()
+    [input(desired, observed, &all), forward(desired, observed, &all), nfs_clients(desired, &all)].concat()
 }
 
 fn input(desired: &DesiredState, observed: &ObservedState, all: &Value) -> Vec<Value> {
@@ -117,7 +143,15 @@ fn input(desired: &DesiredState, observed: &ObservedState, all: &Value) -> Vec<V
     rules
 }
 
-fn forward(desired: &DesiredState, all: &Value) -> Vec<Value> {
+/// Returns whether Docker gives a bridge this name. It relies on a policy that ACP's rules in the host's firewall override.
+fn is_of_docker(link: &str) -> bool {
+    link == "docker0"
+        || link
+            .strip_prefix("br-")
+            .is_some_and(|id| id.len() == 12 && id.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
+fn forward(desired: &DesiredState, observed: &ObservedState, all: &Value) -> Vec<Value> {
     let mut rules = vec![hook(TABLE_FAMILY, FORWARD, "forward", "filter", PRIORITY)];
     // With `br_netfilter`, packets within a bridge pass this chain too.
     for network in desired.networks.values() {
@@ -135,6 +169,11 @@ fn forward(desired: &DesiredState, all: &Value) -> Vec<Value> {
     let closed = bridges(desired, |network| !desired.reachable.contains(&network.uid));
     rules.extend(closed.map(|links| rule(FORWARD, "private networks", [equals(meta("oifname"), links)], "drop")));
     rules.push(rule(FORWARD, "not from a guest", [matches("!=", meta("iifname"), all.clone())], "accept"));
+    let of_docker: BTreeSet<&str> =
+        observed.links.iter().map(|link| link.name.as_str()).filter(|link| is_of_docker(link)).collect();
+    if !of_docker.is_empty() {
+        rules.push(rule(FORWARD, "unpublished ports of Docker", [equals(meta("oifname"), any_of(of_docker))], "drop"));
+    }
     rules.extend(management(FORWARD, desired, "accept"));
     rules.extend(storage(&desired.storage_ports));
     rules.push(rule(FORWARD, "reachable networks", [equals(meta("oifname"), all.clone())], "accept"));

@@ -17,9 +17,11 @@ pub mod dhcp;
 mod diff;
 mod expressions;
 mod firewall;
-mod foreign;
+
 mod guard;
 pub mod guest_addresses;
+pub mod host_firewall;
+pub mod host_links;
 mod ipv6;
 mod isolation;
 mod link;
@@ -27,6 +29,7 @@ mod nft;
 mod observed;
 mod overlay;
 pub mod rates;
+pub mod shared_address;
 mod step;
 mod storage_servers;
 mod uplink_order;
@@ -40,12 +43,11 @@ pub use desired::{
 pub use diff::{Plan, Problem, plan};
 pub use expressions::TABLE_NAME;
 pub use firewall::Members;
-pub use foreign::ForeignFilters;
 pub use guard::{BRIDGE_FAMILY, Sender, bridge_document, refused, tracking_probe};
 pub use ipv6::{FORWARDING6_SYSCTL, advertisements_sysctl};
 pub use isolation::StoragePort;
 pub use link::{
-    Alias, LINK_NAME_LEN_MAX, NIC_COUNT_MAX, bond_link, bridge_link, bridge_mac, overlay_link, patch_links,
+    Alias, BRIDGE_PREFIX, LINK_NAME_LEN_MAX, NIC_COUNT_MAX, bridge_link, bridge_mac, overlay_link, patch_links,
     switch_link, tap_link, vlan_link,
 };
 pub use nft::{TABLE_FAMILY, TableContent, nft_document};
@@ -65,6 +67,12 @@ pub const BRIDGE_FILTER_SYSCTL: &str = "net/bridge/bridge-nf-call-iptables";
 
 /// Default MTU of a network in bytes: the MTU of standard Ethernet.
 pub const MTU: u32 = 1500;
+
+/// Returns the sysctl with which a link answers ARP only for its own addresses. Otherwise a bridge on an uplink would attract the
+/// traffic for the node's address, which ACP drops there.
+pub fn own_arp_sysctl(link: &str) -> String {
+    format!("net/ipv4/conf/{link}/arp_ignore")
+}
 
 /// Returns the sysctl that disables IPv6 on a link, as a path below `/proc/sys`. It is set for taps, and for bridges
 /// without an IPv6 address.

@@ -16,7 +16,7 @@ pub const NIC_COUNT_MAX: u32 = 16;
 const UID_DIGITS: usize = 10;
 
 /// Prefix of the names of all bridges.
-pub(crate) const BRIDGE_PREFIX: &str = "acpb";
+pub const BRIDGE_PREFIX: &str = "acpb";
 
 /// Returns the name of a network's bridge.
 pub fn bridge_link(network: Uid) -> String {
@@ -26,11 +26,6 @@ pub fn bridge_link(network: Uid) -> String {
 /// Returns the name of a network's overlay link.
 pub fn overlay_link(network: Uid) -> String {
     format!("acpx{}", network.tail(UID_DIGITS))
-}
-
-/// Returns the name of the bond of a network's uplinks.
-pub fn bond_link(network: Uid) -> String {
-    format!("acpo{}", network.tail(UID_DIGITS))
 }
 
 /// Returns the names of the veth pair that connects a network to an existing bridge of the host: the port of the

@@ -34,11 +34,14 @@ pub const TABLE_FAMILY: &str = "inet";
 ///   guests and other networks, unless the kernel can do that within bridges. It accepts all other packets of guests,
 ///   and leaves the rest to other tables.
 ///
-/// A `drop` in a chain of another table still takes effect ([`ForeignFilters`](crate::ForeignFilters)).
+/// A `drop` in a chain of another table still takes effect (see [`host_firewall`](crate::host_firewall)).
 pub fn nft_document(desired: &DesiredState, observed: &ObservedState) -> Value {
     let mut commands = replacement(TABLE_FAMILY);
-    if !desired.networks.is_empty() {
+    if !desired.bridges.is_empty() {
         commands.push(expressions::table(TABLE_FAMILY));
+        commands.extend(isolation::switches(desired));
+    }
+    if !desired.networks.is_empty() {
         commands.push(hook("postrouting", "nat", 100));
         commands.push(hook("forward", "filter", 0));
         commands.extend(isolation::rules(desired, observed));

@@ -136,6 +136,13 @@ impl ObservedState {
         self.links.iter().find(|link| link.name == name)
     }
 
+    /// Returns the bridge of the host to which a network is connected.
+    pub fn host_bridge(&self, network: Uid) -> Option<&ObservedLink> {
+        let [_ours, theirs] = crate::patch_links(network);
+        let master = self.link(&theirs)?.master?;
+        self.links.iter().find(|link| link.index == master)
+    }
+
     /// Returns the link that has this address of the node.
     pub fn carrier(&self, address: IpAddr) -> Option<&ObservedLink> {
         self.links.iter().find(|link| match address {

@@ -10,6 +10,7 @@
 
 mod balance;
 mod explain;
+mod fit;
 mod rank;
 mod reject_reason;
 mod view;
@@ -20,7 +21,8 @@ mod tests;
 
 pub use balance::{BalanceFacts, Balancer, Migration, NodeLoad};
 pub use explain::explain;
-pub use rank::{RankedNode, best, common_cpu_model, common_machine_type, rank, refusals, turn};
+pub use fit::{Misfit, Way, departure_obstacles, fit, misfit};
+pub use rank::{RankedNode, best, common_cpu_model, common_hardware, common_machine_type, rank, refusals, turn};
 pub use reject_reason::{RejectReason, Share};
 pub use view::{Host, Node, Prerequisite, System, View};
 pub use what_if::{Change, Outcome, StrandedSystem, what_if};

@@ -7,6 +7,7 @@ use std::{
 
 use acp_base::{ByteSize, Name, by_reason, listed};
 use acp_core_system::{command_line::Accelerator, priority::reservable_cpu};
+use acp_wire_api::hypervisor::MachineHost;
 use acp_wire_model::{
     Kind,
     cpu_model::CpuModel,
@@ -16,6 +17,7 @@ use acp_wire_model::{
 };
 
 use crate::{
+    Way, fit,
     reject_reason::{RejectReason, Share},
     view::{Host, Load, Node, System, View},
 };
@@ -41,11 +43,9 @@ pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
     let is_away = |node: &&Name| view.node(node).is_some_and(|node| node.standing != NodeVerdict::Online);
     let stranded = there.filter(|there| !there.spec.floating).map(|there| &there.spec.node).filter(is_away);
     let is_live = |there: &&System| there.is_on && system.is_on && !there.spec.is_container() && !view.is_failover;
-    let source = there
-        .filter(is_live)
-        .and_then(|there| view.node(&there.spec.node))
-        .filter(|node| node.standing == NodeVerdict::Online);
-    let source = source.and_then(|node| node.host);
+    let source = there.filter(is_live).map(|there| &there.spec.node).filter(|node| !is_away(node));
+    let guest = source.and_then(|node| view.status(node)).map(|status| MachineHost::of(status, &system.spec));
+    let way = guest.as_ref().map_or(Way::Boot, Way::Live);
     let judged = view.loads().map(|(name, node, load)| {
         let own = there.filter(|there| there.spec.node == *name);
         let load = own.map_or(load, |there| load.minus(there));
@@ -55,9 +55,8 @@ pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
         let needs = (&needs, brings_disks);
         let share = match stranded {
             Some(home) if home != name => Err(RejectReason::Disks(home.clone())),
-            _ => judge(view, system, needs, (name, node, load)).map(|share| Share { apart, together, ..share }),
+            _ => judge(view, (system, way), needs, (name, node, load)).map(|share| Share { apart, together, ..share }),
         };
-        let share = share.and_then(|share| source.zip(node.host).map_or(Ok(()), takes_running_guest).map(|()| share));
         (name.clone(), share)
     });
     let mut ranked: Vec<RankedNode> = judged.collect();
@@ -79,12 +78,17 @@ pub fn turn(spec: &SystemSpec) -> (Reverse<Priority>, u32, Reverse<ByteSize>) {
 
 /// Returns the best CPU model that all possible nodes of a new system support, or `None` if none has reported its model.
 pub fn common_cpu_model(view: &View, system: &System) -> Option<CpuModel> {
-    possible_nodes(view, system).into_iter().filter_map(|node| view.cpu_model(node)).min()
+    possible_nodes(view, system).into_iter().filter_map(|node| view.status(node)?.cpu_model).min()
 }
 
 /// Returns the newest machine type that all possible nodes of a new system support, or `None` if none has reported its types.
 pub fn common_machine_type(view: &View, system: &System) -> Option<MachineType> {
-    possible_nodes(view, system).into_iter().filter_map(|node| view.newest_machines.get(node).copied()).min()
+    possible_nodes(view, system).into_iter().filter_map(|node| view.status(node)?.machine_newest).min()
+}
+
+/// Returns the newest version of the virtual hardware that all possible nodes of a system support.
+pub fn common_hardware(view: &View, system: &System) -> u32 {
+    possible_nodes(view, system).into_iter().filter_map(|node| view.status(node)?.hardware_newest).min().unwrap_or(1)
 }
 
 /// Lists the node of a system, and all others that have its tags, pools and networks. They may be offline, drained or full now.
@@ -94,7 +98,11 @@ fn possible_nodes<'a>(view: &'a View, system: &System) -> Vec<&'a Name> {
         let mut places = needs.iter().filter_map(|needed| view.thing(needed)?.nodes.as_ref());
         **node == system.spec.node
             || view.mismatch(system, node).is_none()
-                && view.missing_cpu_feature(system, node).is_none()
+                && view.status(node).is_none_or(|status| {
+                    !fit(&system.spec, status, Way::Boot)
+                        .iter()
+                        .any(|reason| matches!(reason, RejectReason::CpuFeature(_)))
+                })
                 && places.all(|nodes| nodes.contains(*node))
     };
     view.nodes().map(|(name, _node)| name).filter(is_possible).collect()
@@ -130,7 +138,7 @@ fn members<'a>(view: &'a View, system: &System, group: fn(&SystemSpec) -> &Optio
 
 fn judge(
     view: &View,
-    system: &System,
+    (system, way): (&System, Way<'_>),
     (needs, brings_disks): (&BTreeSet<(Kind, Name)>, bool),
     (name, node, load): (&Name, &Node, Load),
 ) -> Result<Share, RejectReason> {
@@ -144,12 +152,8 @@ fn judge(
     if let Some(reason) = view.mismatch(system, name) {
         return Err(RejectReason::Tags(reason));
     }
-    let wants = system.spec.cpu_model();
-    if let Some(has) = view.cpu_model(name).filter(|has| *has < wants) {
-        return Err(RejectReason::CpuModel { has, wants });
-    }
-    if let Some(feature) = view.missing_cpu_feature(system, name) {
-        return Err(RejectReason::CpuFeature(feature));
+    if let Some(reason) = view.status(name).and_then(|status| fit(&system.spec, status, way).into_iter().next()) {
+        return Err(reason);
     }
     for needed in needs {
         let Some(thing) = view.thing(needed).filter(|thing| !thing.is_remote) else { continue };
@@ -174,30 +178,8 @@ fn judge(
     fits(system, node.host.ok_or(RejectReason::Silent)?, load)
 }
 
-/// Checks that the second host can continue a guest of the first one.
-fn takes_running_guest((source, target): (Host, Host)) -> Result<(), RejectReason> {
-    let difference = if source.accelerator != target.accelerator {
-        format!("runs guests with {}, the current node with {}", target.accelerator, source.accelerator)
-    } else if let Some(((major, minor), _newer)) = target.qemu.zip(source.qemu).filter(|(ours, theirs)| ours < theirs) {
-        format!("has QEMU {major}.{minor}, which is older than that of the current node")
-    } else if source.accelerator == Accelerator::Kvm && source.vendor != target.vendor {
-        "has processors of another maker than the current node".to_owned()
-    } else {
-        return Ok(());
-    };
-    Err(RejectReason::NotLive(difference))
-}
-
-/// Checks whether the node supports the machine type, and has enough processors and free memory.
+/// Checks whether the node has enough processors and free memory.
 fn fits(system: &System, host: Host, load: Load) -> Result<Share, RejectReason> {
-    if let Some((machine, [oldest, newest])) = system.spec.vm.machine.zip(host.machines)
-        && !(oldest..=newest).contains(&machine)
-    {
-        return Err(RejectReason::Machine(machine));
-    }
-    if host.is_kvm_broken && !system.spec.is_container() {
-        return Err(RejectReason::NoKvm);
-    }
     let wants = system.spec.cpus.get();
     if wants > host.cpus {
         return Err(RejectReason::Processors { has: host.cpus, wants });

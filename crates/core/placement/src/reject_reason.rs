@@ -83,7 +83,18 @@ pub enum RejectReason {
     /// An object that the system refers to does not work on the node.
     Broken(Kind, Name, String),
     /// The node's QEMU does not support the machine type of the system.
-    Machine(MachineType),
+    Machine {
+        /// Type of the system.
+        wants: MachineType,
+        /// Oldest and newest type of the node.
+        has: [MachineType; 2],
+    },
+    /// The node's ACP does not know this version of the virtual hardware.
+    Hardware(u32),
+    /// The node has this version of QEMU, which is too old for vhost-user.
+    VhostUser(String),
+    /// The node has no processor with this number, which is in the CPU set of the system.
+    NoProcessor(u32),
     /// The node does not support the CPU model of the system.
     CpuModel {
         /// Best model of the node.
@@ -132,6 +143,35 @@ pub enum RejectReason {
     },
 }
 
+impl RejectReason {
+    /// Returns the field of the spec that a hardware obstacle is about.
+    pub const fn field(&self) -> &'static str {
+        match self {
+            Self::Machine { .. } => "vm.machine",
+            Self::Hardware(_) => "vm.hardware",
+            Self::CpuModel { .. } => "vm.cpu_model",
+            Self::CpuFeature(_) => "vm.cpu_features",
+            Self::Processors { .. } => "cpus",
+            Self::NoProcessor(_) => "cpu_set",
+            _ => "node",
+        }
+    }
+
+    /// Returns its text, with the command that changes the system so that it fits, if there is one.
+    pub fn with_remedy(&self, system: &str) -> String {
+        let options = match self {
+            Self::Machine { has: [_oldest, newest], .. } => format!("--machine {newest}"),
+            Self::CpuModel { has, .. } => format!("--cpu-model {has}"),
+            Self::CpuFeature(_) => "--unset cpu-features".to_owned(),
+            Self::Processors { has, .. } => format!("--cpus {has}"),
+            Self::NoProcessor(_) => "--unset cpu-set".to_owned(),
+            _ => return self.to_string(),
+        };
+        let command = ["acpctl", "system", "set", system, &options].join(" ");
+        format!("{self}; to change that from the next start: {command}")
+    }
+}
+
 impl fmt::Display for RejectReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -146,7 +186,16 @@ impl fmt::Display for RejectReason {
             Self::Silent => f.write_str("has not reported its resources: its hypervisor is starting or not running"),
             Self::Lacks(kind, name) => write!(f, "has no {kind} {name}"),
             Self::Broken(kind, name, reason) => write!(f, "cannot use {kind} {name}: {reason}"),
-            Self::Machine(machine) => write!(f, "has a QEMU version that does not support {machine}"),
+            Self::Machine { wants, has: [oldest, newest] } => {
+                write!(f, "has a QEMU version that does not support {wants}, only {oldest} to {newest}")
+            }
+            Self::Hardware(version) => {
+                write!(f, "has an ACP version that does not support the virtual hardware {version}")
+            }
+            Self::VhostUser(qemu) => {
+                write!(f, "has QEMU {qemu}, and vhost-user needs QEMU 10: use Debian 13 or the backports of Debian 12")
+            }
+            Self::NoProcessor(number) => write!(f, "has no processor {number}"),
             Self::CpuModel { has, wants } => f.write_str(&has.lacks(*wants)),
             Self::CpuFeature(feature) => write!(f, "lacks the CPU feature {feature}"),
             Self::Processors { has, wants } => write!(f, "has {has} processors, but the system needs {wants}"),

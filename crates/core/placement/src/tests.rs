@@ -10,6 +10,7 @@ use acp_core_system::command_line::Accelerator;
 use acp_wire_model::{
     Kind,
     entry::NodeVerdict,
+    node::NodeStatus,
     resource::BoundedU32,
     system::{Priority, SystemSpec, SystemType},
 };
@@ -22,16 +23,7 @@ fn name(text: &str) -> Name {
 
 fn node(gib: u64) -> Node {
     let cpus = u32::try_from(gib).expect("few");
-    let host = Host {
-        qemu: None,
-        vendor: acp_core_system::cpu::Vendor::Other,
-        is_kvm_broken: false,
-        cpus,
-        memory: ByteSize::gib(gib),
-        hugepages: ByteSize(0),
-        accelerator: Accelerator::Kvm,
-        machines: None,
-    };
+    let host = Host { cpus, memory: ByteSize::gib(gib), hugepages: ByteSize(0), accelerator: Accelerator::Kvm };
     Node {
         standing: NodeVerdict::Online,
         parked: false,
@@ -137,12 +129,21 @@ fn a_node_whose_qemu_lacks_the_machine_type_is_rejected() {
     let machine = |name: &str| name.parse().expect("a machine");
     let mut view = view(&[("new", 8), ("old", 64)]);
     for (node, newest) in [("new", "pc-q35-10.0"), ("old", "pc-q35-7.2")] {
-        let host = view.node_mut(&name(node)).and_then(|node| node.host.as_mut()).expect("it is known");
-        host.machines = Some([machine("pc-q35-2.4"), machine(newest)]);
+        view.set_status(
+            name(node),
+            NodeStatus {
+                machine_oldest: Some(machine("pc-q35-2.4")),
+                machine_newest: Some(machine(newest)),
+                ..NodeStatus::default()
+            },
+        );
     }
     let ranked = rank(&view, &with(system("web", "new", 1), |spec| spec.vm.machine = Some(machine("pc-q35-9.2"))));
     assert_eq!(best(&ranked).expect("one knows it").0, &name("new"));
-    assert_eq!(refusals(&ranked), ["old has a QEMU version that does not support pc-q35-9.2"]);
+    assert_eq!(
+        refusals(&ranked),
+        ["old has a QEMU version that does not support pc-q35-9.2, only pc-q35-2.4 to pc-q35-7.2"]
+    );
 }
 
 #[test]
@@ -153,7 +154,7 @@ fn the_cpu_model_suits_every_possible_node_and_excludes_older_ones() {
     let web = system("web", "n1", 1);
     assert_eq!(crate::common_cpu_model(&view, &web), None);
     for (node, model) in [("n1", V4), ("n2", V3), ("old", V2)] {
-        view.set_cpu_model(name(node), model);
+        view.set_status(name(node), NodeStatus { cpu_model: Some(model), ..NodeStatus::default() });
     }
     let ranked = rank(&view, &with(web.clone(), |spec| spec.vm.cpu_model = Some(V3)));
     assert_eq!(refusals(&ranked), ["old supports CPU models up to x86-64-v2, not x86-64-v3"]);
@@ -166,7 +167,7 @@ fn the_cpu_model_suits_every_possible_node_and_excludes_older_ones() {
     let sharing = with(web.clone(), |spec| drop(spec.shares.0.insert(name("files"), Default::default())));
     assert_eq!(crate::common_cpu_model(&view, &sharing), Some(V3));
 
-    view.set_cpu_model(name("n2"), Host);
+    view.set_status(name("n2"), NodeStatus { cpu_model: Some(Host), ..NodeStatus::default() });
     assert_eq!(crate::common_cpu_model(&view, &web), Some(Host), "there is no common level");
 }
 
@@ -369,8 +370,10 @@ fn each_running_system_needs_its_own_device() {
 fn a_running_guest_needs_a_qemu_that_is_not_older() {
     let mut view = view(&[("n1", 64), ("n2", 8), ("n3", 8)]);
     for (node, major, machine) in [("n1", 7, "pc-q35-7.2"), ("n2", 10, "pc-q35-10.0"), ("n3", 10, "pc-q35-10.0")] {
-        view.node_mut(&name(node)).and_then(|node| node.host.as_mut()).expect("it is known").qemu = Some((major, 0));
-        view.set_newest_machine(name(node), machine.parse().expect("a machine type"));
+        view.set_status(
+            name(node),
+            NodeStatus { qemu: format!("{major}.0.0"), machine_newest: machine.parse().ok(), ..NodeStatus::default() },
+        );
     }
     let running = system("db", "n3", 1);
     assert_eq!(crate::common_machine_type(&view, &running), "pc-q35-7.2".parse().ok());
@@ -381,6 +384,6 @@ fn a_running_guest_needs_a_qemu_that_is_not_older() {
     assert_eq!(chosen(&view.clone().for_failover(), &running).as_deref(), Some("n1"));
     assert_eq!(chosen(&view, &System { is_on: false, ..running }).as_deref(), Some("n1"));
 
-    view.node_mut(&name("n1")).and_then(|node| node.host.as_mut()).expect("it is known").is_kvm_broken = true;
+    view.set_status(name("n1"), NodeStatus { is_kvm_broken: true, ..NodeStatus::default() });
     assert_eq!(chosen(&view, &system("new", "n1", 1)).as_deref(), Some("n2"));
 }

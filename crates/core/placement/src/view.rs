@@ -8,16 +8,13 @@ use std::{
 use acp_base::{ByteSize, Name};
 use acp_core_system::{
     command_line::Accelerator,
-    cpu::Vendor,
     limits::{demand, with_overhead},
     priority::{may_preempt, to_preempt},
 };
 use acp_wire_model::{
     Kind,
-    cpu_feature::CpuFeature,
-    cpu_model::CpuModel,
     entry::NodeVerdict,
-    machine_type::MachineType,
+    node::NodeStatus,
     node_filter,
     resource::{Named, Resource as _},
     system::{Priority, SystemSpec},
@@ -34,14 +31,6 @@ pub struct Host {
     pub hugepages: ByteSize,
     /// Accelerator for virtual machines. It determines the memory overhead of each machine.
     pub accelerator: Accelerator,
-    /// Oldest and newest machine type that its QEMU supports; `None` if unknown.
-    pub machines: Option<[MachineType; 2]>,
-    /// Major and minor version of its QEMU; `None` if unknown.
-    pub qemu: Option<(u32, u32)>,
-    /// Maker of its processors.
-    pub vendor: Vendor,
-    /// Whether virtual machines wait until KVM works.
-    pub is_kvm_broken: bool,
 }
 
 /// A node.
@@ -172,9 +161,7 @@ impl Load {
 pub struct View {
     nodes: BTreeMap<Name, (Node, Load)>,
     tags: BTreeMap<Name, Named<String>>,
-    cpu_models: BTreeMap<Name, CpuModel>,
-    cpu_features: BTreeMap<Name, Vec<String>>,
-    pub(crate) newest_machines: BTreeMap<Name, MachineType>,
+    statuses: BTreeMap<Name, Arc<NodeStatus>>,
     things: BTreeMap<(Kind, Name), Prerequisite>,
     systems: BTreeMap<Name, System>,
     /// Whether systems boot on their new node, instead of being migrated while they run.
@@ -199,27 +186,13 @@ impl View {
         self.tags.insert(node, tags);
     }
 
-    /// Sets the best CPU model of a node, as it has last reported it. A node without one is not checked.
-    pub fn set_cpu_model(&mut self, node: Name, model: CpuModel) {
-        self.cpu_models.insert(node, model);
+    /// Sets the status of a node, as it has last reported it. The hardware of a node without one is not checked.
+    pub fn set_status(&mut self, node: Name, status: NodeStatus) {
+        self.statuses.insert(node, Arc::new(status));
     }
 
-    /// Sets the newest machine type of a node, as it has last reported it.
-    pub fn set_newest_machine(&mut self, node: Name, machine: MachineType) {
-        self.newest_machines.insert(node, machine);
-    }
-
-    /// Sets the additional CPU features of a node. Until then, the node is not checked.
-    pub fn set_cpu_features(&mut self, node: Name, features: Vec<String>) {
-        self.cpu_features.insert(node, features);
-    }
-
-    pub(crate) fn missing_cpu_feature(&self, system: &System, node: &Name) -> Option<CpuFeature> {
-        CpuFeature::first_missing(&system.spec.vm.cpu_features, self.cpu_features.get(node)?)
-    }
-
-    pub(crate) fn cpu_model(&self, node: &Name) -> Option<CpuModel> {
-        self.cpu_models.get(node).copied()
+    pub(crate) fn status(&self, node: &Name) -> Option<&NodeStatus> {
+        self.statuses.get(node).map(Arc::as_ref)
     }
 
     /// Returns why the tags of a node do not match the field `only` of a system. The text follows the name of the node.

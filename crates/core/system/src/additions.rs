@@ -40,6 +40,10 @@ pub struct Additions {
     cores: BTreeSet<u32>,
     /// For each module: the machine's memory without it and with it, in MiB.
     modules: BTreeMap<u64, u64>,
+    /// Flags for `-cpu` that follow those of the spec. They were chosen when the guest has started.
+    pub cpu_flags: Vec<String>,
+    /// See [`Runtime::disk_generation`](acp_wire_model::runtime::Runtime::disk_generation).
+    pub disk_generation: u64,
 }
 
 impl Additions {

@@ -12,15 +12,17 @@ use acp_base::Name;
 use acp_wire_api::vmm::{Command, Hardware, PROBE_SLOT, Step};
 use acp_wire_model::{
     resource::BoundedU32,
-    system::{DiskSpec, SystemSpec},
+    system::{DRIVES_MAX, DiskSpec, SystemSpec},
 };
 use serde_json::{Value, json};
 
 use crate::{
     command_line::{
-        DRIVE, Disk, DiskLayer, FD_CD, Nic, ON_ERROR, READ_ONLY,
-        devices::{E1000E, QUEUE_RESET, ROM_BYTES, SATA_DISK, is_sata, network_boot, nic_driver},
-        disc_name, disk_fd, file_node, format_node, tap_fd, tap_fds,
+        Disk, DiskLayer, Nic, ON_ERROR, READ_ONLY,
+        devices::{
+            E1000E, QUEUE_RESET, ROM_BYTES, SATA_DISK, disk_device, disk_driver, is_sata, network_boot, nic_driver,
+        },
+        disc_fd, disc_name, disk_fd, drive_id, file_node, format_node, tap_fd, tap_fds,
     },
     freeze,
     write_limit::WriteLimit,
@@ -45,8 +47,8 @@ pub enum Change {
     PlugNic(Name),
     /// Show the guest the new size of the disk with this name.
     GrowDisk(Name),
-    /// Insert another disc into the drive, or remove the disc.
-    ChangeDisc,
+    /// Insert another disc into the drive with this number, or remove the disc.
+    ChangeDisc(usize),
 }
 
 /// Returns the differences between the hardware and the spec. Removals come first, because a new device may need the
@@ -60,7 +62,8 @@ pub fn changes(spec: &SystemSpec, has: &Hardware) -> Vec<Change> {
         // The name of the top layer's file contains the volume. The number of the top layer changes with each snapshot.
         let (node, volume) = (format!("disk{slot}."), format!("{pool}/{volume}"));
         let is_its = |name: &str| name.split_once('=').is_some_and(|(at, of)| at.starts_with(&node) && of == volume);
-        let is_there = has.has_device(&disk_id(slot)) && has.has_sata_disk(slot) == disk.is_sata();
+        let is_there =
+            has.devices.iter().any(|device| device.id == disk_id(slot) && device.driver == disk_driver(disk));
         if !is_there || !has.files.iter().any(|given| is_its(&given.name)) {
             plugged.push(Change::PlugDisk(name.clone()));
             continue;
@@ -89,9 +92,8 @@ pub fn changes(spec: &SystemSpec, has: &Hardware) -> Vec<Change> {
     taken.extend(has.slots("nic").filter(|slot| !nics_kept.contains(slot)).map(Change::TakeNic));
     taken.dedup();
     taken.extend(plugged);
-    if !has_disc(has, spec.vm.cd.as_ref()) {
-        taken.push(Change::ChangeDisc);
-    }
+    let drives = (0..DRIVES_MAX).filter(|drive| *drive == 0 || has.has_device(&drive_id(*drive)));
+    taken.extend(drives.filter(|drive| !has_disc(has, *drive, spec.vm.cd.get(*drive))).map(Change::ChangeDisc));
     taken
 }
 
@@ -103,32 +105,33 @@ pub fn concerns_sata(change: &Change, spec: &SystemSpec, has: &Hardware) -> bool
         Change::PlugDisk(name) => spec.disks.0.get(name).and_then(|disk| Some(disk.slot?.get())),
         _ => None,
     };
-    slot.is_some_and(|slot| is_sata(spec, slot) || has.has_sata_disk(slot))
+    let changes_bus = |slot: u32| {
+        let declared = spec.disks.0.values().find(|disk| disk.slot.map(BoundedU32::get) == Some(slot));
+        let present = has.devices.iter().find(|device| device.id == disk_id(slot));
+        declared.zip(present).is_some_and(|(disk, device)| device.driver != disk_driver(disk))
+    };
+    slot.is_some_and(|slot| is_sata(spec, slot) || has.has_sata_disk(slot) || changes_bus(slot))
 }
 
-fn has_disc(has: &Hardware, wanted: Option<&Name>) -> bool {
-    let there = has.files.iter().find(|file| is_disc(&file.name)).map(|file| &file.name);
-    there == wanted.map(disc_name).as_ref()
-}
-
-/// Returns whether a node or file belongs to the disc in the drive.
-fn is_disc(name: &str) -> bool {
-    name.starts_with(FD_CD)
+fn has_disc(has: &Hardware, drive: usize, wanted: Option<&Name>) -> bool {
+    let there = has.files.iter().find(|file| file.name.starts_with(&disc_fd(drive))).map(|file| &file.name);
+    there == wanted.map(|image| disc_name(drive, image)).as_ref()
 }
 
 /// Replaces the disc in the drive, even if the guest has locked it. Takes the descriptor of the new image.
-pub fn change_disc(disc: Option<&Name>, has: &Hardware) -> Vec<Step> {
+pub fn change_disc(number: usize, disc: Option<&Name>, has: &Hardware) -> Vec<Step> {
+    let node = disc_fd(number);
     let drive = |execute: &str, more: Value| {
-        let mut arguments = json!({ "id": DRIVE });
+        let mut arguments = json!({ "id": drive_id(number) });
         acp_wire_model::merge(&mut arguments, &more);
         plain(execute, arguments)
     };
     let mut steps =
         vec![drive("blockdev-open-tray", json!({ "force": true })), drive("blockdev-remove-medium", json!({}))];
-    steps.extend(take_nodes(has, is_disc));
+    steps.extend(take_nodes(has, |name| name.starts_with(&node)));
     if let Some(disc) = disc {
-        steps.extend(give_file(FD_CD, &disc_name(disc), FDSET_FIRST, READ_ONLY, None));
-        steps.push(drive("blockdev-insert-medium", json!({ "node-name": FD_CD })));
+        steps.extend(give_file(&node, &disc_name(number, disc), FDSET_FIRST + number, READ_ONLY, None));
+        steps.push(drive("blockdev-insert-medium", json!({ "node-name": node })));
     }
     steps.push(drive("blockdev-close-tray", json!({})));
     steps
@@ -166,7 +169,7 @@ pub fn take_disk(slot: u32, has: &Hardware) -> Vec<Step> {
 }
 
 /// Adds a disk. Takes a descriptor for each of its layers, the lowest first.
-pub fn plug_disk(disk: &Disk) -> Vec<Step> {
+pub fn plug_disk(disk: &Disk, spec: &SystemSpec) -> Vec<Step> {
     let (slot, mut steps) = (disk.slot, Vec::new());
     let place = usize::try_from(slot).unwrap_or_default();
     for (depth, layer) in disk.layers.iter().enumerate().rev() {
@@ -175,13 +178,12 @@ pub fn plug_disk(disk: &Disk) -> Vec<Step> {
         let below = disk.layers.get(depth + 1).map(|_| disk_fd(slot, depth + 1));
         steps.extend(give_file(&node, &disk.file_name(depth), set, *layer, below.as_deref()));
     }
-    steps.push(plain(
-        "device_add",
-        json!({
-            "driver": "virtio-blk-pci", "id": disk_id(slot), "drive": disk_fd(slot, 0), "serial": disk.serial(),
-            "bus": "disks", "addr": address(slot), "werror": ON_ERROR, "rerror": ON_ERROR,
-        }),
-    ));
+    let (driver, properties) = disk_device(spec, disk);
+    let mut device = json!({
+        "driver": driver, "id": disk_id(slot), "drive": disk_fd(slot, 0), "serial": disk.serial(), "werror": ON_ERROR, "rerror": ON_ERROR,
+    });
+    properties.into_iter().for_each(|(key, value)| device[key] = value);
+    steps.push(plain("device_add", device));
     steps
 }
 
@@ -208,7 +210,12 @@ pub fn grow_disk(slot: u32, size_bytes: u64, has: &Hardware) -> Vec<Step> {
 pub fn limit_disks(spec: &SystemSpec, has: &Hardware, writes: Option<WriteLimit>) -> Vec<Step> {
     let limit = |disk: &DiskSpec| {
         let slot = disk.slot.map(BoundedU32::get).filter(|slot| has.has_device(&disk_id(*slot)))?;
-        let inner = if has.has_sata_disk(slot) { "" } else { "/virtio-backend" };
+        let inner =
+            if has.devices.iter().any(|device| device.id == disk_id(slot) && device.driver.starts_with("virtio")) {
+                "/virtio-backend"
+            } else {
+                ""
+            };
         let mut limits = json!({ "id": format!("/machine/peripheral/{}{inner}", disk_id(slot)) });
         for (name, own, lower) in [
             ("iops", disk.iops.map(|iops| u64::from(iops.get())), writes.map(|limit| limit.requests_per_s)),

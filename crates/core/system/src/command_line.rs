@@ -19,7 +19,7 @@ use acp_wire_model::{
 };
 use serde_json::{Value, json};
 
-use crate::{additions::Additions, cpu::Vendor};
+use crate::additions::Additions;
 
 /// Size of TCG's translation buffer. QEMU's default is 1 GiB, which would exceed the memory limit of every small guest.
 /// With 200 MiB, 150 MiB of the overhead in [`crate::limits`] remain for QEMU itself.
@@ -41,8 +41,10 @@ pub const FD_TPM: &str = "tpm";
 
 /// Name of the inherited descriptor of the disk for cloud-init.
 pub const FD_SEED: &str = "seed.0";
-/// Name of the inherited descriptor of the disc in the drive.
-pub const FD_CD: &str = "cd.0";
+/// Returns the name of the inherited descriptor of the disc in a drive, counted from 0.
+pub fn disc_fd(drive: usize) -> String {
+    format!("{}.0", drive_id(drive))
+}
 
 /// Additional arguments of a QEMU that receives a guest by migration.
 pub const INCOMING: [&str; 2] = ["-incoming", "defer"];
@@ -58,6 +60,7 @@ const SLOT_USB: usize = 0x03;
 const SLOT_RNG: usize = 0x04;
 const SLOT_BALLOON: usize = 0x05;
 const SLOT_WATCHDOG: usize = 0x06;
+const SLOT_SCSI: usize = 0x07;
 const BRIDGES: [(&str, usize); 2] = [("disks", 0x10), ("nics", 0x11)];
 /// Bridge of shares. It only exists in machines with shares.
 const BRIDGE_SHARES: (&str, usize) = ("shares", 0x12);
@@ -69,9 +72,6 @@ const RESERVED: &str = "io-reserve=4K,mem-reserve=1M,pref64-reserve=1M";
 /// Slot of the disk for cloud-init. It comes after all other disks, so that it does not change their names in the
 /// guest.
 const SLOT_SEED: usize = 0x1f;
-
-/// Default boot index of the drive. It comes after every disk, so an installer's disc only starts while nothing is installed.
-const BOOT_CD: usize = 17;
 
 /// Policy for read and write errors of a disk: the guest is paused before it sees the error, and the operation is
 /// retried when it continues.
@@ -200,8 +200,7 @@ pub struct Machine<'a> {
     pub spec: &'a SystemSpec,
     /// Accelerator.
     pub accelerator: Accelerator,
-    /// Maker of the host's processors.
-    pub vendor: Vendor,
+
     /// Processors and memory that were hot-plugged into the guest that this machine takes over.
     pub additions: &'a Additions,
     /// Current time in the time zone of the spec, like `2026-12-22T15:04:05`. Absent if the spec has no time zone.
@@ -217,15 +216,17 @@ pub fn disk_fd(disk: u32, layer: usize) -> String {
     format!("disk{disk}.{layer}")
 }
 
-/// ID of the drive in the machine.
-pub(crate) const DRIVE: &str = "cd";
+/// Returns the ID of a drive in the machine.
+pub(crate) fn drive_id(drive: usize) -> String {
+    if drive == 0 { "cd".to_owned() } else { format!("cd{drive}") }
+}
 
 /// Access to the image of a disc.
 pub(crate) const READ_ONLY: DiskLayer = DiskLayer { format: DiskFormat::Raw, writable: false, io: LayerIo::Cached };
 
 /// Returns the name of a disc's file in QEMU. It contains the image, so that the disc can be identified.
-pub(crate) fn disc_name(image: &Name) -> String {
-    format!("{FD_CD}={image}")
+pub(crate) fn disc_name(drive: usize, image: &Name) -> String {
+    format!("{}={image}", disc_fd(drive))
 }
 
 /// Returns the name of the inherited descriptor for the tap of the interface in this slot.
@@ -264,7 +265,7 @@ pub fn arguments(machine: &Machine<'_>) -> Vec<String> {
     if machine.spec.is_seeded() {
         line.seed(&mut fdset);
     }
-    line.drive(machine.spec, fdset);
+    line.drives(machine.spec, fdset);
     for nic in machine.nics {
         line.nic(nic, machine.spec);
     }
@@ -385,17 +386,6 @@ impl Line {
         *fdset += 1;
     }
 
-    /// Adds the drive. It always exists, because a drive cannot be hot-plugged, but a disc can be inserted later.
-    fn drive(&mut self, spec: &SystemSpec, fdset: usize) {
-        let boot = devices::boot_index(spec, DRIVE, BOOT_CD);
-        let mut device = format!("ide-cd,id={DRIVE},bus=ide.0,bootindex={boot}");
-        if let Some(disc) = &spec.vm.cd {
-            self.read_only(FD_CD, &disc_name(disc), fdset);
-            device.push_str(&format!(",drive={FD_CD}"));
-        }
-        self.option("-device", device);
-    }
-
     /// Adds a raw, read-only file with a name by which it can be identified.
     fn read_only(&mut self, node: &str, name: &str, fdset: usize) {
         self.option("-add-fd", format!("fd={{fd:{node}}},set={fdset},opaque={name}"));
@@ -455,6 +445,12 @@ pub(crate) fn format_node(node: &str, layer: DiskLayer, below: Option<&str>) -> 
         DiskFormat::Qcow2 => {
             options["driver"] = json!("qcow2");
             options["backing"] = json!(below);
+            // QEMU uses only as much of it as the size of the disk needs.
+            options["l2-cache-size"] = json!(crate::limits::TABLE_CACHE_MAX.0);
+            // A scattered read then loads 4 KiB of tables instead of 64. The lowest layer may be an image with smaller clusters.
+            if below.is_some() {
+                options["l2-cache-entry-size"] = json!(4096);
+            }
         }
     }
     options

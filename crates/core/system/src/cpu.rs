@@ -8,52 +8,19 @@ use acp_wire_model::{cpu_feature::CpuFeature, cpu_model::CpuModel};
 
 use crate::command_line::Accelerator;
 
-/// Maker of a host's processors. Under KVM, guests see it whatever their model is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Vendor {
-    /// Intel.
-    Intel,
-    /// AMD.
-    Amd,
-    /// Another one.
-    Other,
-}
-
-impl Vendor {
-    /// Reads the name that processors report, like `GenuineIntel`.
-    pub fn of(id: &str) -> Self {
-        match id {
-            "GenuineIntel" => Self::Intel,
-            "AuthenticAMD" => Self::Amd,
-            _ => Self::Other,
-        }
-    }
-}
-
-/// Features that a level adds to the one before it.
-struct Level {
-    model: CpuModel,
-    all: &'static str,
-    /// Protections against side channels. With PCID, they cost much less.
-    intel: &'static str,
-    amd: &'static str,
-}
-
-const LEVELS: [Level; 3] = [
-    Level {
-        model: CpuModel::V2,
-        all: "cx16 lahf-lm popcnt sse3 ssse3 sse4.1 sse4.2 aes pclmulqdq rdtscp",
-        intel: "pcid spec-ctrl ssbd md-clear",
-        amd: "ibpb virt-ssbd",
-    },
-    Level {
-        model: CpuModel::V3,
-        all: "avx avx2 bmi1 bmi2 f16c fma abm movbe xsave xsaveopt fsgsbase smep",
-        intel: "invpcid",
-        amd: "",
-    },
-    Level { model: CpuModel::V4, all: "avx512f avx512bw avx512cd avx512dq avx512vl smap", intel: "", amd: "" },
+/// Features that each level adds to the one before it.
+const LEVELS: [(CpuModel, &str); 3] = [
+    (CpuModel::V2, "cx16 lahf-lm popcnt pni ssse3 sse4.1 sse4.2 aes pclmulqdq rdtscp"),
+    (CpuModel::V3, "avx avx2 bmi1 bmi2 f16c fma abm movbe xsave xsaveopt fsgsbase smep"),
+    (CpuModel::V4, "avx512f avx512bw avx512cd avx512dq avx512vl smap"),
 ];
+
+/// Features that a guest under KVM gets at each start, if all nodes have them: paravirtualization, the protections against side
+/// channels, the flags that say which protections are unnecessary, and features that make the others cheaper.
+const OPTIONAL: &str = "kvm-pv-unhalt kvm-pv-tlb-flush kvm-pv-ipi tsc-deadline arat \
+    spec-ctrl ibpb ibrs stibp ssbd amd-stibp amd-ssbd virt-ssbd amd-no-ssb md-clear flush-l1d \
+    arch-capabilities rdctl-no ibrs-all skip-l1dfl-vmentry ssb-no mds-no pschange-mc-no taa-no sbdr-ssdp-no fbsdp-no psdp-no \
+    fb-clear pbrsb-no gds-no rfds-no rfds-clear pcid invpcid rdrand erms pdpe1gb";
 
 /// Most memory that fits safely into QEMU's default of 40 address bits, together with the devices.
 const NARROW_MEMORY_MAX: ByteSize = ByteSize::gib(512);
@@ -61,7 +28,7 @@ const NARROW_MEMORY_MAX: ByteSize = ByteSize::gib(512);
 /// Hyper-V interfaces for Windows under KVM, without which an idle guest keeps its host busy. Those that tie a guest to its
 /// host are left out.
 pub(crate) const HYPER_V: &str = "hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=on,hv-runtime=on,hv-time=on,\
-                                  hv-synic=on,hv-stimer=on,hv-tlbflush=on,hv-ipi=on,hv-frequencies=on,hv-reset=on";
+                                  hv-synic=on,hv-stimer=on,hv-stimer-direct=on,hv-tlbflush=on,hv-ipi=on,hv-frequencies=on,hv-reset=on";
 
 /// VMX with the controls that Intel processors have had since Westmere. With `vmx` alone, a guest gets none of them.
 const VMX: &str = "vmx vmx-ins-outs vmx-true-ctls vmx-store-lma vmx-activity-hlt \
@@ -76,7 +43,7 @@ const VMX: &str = "vmx vmx-ins-outs vmx-true-ctls vmx-store-lma vmx-activity-hlt
     vmx-invvpid vmx-invvpid-single-addr vmx-invvpid-all-context";
 
 /// Returns the flags of QEMU that make up an additional feature.
-pub fn flags(feature: CpuFeature, accelerator: Accelerator) -> impl Iterator<Item = &'static str> {
+pub fn flags(feature: &CpuFeature, accelerator: Accelerator) -> impl Iterator<Item = &str> {
     let flags = match (feature.name(), accelerator) {
         ("vmx", _) => VMX,
         ("svm", Accelerator::Kvm) => "svm npt nrip-save",
@@ -90,7 +57,7 @@ pub fn flags(feature: CpuFeature, accelerator: Accelerator) -> impl Iterator<Ite
 
 /// Returns the text that adds these features to the value of `-cpu`. The model `host` has all features of its node.
 pub fn additions(model: CpuModel, features: &[CpuFeature], accelerator: Accelerator) -> String {
-    let flags = features.iter().filter(|_| model != CpuModel::Host).flat_map(|feature| flags(*feature, accelerator));
+    let flags = features.iter().filter(|_| model != CpuModel::Host).flat_map(|feature| flags(feature, accelerator));
     flags.flat_map(|flag| [",+", flag]).collect()
 }
 
@@ -104,58 +71,73 @@ pub(crate) const fn base(model: CpuModel, accelerator: Accelerator) -> &'static 
 }
 
 /// Returns the value of `-cpu` for a guest with this much memory. QEMU does not start if the host lacks a feature.
-pub fn option(model: CpuModel, accelerator: Accelerator, vendor: Vendor, memory: ByteSize) -> String {
+pub fn option(model: CpuModel, accelerator: Accelerator, memory: ByteSize) -> String {
     let (is_kvm, base) = (accelerator == Accelerator::Kvm, base(model, accelerator));
     if model == CpuModel::Host {
         return base.to_owned();
     }
-    let features = LEVELS.iter().filter(|level| level.model <= model).flat_map(|level| {
-        let of_vendor = match vendor {
-            Vendor::Intel if is_kvm => level.intel,
-            Vendor::Amd if is_kvm => level.amd,
-            _ => "",
-        };
-        level.all.split_whitespace().chain(of_vendor.split_whitespace())
-    });
-    let features: Vec<&str> = features.collect();
+    let features: Vec<&str> = features(model).collect();
     let address_bits = if is_kvm && memory > NARROW_MEMORY_MAX { ",phys-bits=46" } else { "" };
     format!("{base},enforce,+{}{address_bits}", features.join(",+"))
 }
 
-/// Returns the features that QEMU has reported as missing.
-pub fn missing(stderr: &str) -> Vec<&str> {
-    let reports = stderr.lines().filter_map(|line| line.split_once("support requested feature: "));
-    // A report is like `CPUID.07H:EBX.avx512f [bit 16]` or `MSR(48BH).vmx-ept [bit 1]`. Some bits have no name.
-    let names =
-        reports.filter_map(|(_, report)| report.split_once("X.").or(report.split_once(")."))?.1.split(' ').next());
-    names.collect()
+/// Returns the features of a level.
+pub fn features(model: CpuModel) -> impl Iterator<Item = &'static str> {
+    LEVELS
+        .into_iter()
+        .filter(move |(level, _features)| *level <= model)
+        .flat_map(|(_level, features)| features.split(' '))
+}
+
+/// Returns the optional features that all these nodes have.
+pub fn common_features(nodes: &[&[String]]) -> Vec<String> {
+    let is_common = |name: &&str| nodes.iter().all(|features| features.iter().any(|feature| feature == name));
+    OPTIONAL.split_whitespace().filter(is_common).map(str::to_owned).collect()
+}
+
+/// Returns the flags for `-cpu` with which a guest gets these features in addition to its level. With the model `host`, it gets
+/// exactly these, and none of the other features that the node `has`.
+pub fn exact_flags(model: CpuModel, wanted: &[String], has: &[String]) -> Vec<String> {
+    let is_exact = model == CpuModel::Host && !wanted.is_empty();
+    let others =
+        has.iter().filter(|feature| is_exact && !wanted.contains(feature)).map(|feature| format!("-{feature}"));
+    wanted
+        .iter()
+        .map(|feature| format!("+{feature}"))
+        .chain(others)
+        .chain(is_exact.then(|| "enforce".to_owned()))
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_features_of_a_model_never_change() {
-        let v2 = "qemu64,enforce,+cx16,+lahf-lm,+popcnt,+sse3,+ssse3,+sse4.1,+sse4.2,+aes,+pclmulqdq,+rdtscp";
-        let v3 = "+avx,+avx2,+bmi1,+bmi2,+f16c,+fma,+abm,+movbe,+xsave,+xsaveopt,+fsgsbase,+smep";
-        let v4 = "+avx512f,+avx512bw,+avx512cd,+avx512dq,+avx512vl,+smap";
-        let kvm = |model, vendor, gib| option(model, Accelerator::Kvm, vendor, ByteSize::gib(gib));
-        assert_eq!(option(CpuModel::V3, Accelerator::Tcg, Vendor::Intel, ByteSize::gib(1)), format!("{v2},{v3}"));
-        assert_eq!(kvm(CpuModel::V2, Vendor::Amd, 1024), format!("{v2},+ibpb,+virt-ssbd,phys-bits=46"));
-        assert_eq!(
-            kvm(CpuModel::V4, Vendor::Intel, 512),
-            format!("{v2},+pcid,+spec-ctrl,+ssbd,+md-clear,{v3},+invpcid,{v4}")
-        );
-        assert_eq!(kvm(CpuModel::Host, Vendor::Intel, 1), "host");
+    fn names(text: &str) -> Vec<String> {
+        text.split(' ').map(str::to_owned).collect()
     }
 
     #[test]
-    fn missing_features_are_read_from_the_warnings() {
-        let stderr = "qemu: warning: host doesn't support requested feature: CPUID.01H:ECX.sse4.1 [bit 19]\n\
-                      qemu: warning: host doesn't support requested feature: CPUID.0DH:EAX [bit 5]\n\
-                      qemu: warning: TCG doesn't support requested feature: CPUID[eax=07h,ecx=00h].EBX.avx512f [bit 16]\n\
-                      qemu: Host doesn't support requested features";
-        assert_eq!(missing(stderr), ["sse4.1", "avx512f"]);
+    fn a_level_is_only_an_instruction_set() {
+        let v2 = "qemu64,enforce,+cx16,+lahf-lm,+popcnt,+pni,+ssse3,+sse4.1,+sse4.2,+aes,+pclmulqdq,+rdtscp";
+        assert_eq!(option(CpuModel::V2, Accelerator::Kvm, ByteSize::gib(512)), v2);
+        assert_eq!(option(CpuModel::V2, Accelerator::Kvm, ByteSize::gib(513)), format!("{v2},phys-bits=46"));
+        assert_eq!(
+            [Accelerator::Kvm, Accelerator::Tcg].map(|accelerator| option(CpuModel::Host, accelerator, ByteSize(0))),
+            ["host", "max"]
+        );
+    }
+
+    #[test]
+    fn a_guest_gets_the_protections_that_all_nodes_have() {
+        let (old, new) = (names("aes arat ssbd"), names("aes arat ssbd ibpb"));
+        assert_eq!(common_features(&[&old, &new]), ["arat", "ssbd"]);
+        assert_eq!(exact_flags(CpuModel::V2, &names("arat"), &new), ["+arat"]);
+    }
+
+    #[test]
+    fn the_model_host_keeps_its_features_on_a_node_with_more() {
+        assert_eq!(exact_flags(CpuModel::Host, &names("aes"), &names("aes ibpb")), ["+aes", "-ibpb", "enforce"]);
+        assert!(exact_flags(CpuModel::Host, &[], &names("aes")).is_empty());
     }
 }

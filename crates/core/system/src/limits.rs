@@ -33,8 +33,11 @@ const PER_DISK: ByteSize = ByteSize::mib(16);
 /// Disk size per byte of a layer's table cache: an entry of 8 bytes maps a cluster of 64 KiB.
 const BYTES_PER_CACHE_BYTE: u64 = 8192;
 
-/// Size at which QEMU stops growing the caches of a qcow2 layer: 32 MiB of tables, and the reference counts.
-const LAYER_CACHE_MAX: ByteSize = ByteSize::mib(33);
+/// Maximum size of the table cache of a qcow2 layer. It covers a disk of 1 TiB.
+pub(crate) const TABLE_CACHE_MAX: ByteSize = ByteSize::mib(128);
+
+/// The same with the cache of the reference counts.
+const LAYER_CACHE_MAX: ByteSize = ByteSize(TABLE_CACHE_MAX.0 + (1 << 20));
 
 /// Maximum number of layers of a disk, as `core/storage` enforces it.
 const LAYERS_MAX: u64 = 16;

@@ -60,12 +60,38 @@ pub fn ensure(layout: &Layout, options: &Options) -> Result<bool> {
     Ok(true)
 }
 
+/// Template that gives a node a systemd-networkd of its own.
+const HOST_NETWORK: &str = r#"
+[template.host-network]
+program = "unshare"
+arguments = [
+    "--mount", "bash", "-c", 'exec <&{fd:channel} {fd:channel}<&-; . "SCRIPT"',
+    "{bin}/acp-host-network", "{state}/host-network", "{run}/host-network",
+]
+accepts_fds = true
+user = "root"
+capabilities = [
+    "CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_NET_BIND_SERVICE", "CAP_NET_BROADCAST", "CAP_SYS_ADMIN", "CAP_KILL", "CAP_DAC_OVERRIDE",
+    "CAP_DAC_READ_SEARCH", "CAP_CHOWN", "CAP_FOWNER", "CAP_MKNOD", "CAP_SETUID", "CAP_SETGID", "CAP_SETPCAP", "CAP_AUDIT_WRITE",
+]
+owners = ["network"]
+readiness = "exec"
+restart = "never"
+"#;
+
 /// Writes the configuration of the framework, with the settings that have no default.
 fn configure(layout: &Layout, options: &Options) -> Result<()> {
     let path = layout.etc().join("framework.toml");
     let (node, root) = (&options.node, layout.name());
-    let text =
+    let mut text =
         format!("# Written anew whenever the node is started.\nnode_name = \"{node}\"\ncgroup_root = \"{root}\"\n");
+    // A node in the network of a host with systemd must not start a second networkd there.
+    if !options.host_network || !Path::new("/run/systemd/system").exists() {
+        let script = layout.etc().join("host-network.sh");
+        fs::write(&script, include_str!("host_network.sh"))
+            .with_context(|| format!("cannot write {}", script.display()))?;
+        text += &HOST_NETWORK.replace("SCRIPT", &script.to_string_lossy());
+    }
     fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
     let path = layout.etc().join("webapi.toml");
     if let Some(book) = book(layout).filter(|_book| !path.exists()) {

@@ -47,11 +47,12 @@ const PROGRAMS: [(&str, &str); 4] = [
 ];
 
 /// Files that are copied unchanged: path in the workspace, path on the host.
-const FILES: [(&str, &str); 15] = [
+const FILES: [(&str, &str); 16] = [
     ("deploy/defaults", "usr/lib/acp/defaults"),
     ("deploy/host", "usr/lib/acp/host"),
     ("deploy/systemd/acp.service", "usr/lib/systemd/system/acp.service"),
     ("deploy/systemd/acp-defaults.service", "usr/lib/systemd/system/acp-defaults.service"),
+    ("deploy/systemd/acp-links.service", "usr/lib/systemd/system/acp-links.service"),
     ("deploy/sysusers.d/acp.conf", "usr/lib/sysusers.d/acp.conf"),
     ("deploy/udev/59-acp.rules", "usr/lib/udev/rules.d/59-acp.rules"),
     ("deploy/tmpfiles.d/acp.conf", "usr/lib/tmpfiles.d/acp.conf"),
@@ -251,32 +252,6 @@ mod tests {
         }
         let left = staged(&format!("file=var/lib/acp/storage/pools/7/images/8.qcow2\n{purge}"));
         assert!(left.ends_with("may lie there.\n"), "{left}");
-    }
-
-    /// Runs in its own network namespace. A link with the host's address and default route becomes a port of a
-    /// network's bridge.
-    #[test]
-    #[ignore = "needs root; run `cargo xtask test`"]
-    fn a_host_keeps_its_address_when_the_package_is_removed() {
-        let removal = r#"printf '#!/bin/sh\nexit 1\n' >"$root/bin/nft"; chmod +x "$root/bin/nft"
-            unshare --net --mount sh -ec '
-                mount -t sysfs sysfs /sys
-                ip link add eth7 type veth peer name far
-                ip link add acpb7 type bridge
-                ip link set acpb7 alias acp:7
-                ip link set eth7 master acpb7
-                for link in eth7 far acpb7; do ip link set $link up; done
-                ip address add 198.18.7.2/24 dev acpb7
-                ip route add 198.18.9.1 dev acpb7 scope link
-                ip route add default via 198.18.9.1 dev acpb7
-                sh deploy/debian/prerm remove
-                ip -o link show | grep -c acpb7 || :
-                ip -o -4 address show scope global
-                ip route show default'"#;
-        let said = staged(removal);
-        let words: Vec<&str> = said.split_whitespace().collect();
-        assert!(said.starts_with("0\n") && said.contains("eth7    inet 198.18.7.2/24"), "{said}");
-        assert!(words.ends_with(&["default", "via", "198.18.9.1", "dev", "eth7"]), "{said}");
     }
 
     #[test]

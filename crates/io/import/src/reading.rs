@@ -28,7 +28,7 @@ pub(crate) fn describe(source: &Source) -> Survey {
     let machine = &source.machine;
     let disk = |disk: &Disk| {
         let (size_bytes, is_empty) = (source.described_size(disk), matches!(disk.source, DiskSource::Empty(_)));
-        SurveyedDisk { id: disk.id.clone(), is_virtio: disk.is_virtio, is_empty, size_bytes, ..SurveyedDisk::default() }
+        SurveyedDisk { id: disk.id.clone(), bus: disk.bus, is_empty, size_bytes, ..SurveyedDisk::default() }
     };
     let nic = |nic: &Nic| SurveyedNic {
         network: nic.network.clone(),
@@ -79,7 +79,7 @@ impl OpenMachine {
             if source.bare_disk.is_none() {
                 return Err(Failure::invalid(format!("--disk: the machine has no disk {id}; its disks are {known:?}")));
             }
-            let disk = Disk { id: id.clone(), source: DiskSource::File(FileReference::default()), is_virtio: false };
+            let disk = Disk { id: id.clone(), source: DiskSource::File(FileReference::default()), bus: None };
             source.machine.disks.push(disk);
         }
         let (mut survey, mut contents) = (Survey { is_complete: true, ..describe(&source) }, Vec::new());

@@ -177,8 +177,7 @@ impl Source {
     }
 
     fn of_disk(part: Part, location: Location) -> Self {
-        let disk =
-            Disk { id: BARE_DISK.to_owned(), source: DiskSource::File(FileReference::default()), is_virtio: false };
+        let disk = Disk { id: BARE_DISK.to_owned(), source: DiskSource::File(FileReference::default()), bus: None };
         let name = part.name.split('.').next().unwrap_or_default().to_owned();
         let machine = Machine { name, disks: vec![disk], ..Machine::default() };
         Self { bare_disk: Some(part), ..Self::new(machine, location) }

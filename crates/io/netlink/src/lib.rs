@@ -14,15 +14,15 @@
 //! `services/network` uses this crate, and runs the [`Driver`]s as tasks.
 
 mod decode;
-mod holdings;
+
 mod link;
 mod message;
 mod monitor;
+mod neighbours;
 mod netlink;
 mod overlay;
 mod tap;
 
-pub use holdings::{Holdings, Unreadable};
 pub use link::{Kind, Link, Route, Stats, Vxlan};
 pub use monitor::Monitor;
 pub use netlink::{Driver, Netlink, NetlinkError};

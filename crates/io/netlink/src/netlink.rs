@@ -11,17 +11,20 @@ use std::{
 
 use futures_util::StreamExt;
 use rtnetlink::{
-    AddressMessageBuilder, LinkBond, LinkBridge, LinkMessageBuilder, LinkUnspec, LinkVeth,
+    AddressMessageBuilder, LinkBridge, LinkMessageBuilder, LinkUnspec, LinkVeth,
     packet_core::{
         NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
     },
     packet_route::{
         AddressFamily, RouteNetlinkMessage,
         address::{AddressHeaderFlags, AddressMessage},
-        link::{BondMode, BridgeStpState, InfoData, InfoVeth, LinkMessage},
+        link::{BridgeStpState, InfoData, InfoVeth, LinkMessage},
         route,
     },
-    proto::{ConnectionHandle, sys::SocketAddr, sys::TokioSocket, sys::protocols::NETLINK_ROUTE},
+    proto::{
+        ConnectionHandle,
+        sys::{SocketAddr, TokioSocket, protocols::NETLINK_ROUTE},
+    },
 };
 use rustix::io::Errno;
 use tokio::time::timeout;
@@ -38,9 +41,6 @@ const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Maximum number of attempts to get a listing during which no link changes.
 const DUMP_ATTEMPTS_MAX: u32 = 5;
-
-/// Interval at which a bond checks the carrier of its links, in milliseconds. Most distributions use this value.
-const CARRIER_INTERVAL_MS: u32 = 100;
 
 /// Transfers the data of a connection. It must run in its own task, and ends when all its [`Netlink`]s are dropped.
 pub struct Driver(Pin<Box<dyn Future<Output = ()> + Send>>);
@@ -169,23 +169,10 @@ impl Netlink {
         self.request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL).await
     }
 
-    /// Creates a bond, which is down. It uses one of its links, and switches to another one if that loses its carrier.
-    /// With `is_lacp`, it uses all links, as negotiated with the switch.
-    pub async fn create_bond(&self, name: &str, is_lacp: bool) -> Result<(), NetlinkError> {
-        let mode = if is_lacp { BondMode::Ieee8023Ad } else { BondMode::ActiveBackup };
-        let link = LinkBond::new(name).mode(mode).miimon(CARRIER_INTERVAL_MS);
-        self.request(RouteNetlinkMessage::NewLink(link.build()), NLM_F_CREATE | NLM_F_EXCL).await
-    }
-
     /// Creates a pair of connected links, which are down.
     pub async fn create_patch(&self, [name, other]: [&str; 2]) -> Result<(), NetlinkError> {
         let message = LinkMessageBuilder::<LinkVeth>::new(name, other).build();
         self.request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL).await
-    }
-
-    /// Sets a link down.
-    pub async fn set_down(&self, index: u32) -> Result<(), NetlinkError> {
-        self.change(LinkUnspec::new_with_index(index).down().build()).await
     }
 
     /// Creates a pair of connected links, which are down: `name` in this network namespace, and `inside` with this MAC

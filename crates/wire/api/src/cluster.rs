@@ -32,8 +32,8 @@ pub use maintenance::{
     RemainingSystem, RestoreSystemRequest, UndrainNodeRequest,
 };
 pub use placement::{
-    AssignSystemRequest, Outcome, PastMove, PlannedMove, RankNodesReply, RankNodesRequest, RankedNode,
-    UnplaceableSystems, WhatIfReply, WhatIfRequest,
+    AssignSystemRequest, ListMisfitsReply, Misfit, Outcome, PastMove, PlannedMove, RankNodesReply, RankNodesRequest,
+    RankedNode, UnplaceableSystems, WhatIfReply, WhatIfRequest,
 };
 pub use plan::{ObjectPlan, PlanAction, PlanReply, PlanRequest, PlanStep, PlannedChange, ReplaceRequest};
 pub use replica::{
@@ -134,6 +134,8 @@ interface! {
     /// Simulates the loss or the drain of a node, or additional systems, and returns what would happen. Changes
     /// nothing.
     Once WhatIf(WhatIfRequest) -> WhatIfReply, Read, [], cluster => POST askWhatIf "/what-if";
+    /// Lists the systems that their node could not start again, and those that no other node could take.
+    Once ListMisfits(Empty) -> ListMisfitsReply, Read, [], cluster;
     /// Returns migrations that satisfy placement rules or relieve busy nodes, each with its reason. Changes nothing.
     Once FindMigrations(FindMigrationsRequest) -> BalancePlan, Read, [], cluster;
     /// Migrates a floating system of this node while a window with the task `balance` is open. Replies when that is done.

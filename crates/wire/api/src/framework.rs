@@ -258,6 +258,9 @@ pub struct CpuLimits {
     pub percent: Option<u32>,
     /// Relative share of busy processors, from 1 to 10,000. Daemons have 100.
     pub weight: u32,
+    /// Processors that it may use; absent: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_set: Option<acp_wire_model::cpu_set::CpuSet>,
 }
 
 /// See [`SetMemoryLimit`].

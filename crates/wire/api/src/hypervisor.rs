@@ -2,10 +2,11 @@
 
 use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{
+    cpu_model::CpuModel,
     node::{NodeStats, NodeStatus},
     resource::Named,
     snapshot::Label,
-    system::PauseLimit,
+    system::{PauseLimit, SystemSpec},
 };
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -76,6 +77,9 @@ interface! {
     Once TransferFirmware(TransferFirmwareRequest) -> Empty, Internal, ["hypervisor", "node"];
     /// Marks the data of a disk that has been received so far as a snapshot.
     Once FreezePart(FreezePartRequest) -> Empty, Internal, ["hypervisor", "node"];
+    /// Does the same for a snapshot with memory. The connection carries the size of the saved memory in 8 bytes (big-endian), then that
+    /// memory. The target answers with one byte when it has stored the snapshot.
+    Upgrade FreezePartWithMemory(FreezePartRequest) -> Empty, Internal, ["hypervisor", "node"];
     /// Confirms that a system was received completely. Replies when it is on disk. Afterwards, the cluster log alone
     /// decides which node owns it.
     Once CommitMigration(CommitMigrationRequest) -> Empty, Internal, ["hypervisor", "node"];
@@ -366,7 +370,7 @@ pub struct ReceiveSystemRequest {
     pub observed_generation: Option<u64>,
 }
 
-/// Properties of a running QEMU. Only a QEMU with the same ones can take over the guest.
+/// Properties of a running QEMU. They decide which nodes can take over the guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
 pub struct MachineHost {
@@ -374,8 +378,33 @@ pub struct MachineHost {
     pub accelerator: String,
     /// The version of QEMU.
     pub qemu: String,
-    /// Identifies the processor's instruction set; empty if the guest does not see the real processor.
-    pub processor: String,
+    /// Maker of the host's processors.
+    #[serde(default)]
+    pub cpu_vendor: String,
+    /// Their model name.
+    #[serde(default)]
+    pub cpu_name: String,
+    /// CPU features that the guest has in addition to its level; for the model `host`, all of them.
+    #[serde(default)]
+    pub cpu_features: Vec<String>,
+    /// See [`Runtime::disk_generation`](acp_wire_model::runtime::Runtime::disk_generation).
+    #[serde(default)]
+    pub disk_generation: u64,
+}
+
+impl MachineHost {
+    /// Returns the properties of a guest, as far as they follow from the status of its node.
+    pub fn of(node: &NodeStatus, spec: &SystemSpec) -> Self {
+        let has_all = node.accelerator == "kvm" && spec.cpu_model() == CpuModel::Host;
+        Self {
+            accelerator: node.accelerator.clone(),
+            qemu: node.qemu.clone(),
+            cpu_vendor: node.cpu_vendor.clone(),
+            cpu_name: node.cpu_name.clone(),
+            cpu_features: if has_all { node.cpu_features.clone() } else { Vec::new() },
+            disk_generation: 0,
+        }
+    }
 }
 
 /// See [`ReceiveSystem`].

@@ -3,15 +3,17 @@
 use acp_base::{Name, Uid};
 use acp_wire_model::{
     container::Link,
+    network::Bond,
+    node::NodeLink,
     system::{QueueCount, SystemSpec},
 };
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::Empty;
+use crate::{Empty, jobs::StartedJob};
 
 interface! {
-    /// Network interfaces of systems. Networks are declared and read as objects of kind `network`.
+    /// Network interfaces of systems and of the host. Networks are declared and read as objects of kind `network`.
     "acp.network";
     /// Creates the tap device of a system's network interface and connects it to the bridge. The reply contains its
     /// file descriptor. The tap exists as long as somebody holds the descriptor. For a container, this creates a pair
@@ -20,6 +22,19 @@ interface! {
     Once OpenTap(OpenTapRequest) -> OpenTapReply, Internal, ["hypervisor"];
     /// Turns this connection into a TCP connection to a system of this node, at the address that the log assigns to it.
     Upgrade OpenTunnel(OpenTunnelRequest) -> Empty, Operate, [], system name;
+    /// Lists the network cards, bonds, VLANs and bridges of the host.
+    Once ListLinks(Empty) -> ListLinksReply, Read, [], node => GET listLinks "/links";
+    /// Sets the addresses, gateway, DNS servers or MTU of a link, as files of systemd-networkd. The change is rolled back unless
+    /// everything that worked before works again within a minute.
+    Once SetLink(SetLinkRequest) -> StartedJob | Empty, Admin, [], node => POST setLink "/links/{link}/set";
+    /// Returns a link to the program that managed it before, and deletes the bond, VLAN or bridge that ACP has created for it.
+    Once ResetLink(LinkRequest) -> StartedJob | Empty, Admin, [], node => POST resetLink "/links/{link}/reset";
+    /// Keeps a change of the node's address or gateway, which is otherwise rolled back.
+    Once ConfirmLink(Empty) -> ConfirmLinkReply | Empty, Admin, [], node => POST confirmLink "/link-change/confirm";
+    /// Opens the ports of the cluster and of the web interface in the host's ufw or firewalld.
+    Once OpenHostFirewall(Empty) -> HostFirewallReply | Empty, Admin, [], node => POST openHostFirewall "/host-firewall/open";
+    /// Tests with packets whether the host's firewall lets the traffic of guests pass.
+    Once ProbeHostFirewall(Empty) -> HostFirewallReply, Read, [], node => GET probeHostFirewall "/host-firewall/probe";
 }
 
 /// Name of the socket in the directory of a vhost-user interface.
@@ -99,4 +114,67 @@ pub struct OpenTunnelRequest {
     pub name: Name,
     /// The port in its guest.
     pub port: u16,
+}
+
+/// See [`ListLinks`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ListLinksReply {
+    /// The links, in the kernel's order.
+    pub links: Vec<NodeLink>,
+}
+
+/// See [`SetLink`]. Settings that are left out stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SetLinkRequest {
+    /// A card like `eno1`, a bond like `eno1+eno2`, or a VLAN like `eno1.40`.
+    pub link: String,
+    /// Addresses like `10.9.0.1/24`, or `dhcp`, or `none`. They replace the present ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<String>,
+    /// Default gateway, or `none`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<String>,
+    /// Addresses of the host's DNS servers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dns: Vec<String>,
+    /// MTU in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<acp_wire_model::resource::BoundedU32<1280, 9216>>,
+    /// Mode of a new bond. Default: `active_backup`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bond: Option<Bond>,
+    /// Whether to copy the settings again from the file of systemd-networkd or netplan that the card had before.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub copy_again: bool,
+}
+
+/// See [`ResetLink`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct LinkRequest {
+    /// A card like `eno1`, a bond like `eno1+eno2`, or a VLAN like `eno1.40`.
+    pub link: String,
+}
+
+/// See [`OpenHostFirewall`] and [`ProbeHostFirewall`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct HostFirewallReply {
+    /// The result, as a sentence.
+    pub summary: String,
+    /// Whether the firewall drops traffic that guests need.
+    pub is_blocking: bool,
+}
+
+/// See [`ConfirmLink`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ConfirmLinkReply {
+    /// New address of the node, if it has lost the one that its cluster knows. Pass it to `readdressNode`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
 }

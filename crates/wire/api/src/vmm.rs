@@ -7,6 +7,9 @@ use zlink::introspect::Type;
 
 use crate::Empty;
 
+/// Reason in the status of a machine whose guest has reported a crash.
+pub const PANICKED: &str = "the guest's kernel panicked";
+
 interface! {
     /// Monitor of one running system: controls its QEMU and its console.
     "acp.vmm";

@@ -7,51 +7,47 @@ use crate::{
     text::written_as_text,
 };
 
-/// A feature of processors that does not prevent a live migration, by its name in QEMU.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CpuFeature(&'static str, CpuModel);
+/// A feature of processors, by its name in QEMU. The nodes report which ones they have.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CpuFeature(String);
 
-/// All features, by the lowest model that they can extend.
-const FEATURES: [(CpuModel, &str); 3] = [
-    (V2, "vmx svm avx pdpe1gb rdrand rdseed adx erms fsrm clflushopt clwb sha-ni gfni"),
-    (V3, "vaes vpclmulqdq avx-vnni"),
-    (V4, "avx512vnni avx512vbmi avx512-bf16"),
-];
+/// Maximum length of a name in bytes.
+const NAME_LEN_MAX: usize = 40;
 
 impl CpuFeature {
-    /// Lists all features.
-    pub fn all() -> impl Iterator<Item = Self> {
-        FEATURES.into_iter().flat_map(|(model, names)| names.split(' ').map(move |name| Self(name, model)))
-    }
-
     /// Returns its name.
-    pub const fn name(self) -> &'static str {
-        self.0
+    pub fn name(&self) -> &str {
+        &self.0
     }
 
-    /// Returns the lowest model that it can extend.
-    pub const fn model_min(self) -> CpuModel {
-        self.1
-    }
-
-    /// Returns the first of these features that is not among those of a node.
-    pub fn first_missing(wanted: &[Self], supported: &[String]) -> Option<Self> {
-        wanted.iter().copied().find(|feature| !supported.iter().any(|name| name == feature.name()))
+    /// Returns the lowest model that it can extend. A guest cannot use wider registers without the narrower ones.
+    pub fn model_min(&self) -> CpuModel {
+        match self.name() {
+            name if name.starts_with("avx512") => V4,
+            "vaes" | "vpclmulqdq" | "avx-vnni" => V3,
+            _ => V2,
+        }
     }
 }
 
 /// Error: a text is not a valid [`CpuFeature`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} cannot be added to a CPU model: use {all}; each model already has AES and the protections against side channels", all = CpuFeature::all().map(CpuFeature::name).collect::<Vec<_>>().join(", "))]
+#[error("{0:?} is not the name of a CPU feature, like vmx or sha-ni; to list those of a node: acpctl node show NODE")]
 pub struct CpuFeatureError(String);
 
 impl FromStr for CpuFeature {
     type Err = CpuFeatureError;
 
     fn from_str(text: &str) -> Result<Self, CpuFeatureError> {
-        Self::all()
-            .find(|feature| feature.name() == text)
-            .ok_or_else(|| CpuFeatureError(text.chars().take(40).collect()))
+        let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+        let is_valid = text.len() <= NAME_LEN_MAX
+            && text.starts_with(is_plain)
+            && text.chars().all(|c| is_plain(c) || "._-".contains(c));
+        if is_valid {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err(CpuFeatureError(text.chars().take(NAME_LEN_MAX).collect()))
+        }
     }
 }
 
@@ -61,4 +57,4 @@ impl fmt::Display for CpuFeature {
     }
 }
 
-written_as_text!(CpuFeature { pattern("^[a-z0-9-]+$") });
+written_as_text!(CpuFeature { pattern("^[a-z0-9][a-z0-9._-]{0,39}$") });

@@ -29,6 +29,9 @@ pub struct Runtime {
     /// Image of a container before its last update, for `acpctl system update --rollback`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_image: Option<Name>,
+    /// Number that grows whenever the disks of a virtual machine return to an earlier state. Its generation ID depends on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_generation: Option<u64>,
     /// Volumes that were created for a floating system, as `POOL/VOLUME`. They must exist on its next node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub created_volumes: Vec<String>,

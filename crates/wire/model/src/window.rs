@@ -18,12 +18,15 @@ const DAY_MS: u64 = 86_400_000;
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WindowSpec {
-    /// Time of the day in UTC at which the window opens, for example `02:00`.
+    /// Time of the day at which the window opens, for example `02:00`.
     pub at: String,
+    /// Time zone of that time and of the days, like `Europe/Oslo`. Default: that of the node on which the window is created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
     /// Length, in seconds. Work that has begun on a node is finished, also after the end. Default: 4 h.
     #[serde(default = "four_hours")]
     pub for_s: BoundedU32<60, 86_400>,
-    /// Days in UTC on which the window opens, like `sat,sun`. Default: every day.
+    /// Days on which the window opens, like `sat,sun`. Default: every day.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub days: Vec<Weekday>,
     /// Tasks: `updates` of the hosts, `reboots` of hosts that need one, `balance` of floating systems. A reboot shuts down
@@ -83,7 +86,7 @@ impl WindowSpec {
         minute_of_day(&self.at)
     }
 
-    /// Returns when it has opened, or `None` if it is closed. Times are in milliseconds since the Unix epoch.
+    /// Returns when it has opened, or `None` if it is closed. Times are in milliseconds since the start of 1970 in its time zone.
     pub fn opened_ms(&self, now_ms: u64) -> Option<u64> {
         let offset_ms = u64::from(self.minute()?) * 60_000;
         let day = now_ms.checked_sub(offset_ms)? / DAY_MS;
@@ -100,8 +103,10 @@ impl Resource for WindowSpec {
     const OWNER: &'static str = "acpctl";
     type Status = NoStatus;
     type Stats = NoStats;
+    const SERVER_SET: &'static [&'static str] = &["time_zone"];
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
-        ("UTC", "/spec/at"),
+        ("AT", "/spec/at"),
+        ("TIME ZONE", "/spec/time_zone"),
         ("FOR", "/spec/for_s"),
         ("DAYS", "/spec/days"),
         ("TASKS", "/spec/tasks"),

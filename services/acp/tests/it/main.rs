@@ -12,13 +12,14 @@ use std::{
 /// `acp` is this program itself, and the backup worker is built separately.
 const APART: [&str; 4] = ["shim", "acpctl", "acp", "backup-worker"];
 /// Daemons that are not the main program of their service.
-const SECOND: [&str; 8] = [
+const SECOND: [&str; 9] = [
     "acp-block-pool",
     "acp-device-bind",
     "acp-import",
     "acp-pipeline",
     "acp-storage-worker",
     "acp-switch-ports",
+    "acp-host-network",
     "acp-thin-pool",
     "acp-usb-server",
 ];

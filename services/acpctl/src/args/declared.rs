@@ -292,6 +292,7 @@ pub(super) fn read(name: &str, ty: &Type<'_>, text: &str) -> Result<Value, Strin
             let percent = text.strip_suffix('%').unwrap_or(text).parse::<u64>();
             percent.map(Value::from).map_err(|_error| "use whole percent, like 150%".to_owned())
         }
+        Type::Int if name == "hardware" && text == "latest" => Ok(json!(0)),
         Type::Int => text.parse::<u64>().map(Value::from).map_err(|_error| "this is not a whole number".to_owned()),
         Type::Enum(_) => {
             let known = choices(ty);

@@ -81,6 +81,12 @@ pub enum NodeVerb {
         #[command(flatten)]
         notes: NotesArgs<NodeSpec>,
     },
+    /// List and configure the network cards, bonds and VLANs of hosts
+    #[command(subcommand)]
+    Link(LinkVerb),
+    /// Open ports in the firewall of hosts
+    #[command(subcommand)]
+    Firewall(FirewallVerb),
     /// Mark nodes as absent for a longer time: they do not vote, and nothing waits for them
     Park {
         /// The nodes.
@@ -232,4 +238,74 @@ pub struct TokenSource {
     /// File with the token in its first line; - reads standard input, or asks for it on a terminal
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
+}
+
+/// Commands for the links of a host.
+#[derive(Clone, Debug, Subcommand)]
+pub enum LinkVerb {
+    /// List cards, bonds, VLANs and bridges with their addresses, managers and users
+    List {
+        /// The nodes [default: all]
+        #[arg(value_name = "NODE")]
+        nodes: Vec<Name>,
+    },
+    /// Set addresses, gateway, DNS servers or MTU, or create a bond or a VLAN; rolled back if the host loses its connection
+    Set {
+        /// The node and the link.
+        #[command(flatten)]
+        target: LinkArgs,
+        /// Address like 10.9.0.1/24, or dhcp, or none; repeat it for several. They replace the present ones
+        #[arg(long = "address", value_name = "CIDR|dhcp|none", value_delimiter = ',')]
+        addresses: Vec<String>,
+        /// Default gateway
+        #[arg(long, value_name = "IP|none")]
+        gateway: Option<String>,
+        /// DNS server of the host; repeat it for several
+        #[arg(long, value_name = "IP", value_delimiter = ',')]
+        dns: Vec<String>,
+        /// MTU in bytes [1280 to 9216]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1280..=9216))]
+        mtu: Option<u32>,
+        /// Mode of a new bond [default: active_backup]
+        #[arg(long, value_name = "MODE", value_parser = ["active_backup", "lacp"])]
+        bond: Option<String>,
+        /// Copy the settings again from the card's file of systemd-networkd or netplan, after that was edited
+        #[arg(long)]
+        copy_again: bool,
+    },
+    /// Return a link to the program that managed it before, and delete its bond, VLAN or bridge
+    Reset(LinkArgs),
+    /// Keep a change of the node's cluster address or gateway, which is otherwise rolled back
+    Confirm {
+        /// The node
+        #[arg(value_name = "NODE")]
+        name: Name,
+    },
+}
+
+/// A link of a node.
+#[derive(Clone, Debug, Args)]
+pub struct LinkArgs {
+    /// The node
+    #[arg(value_name = "NODE")]
+    pub name: Name,
+    /// A card like eno1, a bond like eno1+eno2, or a VLAN like eno1.40
+    pub link: String,
+    /// Show what would happen and what prevents it, and change nothing
+    #[arg(long, id = super::plan::PLAN)]
+    pub plan: bool,
+    /// Whether to wait.
+    #[command(flatten)]
+    pub wait: Wait,
+}
+
+/// Commands for the firewall of a host.
+#[derive(Clone, Debug, Subcommand)]
+pub enum FirewallVerb {
+    /// Allow the traffic of other nodes, overlays, VRRP and the web interface in ufw or firewalld
+    Open {
+        /// The nodes [default: this one]
+        #[arg(value_name = "NODE")]
+        nodes: Vec<Name>,
+    },
 }

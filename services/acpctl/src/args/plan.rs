@@ -3,7 +3,7 @@
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-const PLAN: &str = "plan_only";
+pub(super) const PLAN: &str = "plan_only";
 
 /// Commands with this option that are neither common to all kinds nor declared with their methods.
 const WRITTEN: [(&str, &[&str]); 8] = [

@@ -8,6 +8,7 @@ use acp_wire_api::{
     Empty,
     agent::ListMembers,
     cluster::{Domain, DomainPeer, GetDomain},
+    network::ProbeHostFirewall,
 };
 use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json};
@@ -44,6 +45,11 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
     let asked: Vec<(Name, Result<Domain, Failure>)> =
         stream::iter(names).map(|name| ask(session, name)).buffered(AT_ONCE).collect().await;
     let (mut rows, mut problems) = (Vec::new(), 0_usize);
+    let answering = asked.iter().filter(|(_name, answer)| answer.is_ok()).map(|(name, _answer)| probe(session, name));
+    for blocked in stream::iter(answering).buffered(AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten() {
+        problems += 1;
+        error::say(&blocked);
+    }
     for (name, answer) in asked {
         match answer {
             Ok(domain) => {
@@ -80,4 +86,10 @@ fn row(from: &Name, needed: Option<u32>, peer: &DomainPeer) -> Value {
     row["from"] = json!(from);
     row["problem"] = json!(acp_client::path_problem(peer, needed));
     row
+}
+
+/// Returns a sentence if the firewall of a host drops the traffic of guests. A node without the network service has no guests.
+async fn probe(session: &Session, name: &Name) -> Option<String> {
+    let reply = session.acp().on(Some(name)).call::<ProbeHostFirewall>("network", Empty {}).await.ok()?;
+    reply.is_blocking.then(|| format!("{name}: {}", reply.summary))
 }

@@ -119,7 +119,7 @@ fn text(plan: &ImportPlan) -> String {
     let disks = plan.disks.iter().map(|disk| {
         let size = disk.size_bytes.map_or_else(|| "size not known yet".to_owned(), |size| size.to_string());
         let origin = disk.files.first().map_or(if disk.is_empty { "empty" } else { "in the backup" }, String::as_str);
-        let bus = if disk.is_virtio { "virtio" } else { "sata" };
+        let bus = format!("{:?}", disk.bus).to_lowercase();
         format!("  disk {}: {size}, {bus}, volume {pool}/{}, from {} ({origin})", disk.name, disk.volume, disk.id)
     });
     let nics = plan.nics.iter().filter_map(|nic| {

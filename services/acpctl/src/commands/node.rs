@@ -4,6 +4,7 @@ mod balance;
 mod drain;
 mod join;
 mod join_request;
+mod links;
 mod members;
 mod reboot;
 mod watch;
@@ -50,6 +51,8 @@ pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<u8, Fai
         NodeVerb::Undrain(nodes) => in_turn(session, Kind::Node, &nodes.names, drain::end).await,
         NodeVerb::Reboot(how) => reboot::run(session, MaintenanceAction::Reboot, how).await,
         NodeVerb::Shutdown(how) => reboot::run(session, MaintenanceAction::Shutdown, how).await,
+        NodeVerb::Link(verb) => links::run(session, verb).await,
+        NodeVerb::Firewall(verb) => links::open_firewall(session, verb).await,
         NodeVerb::Balance { apply, disks } => balance::run(session, apply, disks).await,
         NodeVerb::Set { words, overcommit, mut notes } => {
             if let Some(percent) = overcommit {

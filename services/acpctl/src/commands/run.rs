@@ -164,7 +164,7 @@ async fn print(session: &mut Session, system: &Object, outcome: &str) -> Result<
     let cpus = format!("{} CPU{}", spec.cpus.get(), if spec.cpus.get() == 1 { "" } else { "s" });
     let disk = ByteSize(spec.disks.0.values().filter_map(|disk| disk.size_bytes).map(|size| size.0).sum());
     let disk = if disk.0 == 0 { String::new() } else { format!(", {} disk", summary::size(disk.0)) };
-    let next = match (spec.vm.cd.is_some() && spec.image().is_none(), state) {
+    let next = match (!spec.vm.cd.is_empty() && spec.image().is_none(), state) {
         (true, _) => match web::origin(session).await {
             Ok(origin) => format!("Its screen: {origin}/systems/{name}?console=screen"),
             Err(_no_web) => format!("Its screen: acpctl system screenshot {name} {name}.png"),

@@ -117,7 +117,14 @@ pub(super) async fn ask(
     port: u16,
 ) -> Result<JoinAttempt, Failure> {
     let member = dial::parse(&request.member)?;
-    let stream = dial_to_join(member, token.authority).await.map_err(|error| error.failure(&at(member)))?;
+    let with_advice = |mut failure: Failure| {
+        if matches!(failure.code, Code::Unavailable | Code::DeadlineExceeded) {
+            failure.message += "; if that node has a firewall, run there: acpctl node firewall open";
+        }
+        failure
+    };
+    let stream =
+        dial_to_join(member, token.authority).await.map_err(|error| with_advice(error.failure(&at(member))))?;
     let address = own_address(node, &stream, request.address.as_deref(), port)?;
     let hub = converse(node, stream, member).await?;
     let joining_node = joining_node(node, request.name.clone(), address, request.root_key_hash.clone()).await?;

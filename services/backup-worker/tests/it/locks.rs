@@ -31,7 +31,9 @@ async fn the_worker_does_not_prune_while_restic_works() {
     // Restic locks the repository until its input has ended.
     let mut restic = restic.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("restic");
     let locks = rig.repository.join("locks");
-    let is_locked = || match std::fs::read_dir(&locks).map(Iterator::count) {
+    // Restic writes its lock under a temporary name first.
+    let is_lock = |entry: &std::fs::DirEntry| !entry.file_name().to_string_lossy().contains("tmp");
+    let is_locked = || match std::fs::read_dir(&locks).map(|entries| entries.flatten().filter(is_lock).count()) {
         Ok(1..) => Ok(()),
         other => Err(format!("{other:?}")),
     };

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use acp_base::{ByteSize, Failure};
+use acp_base::{ByteSize, Failure, Uid};
 use acp_core_cdb::{Key, SlotView};
-use acp_wire_model::{
-    Kind, cpu_feature::CpuFeature, cpu_model::CpuModel, machine_type::MachineType, node::NodeStatus, object::Facet,
-};
-use serde_json::Value;
+use acp_core_placement::{RejectReason, Way, common_hardware, common_machine_type, fit};
+use acp_wire_model::{Kind, node::NodeStatus, object::Facet, system::SystemSpec};
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::App;
@@ -42,33 +41,36 @@ impl App {
         let Some(host) = known.slots.iter().filter(|slot| slot.facet == Facet::Status).find_map(read) else {
             return Ok(None);
         };
-        let most = u64::from(host.cpus);
-        if let Some(cpus) = spec["cpus"].as_u64().filter(|cpus| *cpus > most && most > 0) {
-            return Err(Failure::invalid(format!("cpus is {cpus}, but node {node} has only {most}")));
-        }
         if let Some(memory) = spec["memory_bytes"].as_u64().filter(|bytes| *bytes > host.memory_bytes) {
             let (memory, has) = (ByteSize(memory), ByteSize(host.memory_bytes));
             return Err(Failure::invalid(format!("memory is {memory}, but node {node} has only {has}")));
         }
-        let machine = spec["vm"]["machine"].as_str().and_then(|machine| machine.parse::<MachineType>().ok());
-        if let (Some(machine), Some(oldest), Some(newest)) = (machine, host.machine_oldest, host.machine_newest)
-            && !(oldest..=newest).contains(&machine)
-        {
-            let text = format!(
-                "vm.machine: the QEMU of node {node} does not support {machine}; it supports {oldest} to {newest}"
-            );
-            return Err(Failure::precondition(text));
+        // Other fields may still be missing or invalid. The log checks those.
+        let vm = ["machine", "cpu_model", "cpu_features"].iter().map(|field| (*field, &spec["vm"][*field]));
+        let vm: Value =
+            vm.filter(|(_field, value)| !value.is_null()).map(|(field, value)| (field, value.clone())).collect();
+        let hardware =
+            json!({ "node": node, "cpus": spec["cpus"].as_u64().unwrap_or(1), "cpu_set": spec["cpu_set"], "vm": vm });
+        let Ok(hardware) = serde_json::from_value::<SystemSpec>(hardware) else { return Ok(Some(host)) };
+        // A system can wait for KVM.
+        match fit(&hardware, &host, Way::Boot).into_iter().find(|obstacle| *obstacle != RejectReason::NoKvm) {
+            Some(RejectReason::Processors { has, wants }) => {
+                Err(Failure::invalid(format!("cpus is {wants}, but node {node} has only {has}")))
+            }
+            Some(obstacle) => Err(Failure::precondition(format!("{}: node {node} {obstacle}", obstacle.field()))),
+            None => Ok(Some(host)),
         }
-        let model = spec["vm"]["cpu_model"].as_str().and_then(|model| model.parse::<CpuModel>().ok());
-        if let Some((wanted, best)) = model.zip(host.cpu_model).filter(|(wanted, best)| best < wanted) {
-            let text = format!("vm.cpu_model: node {node} {} ({})", best.lacks(wanted), host.cpu_model_reason);
-            return Err(Failure::precondition(text));
+    }
+
+    /// Puts the newest hardware version and machine type that all possible nodes of a system support into its patch.
+    pub(super) async fn raise_hardware(&self, uid: Uid, patch: &mut Value) -> Result<(), Failure> {
+        let (name, view) =
+            (self.database.look(move |state| Some(state.get(uid)?.name.clone())).await?, self.placer.view().await?);
+        let Some(system) = name.and_then(|name| view.system(&name)) else { return Ok(()) };
+        patch["vm"]["hardware"] = json!(common_hardware(&view, system).max(system.spec.hardware()));
+        if patch["vm"]["machine"].is_null() {
+            patch["vm"]["machine"] = json!(common_machine_type(&view, system).max(system.spec.vm.machine));
         }
-        let features: Vec<CpuFeature> = serde_json::from_value(spec["vm"]["cpu_features"].clone()).unwrap_or_default();
-        if let Some(feature) = host.cpu_model.and(CpuFeature::first_missing(&features, &host.cpu_features)) {
-            let has = if host.cpu_features.is_empty() { "none".to_owned() } else { host.cpu_features.join(", ") };
-            return Err(Failure::precondition(format!("vm.cpu_features: node {node} lacks {feature}; it has {has}")));
-        }
-        Ok(Some(host))
+        Ok(())
     }
 }

@@ -22,7 +22,7 @@ use acp_wire_model::{
     notes::without_notes,
     resource::{conceal, has_secrets},
     runtime::Power,
-    system::{DiskSpec, SystemSpec, SystemState},
+    system::{DiskSpec, HARDWARE_NEWEST, SystemSpec, SystemState},
 };
 use serde::Deserialize as _;
 use serde_json::{Value, json, to_value};
@@ -78,6 +78,12 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<Prepared
     if kind == Kind::Repository && spec.is_object() && spec["key"].is_null() {
         spec["key"] = json!(random_key()?);
     }
+    if kind == Kind::Window && spec.is_object() && spec["time_zone"].is_null() {
+        spec["time_zone"] = json!(jiff::tz::TimeZone::system().iana_name().unwrap_or("UTC"));
+    }
+    if is_system && spec["vm"]["hardware"] == 0 {
+        spec["vm"]["hardware"] = json!(HARDWARE_NEWEST);
+    }
     check_conditions(kind, &spec)?;
     check_first_boot(kind, &spec)?;
     check_time_zone(kind, &spec)?;
@@ -111,6 +117,9 @@ pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<Prepared
             patch
         });
         patch = revealed.await?;
+    }
+    if kind == Kind::System && patch["vm"]["hardware"] == 0 {
+        app.raise_hardware(uid, &mut patch).await?;
     }
     app.check_patch(&call.caller, kind, uid, &patch).await?;
     app.prepare(call, Action::Update { kind, uid, patch, runtime, if_version }, move |caller, written| {
@@ -322,7 +331,9 @@ impl App {
         let changes = |fields: &[&str]| fields.iter().any(|field| patch.get(field).is_some());
         let changes_hardware =
             ["machine", "cpu_model", "cpu_features"].iter().any(|field| patch["vm"].get(field).is_some());
-        if changes_hardware || changes(&["cpus", "memory_bytes", "node", "object_kind", "condition", "systems"]) {
+        if changes_hardware
+            || changes(&["cpus", "cpu_set", "memory_bytes", "node", "object_kind", "condition", "systems"])
+        {
             // If the object does not exist, the log rejects the entry.
             let known = self.database.get(kind, Key::Uid(uid)).await.ok().and_then(|found| found.view.record);
             let mut after = known.map(|record| Value::clone(&record.value)).unwrap_or_default();

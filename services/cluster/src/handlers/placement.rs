@@ -8,7 +8,8 @@ use acp_core_placement::{self as place, Change, RejectReason, what_if};
 use acp_core_system::priority::reservable_cpu;
 use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::cluster::{
-    Outcome, PastMove, PlannedMove, RankNodes, RankNodesReply, RankedNode, UnplaceableSystems, WhatIf, WhatIfReply,
+    ListMisfits, ListMisfitsReply, Misfit, Outcome, PastMove, PlannedMove, RankNodes, RankNodesReply, RankedNode,
+    UnplaceableSystems, WhatIf, WhatIfReply,
 };
 use acp_wire_model::{
     Kind,
@@ -28,6 +29,9 @@ const ID_DIGITS: usize = 8;
 /// second.
 const LOOKED_AT_MAX: u64 = 20_000;
 
+/// Maximum number of misplaced and stuck systems returned. More would have the same causes.
+const MISFITS_MAX: usize = 100;
+
 /// Maximum number of moves returned.
 const MOVES_MAX: usize = 10;
 
@@ -37,8 +41,16 @@ pub(super) async fn rank(app: Arc<App>, call: Call<RankNodes>) -> Result<RankNod
     let system = view.system(&name).ok_or_else(unknown)?;
     let ranked = place::rank(&view, system);
     let reasons = place::explain(&ranked);
-    let ranked =
-        ranked.into_iter().zip(reasons).map(|((name, share), reason)| RankedNode { name, fits: share.is_ok(), reason });
+    let staying = place::departure_obstacles(name.as_str(), &system.spec, system.is_on)
+        .into_iter()
+        .next()
+        .filter(|_| !system.spec.floating);
+    let ranked = ranked.into_iter().zip(reasons).map(|((name, share), reason)| match &staying {
+        Some(obstacle) if share.is_ok() && name != system.spec.node => {
+            RankedNode { name, fits: false, reason: format!("cannot take it: {obstacle}") }
+        }
+        _ => RankedNode { name, fits: share.is_ok(), reason },
+    });
     let moves = moves(&app, &name).await?;
     let limit = move |state: &State| describe_limit(state, state.find(Kind::System, name.as_str())?, wall_now());
     let failover_limit = app.database.look(limit).await?;
@@ -155,4 +167,22 @@ fn outcome(thought: place::Outcome) -> Outcome {
         migrations: migrations.into_iter().map(|(system, to)| PlannedMove { system, to }).collect(),
         unmovable: unmovable.into_iter().map(homeless).collect(),
     }
+}
+
+/// Finds the systems that are misplaced or stuck, on a separate thread, because there may be very many.
+pub(super) async fn list_misfits(app: Arc<App>, _call: Call<ListMisfits>) -> Result<ListMisfitsReply, Failure> {
+    let view = app.placer.view().await?;
+    let found = tokio::task::spawn_blocking(move || {
+        let judge = |system: &place::System| {
+            let (is_stuck, reason) = match place::misfit(&view, system)? {
+                place::Misfit::Misplaced(reason) => (false, reason),
+                place::Misfit::Stuck(reason) => (true, reason),
+            };
+            Some(Misfit { system: system.name.clone(), is_stuck, reason })
+        };
+        view.systems().filter_map(judge).take(MISFITS_MAX).collect()
+    });
+    Ok(ListMisfitsReply {
+        systems: found.await.map_err(|error| Failure::internal(format!("the check has failed: {error}")))?,
+    })
 }

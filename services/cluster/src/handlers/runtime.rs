@@ -1,15 +1,14 @@
 //! Handlers that change the runtime state of systems.
 
-use acp_io_daemon::PreparedCall;
-use acp_wire_api::plan::Plan;
 use std::sync::Arc;
 
 use acp_base::Failure;
 use acp_core_cdb::Key;
-use acp_io_daemon::{Call, Caller};
+use acp_io_daemon::{Call, Caller, PreparedCall};
 use acp_wire_api::{
     Empty,
     cluster::{ForgetStaleCopy, ForgetStaleCopyRequest, ReportPower, ReportPowerRequest, RequestPower},
+    plan::Plan,
 };
 use acp_wire_model::{
     Kind,
@@ -63,7 +62,7 @@ pub(super) async fn forget_stale_copy(
 /// Rejects a patch of the runtime state that this caller may not write.
 pub(super) fn check_patch(caller: &Caller, kind: Kind, patch: &Value) -> Result<(), Failure> {
     let allowed: &[&str] = match (kind, caller.daemon()) {
-        (Kind::System, Some("hypervisor")) => &["created_volumes", "hold", "stale_copies"],
+        (Kind::System, Some("hypervisor")) => &["created_volumes", "disk_generation", "hold", "stale_copies"],
         (Kind::System, None) => &["previous_image"],
         _ => &[],
     };

@@ -107,7 +107,7 @@ fn in_memory(container: &Container) -> io::Result<OwnedFd> {
 }
 
 /// Creates the network links of a container in the network namespace of its unit, before its program runs.
-pub(crate) async fn link(client: &Client, system: Uid, spec: &SystemSpec) -> Result<(), Failure> {
+pub(crate) async fn link(client: &Client, system: Uid, spec: &SystemSpec, checks_address: bool) -> Result<(), Failure> {
     let process = Unit::new(client, CONTAINER, system.simple()).status().await?.pid;
     if process.is_none() {
         return Err(Failure::unavailable("the container's process has ended"));
@@ -115,7 +115,7 @@ pub(crate) async fn link(client: &Client, system: Uid, spec: &SystemSpec) -> Res
     let (mut steps, mut has_route) = (Vec::new(), false);
     for nic in spec.nics.0.keys() {
         let request =
-            OpenTapRequest { system, nic: nic.clone(), process, incoming: None, queues: None, checks_address: false };
+            OpenTapRequest { system, nic: nic.clone(), process, incoming: None, queues: None, checks_address };
         let (mut reply, _none) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;
         // The first interface with a gateway gets the default route.
         if let Some(link) = &mut reply.inside {

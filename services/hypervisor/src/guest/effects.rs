@@ -223,7 +223,7 @@ impl StepContext {
             return Err(Failure::unavailable("the server of its disks has ended"));
         }
         if self.system.spec.is_container() {
-            container::link(&self.client, self.system.uid, &self.system.spec).await?;
+            container::link(&self.client, self.system.uid, &self.system.spec, !self.by.is_empty()).await?;
         }
         disks::limit(&self.client.instance(VMM, &self.system.uid.simple()), &self.system.spec).await?;
         memory::load(&self.client, &self.system).await?;

@@ -33,9 +33,9 @@ pub(crate) fn below(disk: &DiskSpec) -> Option<(Name, Option<Name>)> {
     Some((disk.image.clone()?, disk.pool.clone().filter(|_| disk.volume.is_some())))
 }
 
-/// Returns the disc in the drive.
-pub(crate) fn disc(spec: &SystemSpec) -> Option<(Name, Option<Name>)> {
-    Some((spec.vm.cd.clone()?, None))
+/// Returns the discs in the drives.
+pub(crate) fn disc(spec: &SystemSpec) -> RequiredImages {
+    spec.vm.cd.iter().map(|image| (image.clone(), None)).collect()
 }
 
 /// Fetches images to a node, and returns when they are complete. Reports the progress of each to `say`.

@@ -26,8 +26,9 @@ use acp_wire_api::{
     vmm::{Apply, ApplyRequest, GetProgress},
 };
 use acp_wire_model::{
+    cpu_model::CpuModel,
     machine_type::MachineType,
-    system::{Firmware, NicModel, SystemSpec},
+    system::{DiskBus, Firmware, NicModel, SystemSpec},
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -45,6 +46,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 pub(crate) struct SavedMachine {
     accelerator: String,
     processor: String,
+    /// CPU features that the guest has got at its start. The machine that loads the memory gets the same.
+    #[serde(default)]
+    cpu_features: Vec<String>,
     machine: Option<MachineType>,
     cpus: u32,
     pub(crate) memory_bytes: ByteSize,
@@ -65,9 +69,14 @@ pub(crate) struct SavedMachine {
 
 impl SavedMachine {
     pub(crate) fn new(spec: &SystemSpec, host: MachineHost) -> Self {
+        let is_kvm = host.accelerator == "kvm";
         let disks = spec.disks.0.values().filter_map(|disk| {
             let (pool, volume) = disk.place()?;
-            let bus = if disk.is_sata() { ",sata" } else { "" };
+            let bus = match disk.bus.unwrap_or_default() {
+                DiskBus::Virtio => "",
+                DiskBus::Sata => ",sata",
+                DiskBus::Scsi => ",scsi",
+            };
             Some((disk.slot?.get(), format!("{pool}/{volume}{bus}")))
         });
         let nics = spec.nics.0.values().filter_map(|nic| {
@@ -88,7 +97,12 @@ impl SavedMachine {
             ("watchdog", spec.vm.watchdog),
             ("pci-devices", spec.has_device(acp_wire_model::device::DeviceClass::Pci)),
         ];
-        let counts = [("numa-nodes", spec.numa_nodes()), ("nic-queues", spec.vm.nic_queues.unwrap_or_default().get())];
+        let counts = [
+            ("hardware", spec.hardware()),
+            ("drives", u32::try_from(spec.drives()).unwrap_or_default()),
+            ("numa-nodes", spec.numa_nodes()),
+            ("nic-queues", spec.vm.nic_queues.unwrap_or_default().get()),
+        ];
         let counts =
             counts.into_iter().filter(|(_name, count)| *count > 1).map(|(name, count)| format!("{name}={count}"));
         Self {
@@ -108,7 +122,14 @@ impl SavedMachine {
                 .collect(),
             additions: Vec::new(),
             accelerator: host.accelerator,
-            processor: host.processor,
+            processor: match spec.cpu_model() {
+                // TCG emulates the same processor on every host.
+                CpuModel::Host if !is_kvm => String::new(),
+                CpuModel::Host => host.cpu_name,
+                level if is_kvm => format!("{level} by {}", host.cpu_vendor),
+                level => level.to_string(),
+            },
+            cpu_features: host.cpu_features,
             machine: spec.vm.machine,
             cpus: spec.cpus.get(),
             memory_bytes: spec.memory_bytes,
@@ -201,7 +222,9 @@ impl Memory {
         let saved = SavedMachine::read_from(&file).map_err(unreadable)?;
         let differences = saved.differences(now);
         if differences.is_empty() {
-            return Ok(Some((file, Additions::from_ids(&saved.additions))));
+            let mut additions = Additions::from_ids(&saved.additions);
+            additions.cpu_flags = saved.cpu_features;
+            return Ok(Some((file, additions)));
         }
         let (snapshot, differences) = (&self.snapshot, differences.join("; "));
         Err(Failure::precondition(format!(
@@ -298,8 +321,7 @@ mod tests {
             ..DiskSpec::default()
         };
         spec.disks.0.insert("root".parse().expect("a name"), disk);
-        let (accelerator, qemu, processor) = ("tcg".to_owned(), "7.2".to_owned(), String::new());
-        SavedMachine::new(&spec, MachineHost { accelerator, qemu, processor })
+        SavedMachine::new(&spec, MachineHost::of(&acp_wire_model::node::NodeStatus::default(), &spec))
     }
 
     #[test]

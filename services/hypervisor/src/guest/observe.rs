@@ -59,7 +59,7 @@ pub(crate) async fn unit(client: Client, owner: OwnerHandle, name: String) {
 /// Watches one machine until the task is aborted. `watch` distinguishes it from earlier watches of the same system.
 pub(crate) async fn machine(client: Client, owner: OwnerHandle, uid: Uid, watch: u64) {
     // The first status may count resets that an earlier hypervisor process has reported.
-    let mut watchdog_resets = None;
+    let (mut watchdog_resets, mut had_panicked) = (None, true);
     while !owner.is_closed() {
         if let Ok(mut replies) = client.instance(VMM, &uid.simple()).stream::<Watch>(Empty {}).await {
             while let Some(Ok(status)) = replies.next().await {
@@ -67,6 +67,10 @@ pub(crate) async fn machine(client: Client, owner: OwnerHandle, uid: Uid, watch:
                 if before.is_some_and(|before| before < status.watchdog_resets) {
                     // The owner task may have ended.
                     drop(owner.send(Request::WatchdogReset { uid }).await);
+                }
+                let has_panicked = status.reason == acp_wire_api::vmm::PANICKED;
+                if !std::mem::replace(&mut had_panicked, has_panicked) && has_panicked {
+                    drop(owner.send(Request::Panicked { uid }).await);
                 }
                 let (is_stuck, is_looping) = (status.run_state == "io-error", status.is_looping);
                 let (is_healthy, restarts) = (status.is_healthy, status.restarts);

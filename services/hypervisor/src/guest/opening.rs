@@ -12,7 +12,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     image::DiskFormat,
-    system::{DiskSpec, NicSpec, QueueCount},
+    system::{DiskCache, DiskSpec, NicSpec, QueueCount},
 };
 use tokio::time::Instant;
 
@@ -73,6 +73,7 @@ pub(crate) async fn open_disk(
     if reply.layers.len() != fds.len() || fds.is_empty() {
         return Err(Failure::internal("storage returned layers and descriptors that do not match"));
     }
+    apply_cache(disk.cache, &fds)?;
     let layers = reply.layers.iter().zip(&fds);
     let layers = layers
         .map(|(layer, fd)| DiskLayer { format: layer.format, writable: layer.writable, io: layer_io(fd) })
@@ -84,6 +85,18 @@ pub(crate) async fn open_disk(
     }
     let disk = Disk { name: name.clone(), slot: slot.get(), volume: format!("{pool}/{volume}"), layers, backup };
     Ok(OpenDisk { disk, fds, bases: reply.bases })
+}
+
+/// Switches descriptors to direct I/O for the cache mode `none`. Storage opens those of local pools with the page cache.
+pub(crate) fn apply_cache(cache: Option<DiskCache>, fds: &[OwnedFd]) -> Result<(), Failure> {
+    use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+    let mut direct = fds.iter().filter(|_| cache == Some(DiskCache::None));
+    let set = direct.try_for_each(|fd| fcntl_setfl(fd, fcntl_getfl(fd)? | OFlags::DIRECT));
+    set.map_err(|error| {
+        Failure::precondition(format!(
+            "the pool of a disk does not support cache=none ({error}); give it cache=writeback"
+        ))
+    })
 }
 
 /// Returns the kind of a descriptor. Asks no file server, which could hang.

@@ -17,6 +17,8 @@ pub(crate) struct Subject {
     pub(crate) name: Name,
     pub(crate) spec: SystemSpec,
     pub(crate) made: CreatedVolumes,
+    /// The value in the log. This node may have a higher one; see [`super::identity`].
+    pub(crate) disk_generation: u64,
     /// File that names the memory snapshot with which the system continues. It exists only if there is one.
     pub(crate) memory: PathBuf,
     /// See [`crate::persist::Record::reverts`].

@@ -16,7 +16,11 @@ use acp_core_system::command_line::Accelerator;
 use acp_io_command::{Command, ProcessError};
 use acp_io_rpc::Backoff;
 use acp_wire_api::hypervisor::MachineHost;
-use acp_wire_model::{cpu_feature::CpuFeature, cpu_model::CpuModel, machine_type::MachineType, system::SystemSpec};
+use acp_wire_model::{
+    machine_type::MachineType,
+    node::NodeStatus,
+    system::{HARDWARE_NEWEST, SystemSpec},
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -28,9 +32,6 @@ use crate::{
     },
     persist,
 };
-
-/// Oldest version of QEMU with which vhost-user was tested. Version 7.2 crashes under emulation.
-const VHOST_USER_QEMU_MIN: u32 = 10;
 
 /// Time limit for the first start of QEMU. After a boot it reads all its libraries from a busy disk, and giving up early
 /// would leave every guest of the node with emulation.
@@ -70,43 +71,22 @@ impl Verdict {
             false => Ok(()),
         }
     }
-    /// Refuses hardware that this node does not support. The text follows the name of the node.
-    pub(crate) fn check_hardware(&self, system: &str, spec: &SystemSpec) -> Result<(), String> {
-        let major = self.qemu.split('.').next().and_then(|major| major.parse::<u32>().ok());
-        if spec.has_vhost_user() && major.is_some_and(|major| major < VHOST_USER_QEMU_MIN) {
-            return Err(format!(
-                "has QEMU {}, and vhost-user needs QEMU {VHOST_USER_QEMU_MIN}: use Debian 13 or the backports of Debian 12",
-                self.qemu
-            ));
-        }
-        if let Some(feature) =
-            self.cpu.as_ref().and_then(|best| CpuFeature::first_missing(&spec.vm.cpu_features, &best.features))
-        {
-            return Err(format!(
-                "lacks the CPU feature {feature}; to do without it from the next start: acpctl system set {system} --unset cpu-features"
-            ));
-        }
-        self.check_cpu_model(system, spec.cpu_model())
-    }
-
-    fn check_cpu_model(&self, system: &str, wanted: CpuModel) -> Result<(), String> {
-        let Some(BestModel { model, reason, .. }) = self.cpu.as_ref().filter(|best| best.model < wanted) else {
-            return Ok(());
-        };
-        Err(format!(
-            "{} ({reason}); to use a supported model from the next start: acpctl system set {system} --cpu-model {model}",
-            model.lacks(wanted)
-        ))
-    }
-
-    /// Refuses a machine type that this QEMU does not support.
-    pub(crate) fn check_machine(&self, machine: MachineType) -> Result<(), String> {
-        match self.machines {
-            Some([oldest, newest]) if !(oldest..=newest).contains(&machine) => Err(format!(
-                "QEMU {} does not support the machine type {machine}, only {oldest} to {newest}",
-                self.qemu
-            )),
-            Some(_) | None => Ok(()),
+    /// Returns the status of this node with the results of the probe. The other fields are those of `status`.
+    pub(crate) fn describe(&self, status: NodeStatus) -> NodeStatus {
+        NodeStatus {
+            accelerator: self.accelerator.name().to_owned(),
+            accelerator_reason: self.reason.clone(),
+            is_kvm_broken: self.is_kvm_broken,
+            cpu_vendor: host::vendor_id().to_owned(),
+            cpu_name: host::cpu_name().to_owned(),
+            hardware_newest: Some(HARDWARE_NEWEST),
+            qemu: self.qemu.clone(),
+            machine_oldest: self.machines.map(|[oldest, _newest]| oldest),
+            machine_newest: self.machines.map(|[_oldest, newest]| newest),
+            cpu_model: self.cpu.as_ref().map(|best| best.model),
+            cpu_model_reason: self.cpu.as_ref().map(|best| best.reason.clone()).unwrap_or_default(),
+            cpu_features: self.cpu.as_ref().map(|best| best.features.clone()).unwrap_or_default(),
+            ..status
         }
     }
 }
@@ -119,22 +99,23 @@ struct CachedProbe {
     reason: String,
 }
 
-/// Waits for the verdict, and returns the properties of this host on which a live migration of a system depends.
+/// Waits for the verdict, and returns the status of this node as far as it follows from that.
+pub(crate) async fn status(verdict: &watch::Receiver<Option<Verdict>>) -> Result<NodeStatus, Failure> {
+    let mut verdict = verdict.clone();
+    let decided = verdict
+        .wait_for(Option::is_some)
+        .await
+        .ok()
+        .and_then(|decided| Some(decided.as_ref()?.describe(NodeStatus::default())));
+    decided.ok_or_else(|| Failure::unavailable("the hypervisor is ending"))
+}
+
+/// Returns the properties of this host on which a live migration of a system depends.
 pub(crate) async fn machine_host(
     verdict: &watch::Receiver<Option<Verdict>>,
     spec: &SystemSpec,
 ) -> Result<MachineHost, Failure> {
-    let mut verdict = verdict.clone();
-    let decided = verdict.wait_for(Option::is_some).await.map(|decided| decided.clone());
-    let decided = decided.ok().flatten().ok_or_else(|| Failure::unavailable("the hypervisor is ending"))?;
-    let processor = match (decided.accelerator, spec.cpu_model()) {
-        (Accelerator::Kvm, CpuModel::Host) => host::processor(),
-        (Accelerator::Kvm, level) => format!("{level} by {}", host::vendor_id()),
-        // TCG emulates the same processor on every host, and containers have no processor of their own.
-        (Accelerator::Tcg | Accelerator::Native, CpuModel::Host) => String::new(),
-        (Accelerator::Tcg | Accelerator::Native, level) => level.to_string(),
-    };
-    Ok(MachineHost { accelerator: decided.accelerator.name().to_owned(), qemu: decided.qemu, processor })
+    Ok(MachineHost::of(&status(verdict).await?, spec))
 }
 
 /// Text that the boot sector writes to the serial port.
@@ -176,8 +157,7 @@ fn boot_disk() -> Vec<u8> {
 /// models that QEMU supports with it.
 pub(crate) async fn decide(config: &Config, state: &Path) -> Verdict {
     let decided = decide_accelerator(config, state).await;
-    let (machines, cpu) =
-        tokio::join!(machines(&config.qemu), cpu_models::probe(&config.qemu, decided.accelerator, host::vendor()));
+    let (machines, cpu) = tokio::join!(machines(&config.qemu), cpu_models::probe(&config.qemu, decided.accelerator));
     Verdict { machines, cpu, ..decided }
 }
 
@@ -360,10 +340,6 @@ mod tests {
     async fn the_machine_types_of_qemu_are_read() {
         let [oldest, newest] = machines("qemu-system-x86_64").await.expect("it knows some");
         assert!(oldest < newest, "{oldest} to {newest}");
-        let verdict = Verdict { machines: Some([oldest, newest]), ..tcg(String::new(), "7.2".to_owned()) };
-        assert_eq!(verdict.check_machine(newest), Ok(()));
-        let refused = verdict.check_machine("pc-q35-9999.0".parse().expect("one of later")).expect_err("not known");
-        assert!(refused.contains("does not support the machine type pc-q35-9999.0"), "{refused}");
     }
 
     #[tokio::test]

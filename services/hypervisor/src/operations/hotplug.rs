@@ -203,7 +203,7 @@ impl Plug {
             let is_unsure = made.as_ref().is_err_and(|failure| failure.changed == acp_base::Change::Unknown);
             // An interrupted change of the disc leaves the drive in a state that looks as if it contained a disc, so
             // the change is repeated.
-            if is_unsure && *change == Change::ChangeDisc {
+            if is_unsure && matches!(change, Change::ChangeDisc(_)) {
                 made = match self.inspect().await {
                     Ok(has) => self.make(change, &has).await,
                     Err(failure) => Err(failure),
@@ -234,7 +234,7 @@ impl Plug {
                     open_disk(&self.client, self.uid, (name, self.disk(name)?), false).await?;
                 // The layers are listed from the top down, and QEMU adds them from the bottom up.
                 fds.reverse();
-                self.apply(change::plug_disk(&disk), fds).await?;
+                self.apply(change::plug_disk(&disk, &self.spec), fds).await?;
             }
             Change::PlugNic(name) => {
                 let spec = self.spec.nics.0.get(name).ok_or_else(|| gone(name))?;
@@ -245,13 +245,13 @@ impl Plug {
                 nic.has_vhost = self.accelerator.is_some_and(crate::host::has_vhost_net);
                 self.apply(change::plug_nic(&nic, &self.spec), fds).await?;
             }
-            Change::ChangeDisc => {
-                let disc = self.spec.vm.cd.as_ref();
+            Change::ChangeDisc(drive) => {
+                let disc = self.spec.vm.cd.get(*drive);
                 let fd = match disc {
                     Some(image) => Some(open_disc(&self.client, image).await?),
                     None => None,
                 };
-                self.apply(change::change_disc(disc, has), fd.into_iter().collect()).await?;
+                self.apply(change::change_disc(*drive, disc, has), fd.into_iter().collect()).await?;
             }
             Change::GrowDisk(name) => {
                 let disk = self.disk(name)?;
@@ -272,7 +272,7 @@ impl Plug {
                 Some(nic) if nic.is_vhost_user() => return true,
                 nic => (nic.and_then(|nic| nic.slot), &self.fixed_nics),
             },
-            Change::GrowDisk(_) | Change::ChangeDisc => return false,
+            Change::GrowDisk(_) | Change::ChangeDisc(_) => return false,
         };
         slot.is_some_and(|slot| fixed.contains(&slot))
     }

@@ -4,6 +4,7 @@
 //! happens to the system here afterwards. The target node's part is in `migration_target`.
 
 mod preflight;
+mod saved_memory;
 mod transfer;
 
 use std::{sync::OnceLock, time::Duration};

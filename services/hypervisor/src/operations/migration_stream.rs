@@ -86,7 +86,8 @@ pub(crate) async fn join(stream: UpgradedStream, socket: UnixStream, traffic: Tr
     }
 }
 
-async fn forward(
+/// Copies data until its end, then shuts the writer down.
+pub(crate) async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     traffic: &Traffic,

@@ -22,14 +22,17 @@ use acp_wire_api::{
     Empty,
     cluster::{Get, GetReply, GetRequest, GetStatus},
     hypervisor::{
-        CommitMigration, CommitMigrationRequest, FreezePart, FreezePartRequest, Part, ReceiveSystem,
-        ReceiveSystemReply, ReceiveSystemRequest, TransferPart, TransferPartRequest,
+        CommitMigration, CommitMigrationRequest, FreezePart, FreezePartRequest, FreezePartWithMemory, Part,
+        ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest, TransferPart, TransferPartRequest,
     },
 };
 use acp_wire_model::{Kind, system::SystemSpec};
 use futures_util::future::BoxFuture;
 use incoming::{Calls, ExpectedDisks, IncomingMigration, KeepCall, being_deleted, expected};
-use tokio::sync::{oneshot, watch};
+use tokio::{
+    io::AsyncWriteExt as _,
+    sync::{oneshot, watch},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::migration_stream::Traffic;
@@ -123,11 +126,15 @@ impl IncomingMigrations {
         };
         let record = expected(&request, object, spec, &disks)?;
         let (here, released) = (self.here().await?, CancellationToken::new());
+        let mut additions = acp_core_system::additions::Additions::from_ids(&request.additions);
+        if let Some(guest) = &request.machine {
+            (additions.cpu_flags, additions.disk_generation) = (guest.cpu_features.clone(), guest.disk_generation);
+        }
         let parts = ExpectedDisks {
             sizes: disks,
             bases: request.bases.unwrap_or_default(),
             has_snapshots: request.has_snapshots,
-            additions: acp_core_system::additions::Additions::from_ids(&request.additions),
+            additions,
         };
         let (arrival, calls) = self.begin(record, from, parts, released.clone())?;
         let _caller = released.drop_guard();
@@ -178,8 +185,34 @@ impl IncomingMigrations {
         if label.system != system {
             return Err(Failure::invalid("label: it belongs to another system"));
         }
-        self.freeze_disk(&arrival, &disk, &label).await?;
+        self.freeze_disk(&arrival, &disk, &label, None).await?;
         Ok(Empty {})
+    }
+
+    /// Does the same for a snapshot with memory.
+    pub(crate) fn freeze_with_memory(
+        self,
+        call: Call<FreezePartWithMemory>,
+    ) -> Result<(Empty, impl FnOnce(UpgradedStream) -> BoxFuture<'static, ()> + Send + use<>), Failure> {
+        let FreezePartRequest { system, disk, label } = call.request;
+        let arrival = self.find(system, &call.caller)?;
+        if label.system != system {
+            return Err(Failure::invalid("label: it belongs to another system"));
+        }
+        Ok((Empty {}, move |mut stream: UpgradedStream| -> BoxFuture<'static, ()> {
+            Box::pin(async move {
+                match arrival
+                    .closing
+                    .run_until_cancelled(self.freeze_disk(&arrival, &disk, &label, Some(&mut stream)))
+                    .await
+                {
+                    // The source fails without this answer.
+                    Some(Ok(())) => drop(stream.write_u8(1).await.and(stream.shutdown().await)),
+                    Some(Err(failure)) => tracing::warn!(%system, %failure, "cannot store a snapshot with memory"),
+                    None => {}
+                }
+            })
+        }))
     }
 
     /// Stores that all data has arrived. After that, the log may give the system to this node.
@@ -276,6 +309,7 @@ impl IncomingMigrations {
     fn aside(&self, record: &Record) -> Subject {
         Subject {
             is_held: false,
+            disk_generation: record.runtime.disk_generation.unwrap_or_default(),
             uid: record.uid,
             name: record.name.clone(),
             spec: record.spec.clone(),

@@ -5,6 +5,7 @@
 //! leaves layers without a label, which storage removes.
 
 mod files;
+mod incoming;
 pub(crate) mod merging;
 mod reverting;
 
@@ -198,7 +199,10 @@ impl DiskChains {
 
     /// Describes the machine of the running guest, with the processors and memory that were added to it.
     async fn running_machine(&self) -> Result<SavedMachine, Failure> {
-        let (mut machine, vmm) = (self.machine().await?, self.monitor().await?);
+        let (mut machine, vmm) = (
+            SavedMachine::new(&self.system.spec, crate::guest::identity::of_guest(&self.system).await?),
+            self.monitor().await?,
+        );
         machine.additions = Additions::of(&self.while_guest_runs(vmm.call::<Inspect>(Empty {})).await?).ids();
         Ok(machine)
     }
@@ -400,31 +404,6 @@ impl DiskChains {
         self.finish(others.iter(), layer, &beside).await
     }
 
-    /// Freezes disks that QEMU receives during a migration, like those on the source.
-    pub(crate) async fn freeze_coming(&self, label: &Label) -> Result<(), Failure> {
-        let (layer, mut fds) = (new_layer(), Vec::new());
-        for (_, pool, volume) in &self.disks {
-            let request = FreezeVolumeRequest {
-                pool: pool.clone(),
-                volume: volume.clone(),
-                layer,
-                revert_to: None,
-                label: None,
-                layers_free: 0,
-                is_running: true,
-                has_files: false,
-                memory_bytes: None,
-                until_ms: None,
-            };
-            fds.extend(self.freeze_volume(request).await?);
-        }
-        self.while_guest_runs(self.switch(Vec::new(), fds)).await?;
-        for disk in &self.disks {
-            self.keep(disk, layer, Some(label.clone())).await?;
-        }
-        Ok(())
-    }
-
     /// Cancels work with the machine monitor when the guest ends or loses its lease. The monitor does not return then,
     /// and the open descriptors would prevent other processes from opening the disks.
     pub(crate) async fn while_guest_runs<T>(
@@ -444,6 +423,10 @@ impl DiskChains {
     async fn switch(&self, memory: Vec<OwnedFd>, fds: Vec<OwnedFd>) -> Result<Consistency, Failure> {
         let vmm = self.monitor().await?;
         let has = vmm.clone().deadline(FREEZE_DEADLINE).call::<Inspect>(Empty {}).await?;
+        for ((slot, ..), files) in self.disks.iter().zip(fds.chunks(2)) {
+            let disk = self.system.spec.disks.0.values().find(|disk| disk.slot.map(|own| own.get()) == Some(*slot));
+            crate::guest::opening::apply_cache(disk.and_then(|disk| disk.cache), files)?;
+        }
         let disks = self.disks.iter().zip(fds.iter().step_by(2).map(crate::guest::opening::layer_io));
         let disks: Vec<_> = disks.map(|((slot, pool, volume), io)| (*slot, format!("{pool}/{volume}"), io)).collect();
         let disks = freeze::steps(&disks, &has).ok_or_else(|| {

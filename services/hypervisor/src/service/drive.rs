@@ -1,6 +1,7 @@
 //! Passes inputs to the state machine of a system, and performs the resulting effects in order.
 
 use acp_base::{Code, Failure, Uid};
+use acp_core_placement::{Way, fit};
 use acp_core_system::{
     Durable, Effect, Input, Step, Task,
     command_line::Accelerator,
@@ -9,7 +10,7 @@ use acp_core_system::{
     work::Work,
 };
 use acp_io_daemon::boot_now;
-use acp_wire_model::node::NodeSpec;
+use acp_wire_model::node::{NodeSpec, NodeStatus};
 
 use super::{Message, Owner};
 use crate::{
@@ -131,6 +132,7 @@ impl Owner {
         let parts = (step == Step::SpawnQemu).then(|| entry.gathered.take()).flatten();
         let system = Subject {
             is_held: entry.is_run_held,
+            disk_generation: entry.runtime.disk_generation.unwrap_or_default(),
             uid,
             name: entry.name.clone(),
             // The spec of a run does not change while it starts.
@@ -231,15 +233,14 @@ impl Owner {
         let Some(verdict) = self.verdict.borrow().clone() else { return Ok(()) };
         let Some(entry) = self.entries.get_mut(&uid).filter(|entry| !entry.spec.is_container()) else { return Ok(()) };
         let (name, Some(run)) = (&entry.name, &mut entry.started) else { return Ok(()) };
-        let unsupported = |reason| Failure::precondition(format!("node {} {reason}", self.context.node()));
-        verdict.check_hardware(name.as_str(), run).map_err(unsupported)?;
-        if let Some(machine) = run.vm.machine {
-            return verdict.check_machine(machine).map_err(|reason| {
-                let newest = verdict.machines.map_or(machine, |[_oldest, newest]| newest);
-                Failure::precondition(format!(
-                    "{reason}; to use a supported type: acpctl system set {name} --machine {newest}"
-                ))
-            });
+        if let Some(obstacle) = fit(run, &verdict.describe(NodeStatus::default()), Way::Boot).first() {
+            return Err(Failure::precondition(format!(
+                "node {} {}",
+                self.context.node(),
+                obstacle.with_remedy(name.as_str())
+            )));
+        } else if run.vm.machine.is_some() {
+            return Ok(());
         }
         run.vm.machine = verdict.machines.map(|[_oldest, newest]| newest);
         self.save_now(uid);

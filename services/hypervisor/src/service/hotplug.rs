@@ -277,14 +277,24 @@ impl Entry {
             let missing = [Change::PlugDisk(name.clone()), Change::GrowDisk(name.clone())];
             !missing.iter().any(|change| plugged.left.contains(change))
         };
-        if !plugged.left.contains(&Change::ChangeDisc) {
+        // The list also records the number of drives.
+        if started.drives() == self.spec.drives()
+            && !plugged.left.iter().any(|change| matches!(change, Change::ChangeDisc(_)))
+        {
             started.vm.cd.clone_from(&self.spec.vm.cd);
         }
         let is_nic_there = |name: &Name| !plugged.left.contains(&Change::PlugNic(name.clone()));
         let is_gone = |slot: Option<SlotNumber>, change: fn(u32) -> Change| {
             slot.is_none_or(|slot| !plugged.left.contains(&change(slot.get())))
         };
+        let before = started.disks.clone();
         take_parts(&self.spec.disks, &mut started.disks, is_disk_there, |disk| is_gone(disk.slot, Change::TakeDisk));
+        // These two need a restart.
+        for (name, disk) in &mut started.disks.0 {
+            if let Some(old) = before.0.get(name).filter(|old| old.volume == disk.volume) {
+                (disk.cache, disk.ssd) = (old.cache, old.ssd);
+            }
+        }
         // QEMU shows the same device with and without vhost-user, so `left` lacks such a change.
         let fixed = self.spec.changed_vhost_user_slots(started);
         let is_fixed = |nic: &NicSpec| nic.slot.is_some_and(|slot| fixed.contains(&slot));

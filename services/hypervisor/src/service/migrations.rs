@@ -116,6 +116,7 @@ impl Owner {
     fn migration_plan(&self, entry: &Entry, to: Name) -> MigrationPlan {
         let system = Subject {
             is_held: entry.is_run_held,
+            disk_generation: entry.runtime.disk_generation.unwrap_or_default(),
             uid: entry.uid,
             name: entry.name.clone(),
             spec: entry.spec.clone(),
@@ -304,18 +305,13 @@ impl Owner {
 fn obstacles(entry: &Entry) -> Vec<String> {
     let name = &entry.name;
     let state = entry.report.as_ref().map(|report| report.state);
-    if entry.spec.is_container() && !entry.spec.floating {
-        return vec![format!(
-            "{name} is a pinned container, and only floating containers can be moved; restore a backup of it on the \
-             other node"
-        )];
+    let has_guest = matches!(state, Some(SystemState::Running | SystemState::Paused));
+    let spec =
+        SystemSpec { floating: entry.spec.floating, ..if has_guest { entry.run() } else { &entry.spec }.clone() };
+    let mut obstacles = acp_core_placement::departure_obstacles(name.as_str(), &spec, has_guest);
+    if entry.spec.is_container() && !obstacles.is_empty() {
+        return obstacles;
     }
-    if entry.spec.is_container() && matches!(state, Some(SystemState::Running | SystemState::Paused)) {
-        return vec![format!(
-            "{name} is a container, and can only be moved while it is off: acpctl system stop {name}"
-        )];
-    }
-    let mut obstacles = Vec::new();
     if entry.spec.is_restoring() {
         obstacles.push(format!("{name} is still being restored: wait until that is done"));
     }
@@ -328,15 +324,6 @@ fn obstacles(entry: &Entry) -> Vec<String> {
     if state == Some(SystemState::Running) && !entry.pending().is_empty() {
         let pending = entry.pending().join(", ");
         obstacles.push(format!("{name} has pending changes ({pending}): restart it first"));
-    }
-    if state == Some(SystemState::Running) && !entry.run().shares.is_empty() {
-        obstacles.push(format!("{name} has shares, which cannot be migrated while it runs: stop it first"));
-    }
-    if matches!(state, Some(SystemState::Running | SystemState::Paused))
-        && entry.run().has_device(acp_wire_model::device::DeviceClass::Pci)
-    {
-        obstacles
-            .push(format!("{name} has PCI devices, and can only be moved while it is off: acpctl system stop {name}"));
     }
     obstacles
 }

@@ -69,7 +69,10 @@ impl Owner {
         let limits = running.iter().zip(cpu_weights(self.node_status.cpus, &specs)).map(|((entry, pid), weight)| {
             let most = entry.spec.cpu_max_percent.map(|most| most.get());
             let percent = if entry.spec.is_container() { container::cpu_limit(entry.run(), most) } else { most };
-            (*pid, CpuLimits { unit: self.machine_unit(entry.uid), percent, weight })
+            (
+                *pid,
+                CpuLimits { unit: self.machine_unit(entry.uid), percent, weight, cpu_set: entry.spec.cpu_set.clone() },
+            )
         });
         let guests: BTreeMap<u32, CpuLimits> = limits.collect();
         self.cpu_limits.send_if_modified(|wanted| std::mem::replace(&mut wanted.guests, guests) != wanted.guests);

@@ -261,6 +261,7 @@ impl Owner {
             hugepages_bytes: huge.map(|huge| huge.total.0),
             hugepages_available_bytes: huge.map(|huge| huge.available().0),
             hugepages_systems_bytes: huge.map(|huge| huge.for_systems().0),
+            memory_merged_bytes: crate::host::merged_bytes(),
             load_1: look.load_1,
             uptime_s: look.uptime_s,
             // The framework, the network service and the ingress service report the rest.
@@ -272,17 +273,7 @@ impl Owner {
             std::thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX));
         self.node_status.kernel = rustix::system::uname().release().to_string_lossy().into_owned();
         if let Some(verdict) = &*self.verdict.borrow() {
-            self.node_status.accelerator = verdict.accelerator.name().to_owned();
-            self.node_status.accelerator_reason.clone_from(&verdict.reason);
-            self.node_status.is_kvm_broken = verdict.is_kvm_broken;
-            crate::host::vendor_id().clone_into(&mut self.node_status.cpu_vendor);
-            self.node_status.qemu.clone_from(&verdict.qemu);
-            let [oldest, newest] = verdict.machines.map_or([None; 2], |machines| machines.map(Some));
-            (self.node_status.machine_oldest, self.node_status.machine_newest) = (oldest, newest);
-            self.node_status.cpu_model = verdict.cpu.as_ref().map(|best| best.model);
-            self.node_status.cpu_features = verdict.cpu.iter().flat_map(|best| best.features.clone()).collect();
-            self.node_status.cpu_model_reason =
-                verdict.cpu.as_ref().map(|best| best.reason.clone()).unwrap_or_default();
+            self.node_status = verdict.describe(self.node_status.clone());
         }
     }
 

@@ -143,6 +143,7 @@ impl Owner {
         let (made, reverts, replicas) = (entry.made.clone(), entry.reverts.clone(), entry.replicas.clone());
         let system = Subject {
             is_held: entry.is_run_held,
+            disk_generation: entry.runtime.disk_generation.unwrap_or_default(),
             uid,
             name: name.clone(),
             spec,

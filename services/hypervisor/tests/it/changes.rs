@@ -34,7 +34,7 @@ async fn disks_and_interfaces_are_hot_plugged() {
     assert_eq!(ids(), ["disk1", "nic1", "disk2", "nic2"]);
     assert_eq!(node.world.count("SpawnUnit qemu"), 1, "it runs on");
     let calls = node.world.lock().calls.clone();
-    let raise = format!("SetMemoryLimit {}", (256_u64 + 1024 + 3 * 16 * 33) << 20);
+    let raise = format!("SetMemoryLimit {}", (256_u64 + 1024 + 3 * 16 * 129) << 20);
     let raised = calls.iter().position(|call| *call == raise).expect("the limit grows with the disks");
     assert!(calls[raised..].iter().any(|call| call.starts_with("Apply add-fd")), "{calls:?}");
 
@@ -231,7 +231,7 @@ async fn changes_are_applied_even_if_the_monitor_restarts() {
     assert!(status.pending.is_empty(), "{status:?}");
     // The file of the disc is there already, and the drive is empty.
     node.world.fail_once("Apply blockdev-insert-medium", lost());
-    node.change(uid, |spec| spec["vm"]["cd"] = json!("disc"));
+    node.change(uid, |spec| spec["vm"]["cd"] = json!(["disc"]));
     let status = node.wait_for_spec(uid).await;
     assert!(status.pending.is_empty(), "{status:?}");
     assert_eq!(node.world.count("Apply blockdev-insert-medium"), 2);

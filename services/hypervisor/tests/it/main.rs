@@ -45,7 +45,7 @@ async fn a_system_is_created_started_stopped_and_deleted() {
     let spawned = node.world.lock().spawned.clone();
     let qemu = spawned.iter().find(|request| request.template == "qemu").expect("QEMU was spawned");
     assert_eq!(qemu.fds, ["disk1.0", "disk1.1", "tap1", "seed.0"]);
-    assert_eq!(qemu.limits.memory_bytes, Some(ByteSize::mib(256 + 1024 + 2 * 16 * 33).0));
+    assert_eq!(qemu.limits.memory_bytes, Some(ByteSize::mib(256 + 1024 + 2 * 16 * 129).0));
     assert!(qemu.arguments.windows(2).any(|pair| pair == ["-name", "demo"]), "{:?}", qemu.arguments);
     assert!(node.begin::<StartSystem>().await.expect("no error").job.is_none(), "it runs already");
     node.begin::<ResetSystem>().await.expect("a running system can be reset");

@@ -13,8 +13,7 @@ use std::{
 
 use acp_base::Uid;
 use acp_core_system::command_line::{
-    self, Accelerator, DiskLayer, FD_AGENT, FD_CD, FD_CONSOLE, FD_CONSOLE_LOG, FD_QMP, FD_SEED, FDS_FIRMWARE, LayerIo,
-    Machine,
+    self, Accelerator, DiskLayer, FD_AGENT, FD_CONSOLE, FD_CONSOLE_LOG, FD_QMP, FD_SEED, FDS_FIRMWARE, LayerIo, Machine,
 };
 use acp_io_command::Command;
 use acp_wire_model::{
@@ -90,7 +89,7 @@ async fn a_real_qemu_takes_the_command_line() {
         let chip = OpenOptions::new().read(true).write(writable).open(&path).expect("the chip");
         fds.push((name.to_owned(), chip.into()));
     }
-    for name in [FD_SEED, FD_CD] {
+    for name in [FD_SEED, "cd.0"] {
         let path = directory.path().join(name);
         std::fs::File::create(&path).and_then(|file| file.set_len(1 << 20)).expect("a raw file");
         fds.push((name.to_owned(), std::fs::File::open(&path).expect("the file").into()));
@@ -105,14 +104,14 @@ async fn a_real_qemu_takes_the_command_line() {
         spec: &SystemSpec {
             vm: VmSpec {
                 firmware: Some(Firmware::Uefi),
-                cd: Some("netinst".parse().expect("a name")),
+                cd: vec!["netinst".parse().expect("a name")],
                 cloud_init: Some(CloudSpec::default()),
                 ..VmSpec::default()
             },
             ..SystemSpec::on("n1".parse().expect("a name"))
         },
         accelerator: Accelerator::Tcg,
-        vendor: acp_core_system::cpu::Vendor::Other,
+
         local_time: None,
         additions: &acp_core_system::additions::Additions::default(),
         disks: &(1..=DISKS).map(disk).collect::<Vec<_>>(),
@@ -151,7 +150,7 @@ async fn a_real_qemu_takes_the_command_line() {
     let blocks = blocks["return"].as_array().expect("a list");
     let named = |start: &str| blocks.iter().filter(|block| node(block).starts_with(start)).count();
     assert_eq!((named("disk"), named("firmware"), named("variables")), (9, 1, 1), "{blocks:?}");
-    assert_eq!((named(FD_SEED), named(FD_CD)), (1, 1), "{blocks:?}");
+    assert_eq!((named(FD_SEED), named("cd.0")), (1, 1), "{blocks:?}");
     assert!(output.status.success(), "{}", output.stderr);
     assert_eq!(output.stderr, "", "QEMU warns of nothing");
 }

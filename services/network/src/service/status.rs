@@ -39,11 +39,14 @@ impl Service {
         let is_led = |bridge: &DesiredBridge| bridge.overlay.as_ref().is_none_or(|overlay| overlay.is_led);
         is_done &= bridge.is_none_or(is_led);
         let uplink = bridge.filter(|bridge| bridge.uplink.is_some()).map(|bridge| {
-            let report = self.uplinks.borrow().reports.get(&uid).cloned();
+            let report = self.uplinks.borrow().get(&uid).cloned();
             let report = report.filter(|report| report.version == bridge.version);
             let report = if self.switch_port(uid).is_some() { self.with_switch(bridge, report) } else { report };
             is_done &= report.as_ref().is_some_and(|report| report.is_done);
-            let reason = report.as_ref().map_or("checking the link", |report| report.reason.as_str());
+            let reason =
+                report.as_ref().map_or("checking the link, which can take a minute; see: acpctl job list", |report| {
+                    report.reason.as_str()
+                });
             reasons.extend((!reason.is_empty()).then(|| format!("uplink: {reason}")));
             report.map_or(UplinkState::Waiting, |report| report.state)
         });

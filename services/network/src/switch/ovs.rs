@@ -13,7 +13,7 @@ use std::{
 
 use acp_base::sentence;
 use acp_io_command::Command;
-use acp_wire_model::network::is_switch_name;
+use acp_wire_model::network::{is_switch_name, is_vpp_interface};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -134,8 +134,11 @@ pub fn switch_ports() -> ExitCode {
 }
 
 async fn apply(directory: &Path, sockets: &VhostSockets, wanted: Ports) -> Result<PortReports, String> {
-    if !wanted.iter().all(|(name, port)| name.starts_with(MARK) && is_switch_name(name) && is_switch_name(&port.bridge))
-    {
+    if !wanted.iter().all(|(name, port)| {
+        name.starts_with(MARK)
+            && is_switch_name(name)
+            && (is_switch_name(&port.bridge) || port.is_vpp && is_vpp_interface(&port.bridge))
+    }) {
         return Err("the request has an invalid name".to_owned());
     }
     let is_cleanup = wanted.is_empty();

@@ -1,7 +1,7 @@
-//! Ports in bridge domains of VPP. **Untested**: written against published output of `vppctl`.
+//! Ports in bridge domains of VPP, and VLAN devices. See `docs/how-to/switches.md` for what has run with a real VPP.
 //!
 //! **Invariant**: it changes only taps that are named like a network's internal port, and vhost-user interfaces whose
-//! sockets are in the directory of the network service.
+//! sockets are in the directory of the network service, and VLAN devices that have its tag.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -11,6 +11,12 @@ use super::{Port, PortReport, PortReports, Ports, ovs::COMMAND_LIMIT, sockets::V
 
 /// Beginning of the names of [`acp_core_network::switch_link`].
 const TAP_PREFIX: &str = "acps";
+
+/// Beginning of the tag of ACP's VLAN devices.
+const TAG_PREFIX: &str = "acp-bd-";
+
+/// First ID of the bridge domains that ACP creates. Operators use small numbers.
+const DOMAINS_FROM: u32 = 10_000_000;
 
 /// Maximum size of an output. An interface takes a few KiB.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
@@ -58,8 +64,10 @@ async fn reconcile(
             change(format!("delete {kind} {name}")).await?;
         }
     }
+    let vlans = vlan_devices(vppctl, &change, wanted).await?;
     let (domains, addresses) = (vppctl("show bridge-domain").await?, vppctl("show interface addr").await?);
-    let connect = async |link: &str, Port { bridge, mtu, is_vhost_user, .. }: &Port| {
+    let connect = async |link: &str, Port { bridge, vlan, mtu, is_vhost_user, .. }: &Port| {
+        let bridge = &vlans.get(&format!("{bridge}.{vlan}")).cloned().unwrap_or_else(|| Ok(bridge.clone()))?;
         // VPP would create a missing bridge domain, and a typo would go unnoticed.
         if !domains.lines().any(|line| line.split_whitespace().next() == Some(bridge)) {
             return Err(format!(
@@ -83,6 +91,69 @@ async fn reconcile(
         reports.insert(link.clone(), PortReport { port: port.clone(), problem, has_dpdk: true });
     }
     Ok(reports)
+}
+
+/// Creates the VLAN devices that the ports need, and deletes ACP's others. Returns the bridge domain of each, or its problem.
+async fn vlan_devices(
+    vppctl: &impl AsyncFn(&str) -> Result<String, String>,
+    change: &impl AsyncFn(String) -> Result<String, String>,
+    wanted: &Ports,
+) -> Result<BTreeMap<String, Result<String, String>>, String> {
+    let needed: BTreeMap<String, &Port> = wanted
+        .values()
+        .filter(|port| port.vlan != 0)
+        .map(|port| (format!("{}.{}", port.bridge, port.vlan), port))
+        .collect();
+    let addresses = vppctl("show interface addr").await?;
+    let mut domains = BTreeMap::new();
+    for name in addresses
+        .lines()
+        .filter_map(|line| line.split_once(" ("))
+        .map(|(name, _state)| name)
+        .filter(|name| name.contains('.'))
+    {
+        // It prints `NAME: TAG`. The tag has the bridge domain, so that an interrupted change is completed.
+        let tag = vppctl(&format!("show interface {name} tag")).await?;
+        let domain = tag.split_once(TAG_PREFIX).map(|(_name, domain)| domain.trim().to_owned());
+        match domain {
+            Some(domain) if !needed.contains_key(name) => {
+                change(format!("set interface l3 {name}")).await?;
+                change(format!("delete sub-interface {name}")).await?;
+                // It stays until its tap is gone.
+                drop(change(format!("create bridge-domain {domain} del")).await);
+            }
+            domain => drop(domains.insert(
+                name.to_owned(),
+                domain.ok_or_else(|| {
+                    format!("ACP did not create {name}; to delete it: vppctl delete sub-interface {name}")
+                }),
+            )),
+        }
+    }
+    for (name, Port { bridge: interface, vlan, .. }) in &needed {
+        let known = domains.get(name).cloned();
+        let connect = async {
+            let domain = match known {
+                Some(domain) => domain?,
+                None => {
+                    let used = vppctl("show bridge-domain").await?;
+                    let is_free = |id: &String| used.lines().all(|line| line.split_whitespace().next() != Some(id));
+                    let domain = (DOMAINS_FROM..).map(|id| id.to_string()).find(is_free).unwrap_or_default();
+                    change(format!("create sub-interfaces {interface} {vlan}")).await?;
+                    change(format!("set interface tag {name} {TAG_PREFIX}{domain}")).await?;
+                    domain
+                }
+            };
+            if !is_connected(&addresses, name, &domain) {
+                change(format!("set interface l2 bridge {name} {domain}")).await?;
+                change(format!("set interface l2 tag-rewrite {name} pop 1")).await?;
+                change(format!("set interface state {name} up")).await?;
+            }
+            Ok(domain)
+        };
+        domains.insert(name.clone(), connect.await);
+    }
+    Ok(domains)
 }
 
 /// Parses `show tap` or `show vhost-user`. Returns the interfaces of ACP with the names of their ports.

@@ -1,78 +1,44 @@
-//! Creates the link for the uplink of a network: a network card of the node, a connection to a bridge of the host, or a
-//! bond of several links.
+//! Finds the links of an uplink, and connects a network with a bridge of the host.
 
 use acp_base::Uid;
-use acp_core_network::{Alias, LinkKind, Mac, ObservedLink, bond_link, bridge_mac, patch_links};
+use acp_core_network::{Alias, BRIDGE_PREFIX, Mac, ObservedLink, bridge_link, bridge_mac, patch_links};
 use acp_io_netlink::{Kind, Link};
 use rustix::io::Errno;
 
-use super::{DesiredUplink, LACP, Obstacle, Uplinks};
-use crate::observe::find;
+use super::{DesiredUplink, Obstacle, Uplinks};
+use crate::observe::{find, observed_link};
 
 /// First byte of the highest locally administered hardware addresses.
 const HIGHEST: u8 = 0xfe;
 
 impl Uplinks {
-    /// Returns the link that was attached as this uplink, if it exists.
-    pub(super) async fn wire(&self, network: Uid, uplink: &str) -> Result<Option<ObservedLink>, Obstacle> {
-        if uplink.contains('+') {
-            return Ok(find(&self.netlink, &bond_link(network)).await?);
-        }
-        let [patch, _theirs] = patch_links(network);
-        match find(&self.netlink, &patch).await? {
-            Some(patch) => Ok(Some(patch)),
-            None => Ok(find(&self.netlink, uplink).await?),
-        }
-    }
-
-    /// Returns the link for the uplink of a network, and creates it if it is a connection to a bridge or a bond.
-    pub(super) async fn link(&mut self, network: Uid, wish: &DesiredUplink) -> Result<ObservedLink, Obstacle> {
-        let uplink = wish.link.as_str();
-        if !uplink.contains('+') {
-            let Some(link) = find(&self.netlink, uplink).await? else { return Err(self.missing(wish, uplink).await) };
-            let is_theirs = link.kind == LinkKind::Bridge && !link.is_ours();
-            return if is_theirs { self.patch(network, &link).await } else { Ok(link) };
-        }
-        let (is_lacp, uplink) = uplink.strip_prefix(LACP).map_or((false, uplink), |links| (true, links));
-        let name = bond_link(network);
-        let before = find(&self.netlink, &name).await?.map(|bond| bond.index);
-        let mut free = Vec::new();
-        for part in uplink.split('+') {
-            let Some(link) = find(&self.netlink, part).await? else { return Err(self.missing(wish, part).await) };
-            if before.is_some() && link.master == before {
-                continue;
-            }
-            // The address has to be read before the link joins the bond, in which all links have the same one.
-            if let Some(mac) = link.mac {
-                self.notes.remember_card(part, mac)?;
-            }
-            self.is_free(&link).await?;
-            let found = self.netlink.holdings(link.index).await?;
-            if !found.is_empty() {
+    /// Returns the first link of an uplink, and the last of the bonds and bridges above it, which may be the link itself.
+    pub(super) async fn find_card(&mut self, wish: &DesiredUplink) -> Result<(ObservedLink, ObservedLink), Obstacle> {
+        let links: Vec<ObservedLink> = self.netlink.links().await?.into_iter().map(observed_link).collect();
+        let mut first = None;
+        for name in wish.request.link.split('+') {
+            let Some(link) = links.iter().find(|link| link.name == name) else {
+                return Err(self.missing(wish, name).await);
+            };
+            let Some(mac) = link.mac.filter(|_| !link.is_ours() && !name.starts_with(BRIDGE_PREFIX) && name != "lo")
+            else {
                 return Err(Obstacle::Lasting(format!(
-                    "{part} carries {found}: only links without addresses can be bonded"
+                    "{name} is not connected to a physical network: use a network card of the node"
                 )));
+            };
+            // All links of a bond have the same address.
+            if link.master.is_none() {
+                self.record(|records| drop(records.cards.insert(name.to_owned(), mac.to_string())))?;
             }
-            free.push(link.index);
+            first.get_or_insert(link);
         }
-        match self.netlink.create_bond(&name, is_lacp).await {
-            Err(error) if !error.is(Errno::EXIST) => return Err(error.into()),
-            Ok(()) | Err(_) => {}
-        }
-        let gone = || Obstacle::Passing(format!("{name} was just deleted"));
-        let bond = find(&self.netlink, &name).await?.ok_or_else(gone)?;
-        for link in free {
-            // The kernel accepts only links that are down.
-            self.netlink.set_down(link).await?;
-            self.netlink.set_master(link, bond.index).await?;
-        }
-        self.netlink.set_alias(bond.index, &Alias(network).to_string()).await?;
-        self.netlink.set_up(bond.index).await?;
-        Ok(bond)
+        let above = |link: &&ObservedLink| links.iter().find(|other| Some(other.index) == link.master);
+        let found = first.cloned().zip(std::iter::successors(first, above).last().cloned());
+        found.ok_or_else(|| Obstacle::Lasting("the uplink has no name".to_owned()))
     }
 
     /// Creates a link to a bridge of the host. Nothing else on that bridge is changed.
-    async fn patch(&self, network: Uid, theirs: &ObservedLink) -> Result<ObservedLink, Obstacle> {
+    pub(super) async fn patch(&self, network: Uid, theirs: &ObservedLink) -> Result<ObservedLink, Obstacle> {
         let [name, other] = patch_links(network);
         match self.netlink.create_patch([&name, &other]).await {
             Err(error) if !error.is(Errno::EXIST) => return Err(error.into()),
@@ -101,7 +67,7 @@ impl Uplinks {
     /// slot can change the name.
     async fn missing(&self, wish: &DesiredUplink, link: &str) -> Obstacle {
         let gone = format!("link {link} does not exist");
-        let card = self.notes.card(link);
+        let card = self.records.cards.get(link).and_then(|mac| mac.parse().ok());
         let links = self.netlink.links().await.unwrap_or_default();
         // Links on top of a network card have the same address.
         let is_above =
@@ -112,11 +78,11 @@ impl Uplinks {
         };
         let Some(found) = links.iter().find(is_card).map(|found| &found.name) else {
             return Obstacle::Lasting(format!(
-                "{gone}; to list the links of the node: acpctl node show {}",
+                "{gone}; to list the links of the node: acpctl node link list {}",
                 self.context.node()
             ));
         };
-        let uplink = wish.link.strip_prefix(LACP).unwrap_or(&wish.link);
+        let uplink = &wish.request.link;
         let parts: Vec<&str> = uplink.split('+').map(|part| if part == link { found } else { part }).collect();
         Obstacle::Lasting(format!(
             "{gone}: its network card is now called {found}; to use it: acpctl network set {} --at {},uplink={}",
@@ -126,14 +92,16 @@ impl Uplinks {
         ))
     }
 
-    /// Deletes the bond or connection that was created for a network. Its links are free then.
-    pub(super) async fn unbond(&self, network: Uid) -> Result<(), Obstacle> {
+    /// Takes the uplink out of a network's bridge.
+    pub(super) async fn disconnect(&self, network: Uid, uplink: &str) -> Result<(), Obstacle> {
         let [patch, _theirs] = patch_links(network);
-        for made in [bond_link(network), patch] {
-            let found = find(&self.netlink, &made).await?;
-            if let Some(found) = found.filter(|found| found.alias == Some(Alias(network).to_string())) {
-                self.netlink.delete(found.index).await?;
-            }
+        if let Some(patch) = find(&self.netlink, &patch).await? {
+            self.netlink.delete(patch.index).await?;
+        }
+        let bridge = find(&self.netlink, &bridge_link(network)).await?.map(|bridge| bridge.index);
+        if let Some(card) = find(&self.netlink, uplink).await?.filter(|card| bridge.is_some() && card.master == bridge)
+        {
+            self.netlink.release(card.index).await?;
         }
         Ok(())
     }

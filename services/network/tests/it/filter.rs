@@ -4,9 +4,6 @@ use acp_dev_wait::{seen, wait_for_async};
 
 use crate::harness::{LIMIT, on_node, run};
 
-/// Text before the recommended command in a reason.
-const ADVICE: &str = "to allow this traffic: ";
-
 fn ruleset() -> String {
     run("nft", &["list", "ruleset"])
 }
@@ -31,25 +28,6 @@ fn the_table_holds_every_network_and_no_other_table_is_touched() {
         wait_ruleset(|rules| !rules.contains("10.77.0.0") && rules.contains("10.78.0.0")).await;
         node.delete("inner").await;
         wait_ruleset(|rules| !rules.contains("table inet acp") && rules.contains("table inet mine")).await;
-    });
-}
-
-#[test]
-#[ignore = "needs root; run `cargo xtask test`"]
-fn blocking_host_firewall_is_reported_until_the_suggested_command_is_run() {
-    on_node(|node| async move {
-        run(
-            "nft",
-            &["add table inet site; add chain inet site input { type filter hook input priority 0; policy drop; }"],
-        );
-        let reason = node.create("lan", "10.77.0.1/24").await.expect_err("no guest gets an address");
-        assert!(
-            reason.starts_with("the firewall of this node drops the DHCP requests of guests (table inet site"),
-            "{reason}"
-        );
-        let (_, command) = reason.split_once(ADVICE).expect("it says what helps");
-        run("sh", &["-c", command]);
-        node.wait_up(node.uid("lan")).await;
     });
 }
 

@@ -85,7 +85,12 @@ impl Node {
         // A test may have put its own nft program there.
         let nft = Some(self.directory.path().join("nft")).filter(|own| own.exists());
         let nft = nft.map_or_else(|| "nft".to_owned(), |own| own.display().to_string());
-        let config = Config { nft, reconcile_interval_ms: 500, name_servers: Some(vec![[9, 9, 9, 9].into()]) };
+        let config = Config {
+            nft,
+            reconcile_interval_ms: 500,
+            name_servers: Some(vec![[9, 9, 9, 9].into()]),
+            ..Config::default()
+        };
         let running = context.clone();
         self.tasks.spawn("test-daemon", async move {
             Network::run(config, running).await.expect("the daemon ends only when it is told to");

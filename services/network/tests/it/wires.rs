@@ -6,7 +6,7 @@ use std::{
 };
 
 use acp_base::Uid;
-use acp_core_network::{TUNNEL_LINK, bond_link, bridge_link, overlay_link, patch_links, vlan_link};
+use acp_core_network::{TUNNEL_LINK, bridge_link, overlay_link, patch_links, vlan_link};
 use acp_dev_wait::{seen, wait_for, wait_for_async};
 use acp_io_netlink::Link;
 use acp_wire_model::{
@@ -264,36 +264,28 @@ mod slow {
     use super::*;
 
     #[test]
-    #[ignore = "needs root, and bond and VLAN links; run `cargo xtask test --all`"]
-    fn a_vlan_goes_on_when_a_cable_is_pulled() {
+    #[ignore = "needs root, and VLAN links; run `cargo xtask test --all`"]
+    fn a_guest_reaches_its_vlan() {
         on_node(|node| async move {
-            assert!(has("bond"), "unmet need: this kernel has no bond links");
             let (site, guest) = (Space::new(), Space::new());
             assert!(site.run("ip link add switch type bridge") && site.run("ip link set switch up"));
-            for (here, there) in [("eth7", "port7"), ("eth8", "port8")] {
-                site.cable(here, there);
-                assert!(site.run(&format!("ip link set {there} master switch")));
-            }
+            site.cable("eth7", "port7");
+            assert!(site.run("ip link set port7 master switch"));
             let has_vlans = site.run("ip link add link switch name tagged type vlan id 40");
             assert!(has_vlans, "unmet need: this kernel has no VLAN links");
             assert!(site.run("ip link set tagged up"));
             assert!(site.run("ip address add 10.40.0.1/24 dev tagged"));
-            declare(&node, WIRE, "wire", json!({ "uplink": "eth7+eth8" })).await;
+            declare(&node, WIRE, "wire", json!({ "uplink": "eth7" })).await;
             declare(&node, DMZ, "dmz", json!({ "trunk": "wire", "vlan": 40 })).await;
             assert!(node.link(&vlan_link(DMZ)).await.is_some_and(|link| link.up));
             guest.cable("guest", "eth0");
             ip(&["link", "set", "guest", "master", &bridge_link(DMZ), "up"]);
             assert!(guest.run("ip address add 10.40.0.2/24 dev eth0"));
             wait_reached(&guest, "10.40.0.1").await;
-            for cable in ["port7", "port8"] {
-                assert!(site.run(&format!("ip link set {cable} down")));
-                wait_reached(&guest, "10.40.0.1").await;
-                assert!(site.run(&format!("ip link set {cable} up")));
-            }
             drop(guest);
             node.delete("dmz").await;
             node.delete("wire").await;
-            assert_eq!(node.link(&bond_link(WIRE)).await, None);
+
             assert_eq!(node.link("eth7").await.map(|link| link.master), Some(None));
         });
     }

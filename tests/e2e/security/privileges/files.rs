@@ -1,6 +1,5 @@
 //! Owner, group and mode of every file, directory and socket in the node's four directories.
 
-use super::ORCHESTRATOR;
 use std::{
     fs,
     os::unix::fs::{FileTypeExt as _, MetadataExt as _},
@@ -11,8 +10,8 @@ use Owner::{Is, System};
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    AGENT, API, AUTH, BACKUP, BASE, CLUSTER, DNS, HUB, HYPERVISOR, INGRESS, MONITOR, NETWORK, NGINX, SHIM, STORAGE,
-    SYSTEMS, TELEMETRY, WEBAPI,
+    AGENT, API, AUTH, BACKUP, BASE, CLUSTER, DNS, HUB, HYPERVISOR, INGRESS, MONITOR, NETWORK, NGINX, ORCHESTRATOR,
+    SHIM, STORAGE, SYSTEMS, TELEMETRY, WEBAPI,
 };
 use crate::fixtures::world::World;
 
@@ -60,6 +59,8 @@ const RULES: &[Rule] = &[
     Rule("run/backup-mount/*.sock", 's', ROOT, GROUP, &[0o660]),
     Rule("run/storage-mount", 'd', ROOT, ROOT, &[0o755]),
     Rule("run/storage-mount/*.sock", 's', ROOT, GROUP, &[0o660]),
+    Rule("run/host-network", 'd', ROOT, ROOT, &[0o755]),
+    Rule("run/host-network/*.sock", 's', ROOT, GROUP, &[0o660]),
     Rule("run/share", 'd', ROOT, ROOT, &[0o755]),
     Rule("run/share/*.sock", 's', Is(HYPERVISOR), Is(HYPERVISOR), &[0o600]),
     Rule("run/pipeline", 'd', ROOT, ROOT, &[0o755]),
@@ -133,10 +134,10 @@ const RULES: &[Rule] = &[
     Rule("state/network/dhcp/*/*", 'f', Is(NETWORK), Is(NETWORK), &[0o644]),
     Rule("state/network/protected-hosts.json", 'f', Is(NETWORK), Is(NETWORK), &[0o600]),
     Rule("state/network/tunnel.key", 'f', Is(NETWORK), Is(NETWORK), &[0o600]),
-    Rule("state/network/uplinks", 'd', Is(NETWORK), Is(NETWORK), &[0o700]),
-    // Names and MAC addresses of network interfaces, which every user of the host can list.
-    Rule("state/network/uplinks.cards", 'f', Is(NETWORK), Is(NETWORK), &[0o600, 0o644]),
-    Rule("state/network/uplinks/*", 'f', Is(NETWORK), Is(NETWORK), &[0o600, 0o644]),
+    Rule("state/network/uplinks.json", 'f', Is(NETWORK), Is(NETWORK), &[0o600]),
+    Rule("state/network/has-links", 'f', Is(NETWORK), Is(NETWORK), &[0o600, 0o644]),
+    Rule("state/network/jobs", 'd', Is(NETWORK), Is(NETWORK), &[0o700]),
+    Rule("state/network/jobs/*", 'f', Is(NETWORK), Is(NETWORK), &[0o600]),
     // The same for the files of the DNS servers and of nginx.
     Rule("state/dns", 'd', Is(DNS), Is(DNS), &[0o711]),
     Rule("state/dns/*", 'f', Is(DNS), Is(DNS), &[0o600, 0o644]),
@@ -178,7 +179,7 @@ const PUBLIC: &[&str] = &[
     "state/backup/incarnation",
     "state/network/dhcp",
     "state/network/incarnation",
-    "state/network/uplinks.cards",
+    "state/network/has-links",
     "state/dns/",
     "state/ingress/",
 ];

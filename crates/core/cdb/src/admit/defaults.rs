@@ -55,10 +55,12 @@ impl State {
         };
         let has_image =
             spec["disks"].as_object().is_some_and(|disks| disks.values().any(|disk| disk["image"].is_string()));
-        match (image(&spec["disks"]["root"]["image"]), image(&spec["vm"]["cd"])) {
+        match (image(&spec["disks"]["root"]["image"]), image(&spec["vm"]["cd"][0])) {
             (Some(image), _) if image.format == ImageFormat::Oci => add_container_disk(spec, image),
             (Some(image), None) if image.format == ImageFormat::Iso => {
-                spec["vm"]["cd"] = spec["disks"]["root"].as_object_mut().and_then(|root| root.remove("image")).into();
+                let installer = spec["disks"]["root"].as_object_mut().and_then(|root| root.remove("image"));
+                let others = spec["vm"]["cd"].as_array().cloned().unwrap_or_default();
+                spec["vm"]["cd"] = installer.into_iter().chain(others).collect();
                 add_machine(spec, image, INSTALLER);
             }
             (Some(image), _) if image.virtual_size_bytes >= CLOUD_IMAGE_MIN => add_machine(spec, image, CLOUD),

@@ -5,12 +5,14 @@
 
 use acp_base::ByteSize;
 use acp_wire_model::{
+    Kind,
     cpu_model::CpuModel,
-    system::{Clock, DiskBus, Firmware, NicModel, QUEUES_MAX, SystemSpec},
+    pool::PoolDriver,
+    system::{Clock, DiskBus, DiskCache, DiskSpec, Firmware, HARDWARE_NEWEST, NicModel, QUEUES_MAX, SystemSpec},
 };
 use serde_json::{Value, json};
 
-use crate::refusal::Refusal;
+use crate::{State, refusal::Refusal, spec::Spec};
 
 /// Valid limits for the data of a disk per second. With less, a guest's requests time out.
 const DISK_RATES: std::ops::RangeInclusive<ByteSize> = ByteSize(64 << 10)..=ByteSize::gib(1024);
@@ -88,6 +90,18 @@ pub(super) fn admit(spec: &SystemSpec) -> Result<(), Refusal> {
     {
         return Err(Refusal::invalid(format!("vm.cpu_features: {feature} needs --cpu-model {}", feature.model_min())));
     }
+    if !(1..=HARDWARE_NEWEST).contains(&spec.hardware()) {
+        return Err(Refusal::invalid(format!(
+            "vm.hardware: the newest version is {HARDWARE_NEWEST}; give --hardware latest"
+        )));
+    }
+    if let Some((name, _disk)) =
+        spec.disks.0.iter().find(|(_name, disk)| disk.ssd.is_some() && disk.bus.unwrap_or_default() == DiskBus::Virtio)
+    {
+        return Err(Refusal::invalid(format!(
+            "disks.{name}.ssd: only a disk with bus=scsi or bus=sata can report that"
+        )));
+    }
     admit_boot(spec)?;
     admit_rates(spec)?;
     admit_numa(spec)
@@ -138,4 +152,20 @@ fn admit_numa(spec: &SystemSpec) -> Result<(), Refusal> {
         _ => return Ok(()),
     };
     Err(Refusal::invalid(format!("vm.numa_nodes: {problem}")))
+}
+
+/// Checks that a disk uses the page cache only where no other node can write to it.
+pub(super) fn admit_cache(state: &State, disk: &DiskSpec) -> Result<(), Refusal> {
+    if disk.cache.is_some() && (disk.mount.is_some() || disk.place().is_none()) {
+        return Err(Refusal::invalid("cache: only the disks of virtual machines have a cache mode"));
+    }
+    for name in disk.pool.iter().chain(&disk.moving_to).filter(|_| disk.cache == Some(DiskCache::Writeback)) {
+        if matches!(&state.require(Kind::Pool, name)?.spec, Spec::Pool(pool) if pool.shared || pool.driver == PoolDriver::Lvm)
+        {
+            return Err(Refusal::precondition(format!(
+                "cache: pool {name} is shared, where the page cache could hide the writes of another node; give cache=none"
+            )));
+        }
+    }
+    Ok(())
 }

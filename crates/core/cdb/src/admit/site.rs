@@ -30,6 +30,8 @@ struct Site {
     suffix: &'static str,
     subnet: Option<Prefix>,
     gateway: Option<IpAddr>,
+    /// The address that the nodes share.
+    shared: Option<IpAddr>,
 }
 
 impl Site {
@@ -53,7 +55,7 @@ impl Site {
         let Some(text) = subnet else {
             return match gateway {
                 Some(_) => Err(Refusal::invalid(format!("subnet{suffix}: a gateway needs a subnet, like {example}"))),
-                None => Ok(Self { suffix, subnet: None, gateway: None }),
+                None => Ok(Self { suffix, subnet: None, gateway: None, shared: None }),
             };
         };
         if spec.is_routed() {
@@ -77,12 +79,18 @@ impl Site {
             Some(gateway) => {
                 Err(Refusal::invalid(format!("gateway{suffix}: {gateway} is not the address of a host in {subnet}")))
             }
-            None => Ok(Self { suffix, subnet: Some(subnet), gateway }),
+            None => Ok(Self {
+                suffix,
+                subnet: Some(subnet),
+                gateway,
+                shared: spec.shared_address.as_ref().and_then(|text| text.parse().ok()),
+            }),
         }
     }
 
     fn is_for_guests(&self, address: IpAddr) -> bool {
-        self.subnet.is_some_and(|subnet| is_host(subnet, address)) && self.gateway != Some(address)
+        self.subnet.is_some_and(|subnet| is_host(subnet, address))
+            && ![self.gateway, self.shared].contains(&Some(address))
     }
 }
 
@@ -98,6 +106,7 @@ pub(super) fn admit_network(state: &State, subject: Subject<'_>, spec: &NetworkS
     }
     spec.dns.iter().try_for_each(|server| parse("dns", server).map(drop))?;
     range(spec, &sites[0])?;
+    admit_shared_address(state, subject, spec, &sites[0])?;
     if spec.is_routed() {
         return Ok(());
     }
@@ -216,4 +225,24 @@ fn parse(field: &str, text: &str) -> Result<IpAddr, Refusal> {
 fn is_host(subnet: Prefix, address: IpAddr) -> bool {
     let is_broadcast = matches!(address, IpAddr::V4(address) if address.to_bits() | !u32::MAX.checked_shr(subnet.length().into()).unwrap_or(0) == u32::MAX);
     subnet.contains(address) && address != subnet.address() && !is_broadcast
+}
+
+fn admit_shared_address(state: &State, subject: Subject<'_>, spec: &NetworkSpec, site: &Site) -> Result<(), Refusal> {
+    let Some(address) = spec.shared_address.as_deref().map(|text| parse("shared_address", text)).transpose()? else {
+        return Ok(());
+    };
+    let is_node = || state.members().members().values().any(|member| member.address.ip() == address);
+    let holder = state.claims().addresses(subject.name).find(|(used, _holder)| *used == address);
+    let problem = match (site.subnet.filter(|_| spec.is_physical()), holder) {
+        (None, _) => {
+            "it needs an uplink or a trunk, and the subnet of the site, like --subnet 192.168.1.0/24".to_owned()
+        }
+        (Some(subnet), _) if !is_host(subnet, address) => format!("{address} is not the address of a host in {subnet}"),
+        (_, Some((_address, holder))) => format!("{} has {address}; choose a free address", state.describe(holder)),
+        _ if site.gateway == Some(address) || is_node() => {
+            format!("the gateway or a node has {address}; choose a free address")
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal::invalid(format!("shared_address: {problem}")))
 }

@@ -8,7 +8,7 @@ use crate::{refusal::Refusal, spec::Spec, state::State};
 /// Checks the time and the tasks. Days and tasks keep their order, so that tools read back the spec that they wrote.
 pub(super) fn admit(state: &State, subject: Subject<'_>, spec: WindowSpec) -> Result<WindowSpec, Refusal> {
     if spec.minute().is_none() {
-        return Err(Refusal::invalid(format!("at: {:?} is not a time of day; write it like 02:30, in UTC", spec.at)));
+        return Err(Refusal::invalid(format!("at: {:?} is not a time of day; write it like 02:30", spec.at)));
     }
     if spec.tasks.is_empty() {
         return Err(Refusal::invalid("tasks: give one or more of updates, reboots and balance"));

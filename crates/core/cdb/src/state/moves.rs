@@ -65,6 +65,10 @@ impl State {
             self.note_start_elsewhere(system);
         }
         let mut new = moved(value, spec);
+        if replica.is_some() && matches!(&old.spec, Spec::System(spec) if !spec.is_container()) {
+            // The disks go back in time. The step is larger than the number of reverts that the lost node may not have reported.
+            new.runtime.disk_generation = Some(new.runtime.disk_generation.unwrap_or_default() + (1 << 32));
+        }
         if !is_migration {
             new.runtime.power = new.runtime.power.map(|power| self.in_epoch(power.after_failover()));
         }

@@ -29,7 +29,7 @@ fn a_system_gets_a_network_and_sizes_that_suit_its_image() {
     let cloud = created("cloud", root("cloud"));
     assert_eq!((sizes(&cloud), &cloud["nics"]["default"]["network"]), (json!([2, GIB, 20 * GIB]), &json!("default")));
     let box_ = created("box", root("iso"));
-    assert_eq!((sizes(&box_), &box_["vm"]["cd"]), (json!([2, 2 * GIB, 32 * GIB]), &json!("iso")));
+    assert_eq!((sizes(&box_), &box_["vm"]["cd"]), (json!([2, 2 * GIB, 32 * GIB]), &json!(["iso"])));
     assert_eq!(created("container", root("oci"))["disks"]["own"]["mount"], "/");
     let given =
         created("given", json!({"cpus": 1, "nics": {}, "disks": {"root": {"image": "cloud", "size_bytes": 3 * GIB}}}));

@@ -6,7 +6,7 @@ use super::{Finding, Rule, RuleInput, Strength, rule};
 use crate::remedy;
 
 /// The tags of a node or the field `only` have changed, and the system was not moved.
-const MISPLACED: Rule = rule("misplaced", 60, [1, 5]);
+pub(super) const MISPLACED: Rule = rule("misplaced", 60, [1, 5]);
 
 /// A system is down and has used up its failovers. The hold time lets its last node start it.
 const FAILOVERS: Rule = rule("failovers", 20, [5, 40]);

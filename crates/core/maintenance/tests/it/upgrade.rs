@@ -326,7 +326,7 @@ fn windows(all: &[(&[WindowTask], Option<&[usize]>)], day: u64) -> OpenWindows {
     let for_s = BoundedU32::new(3_600).expect("it is in range");
     let spec = |(tasks, nodes): &(&[WindowTask], Option<&[usize]>)| {
         let (tasks, nodes) = (tasks.to_vec(), nodes.map(|nodes| nodes.iter().copied().map(name).collect()));
-        WindowSpec { at: "00:00".into(), for_s, days: Vec::new(), tasks, nodes, paused: false }
+        WindowSpec { at: "00:00".into(), for_s, days: Vec::new(), tasks, nodes, paused: false, time_zone: None }
     };
     let (specs, names): (Vec<_>, Vec<_>) = (all.iter().map(spec).collect(), (0..NODES).map(name).collect());
     OpenWindows::at(names.iter().zip(&specs), &names, WallTime((NOW.0 / 86_400_000 + day) * 86_400_000))

@@ -1,21 +1,10 @@
 //! Fuzz tests with arbitrary nft listings and addresses: parsing the formatted result returns the same value.
 
-use acp_base::Uid;
-use acp_core_network::{Alias, Cidr, DesiredState, ForeignFilters, Mac, NetworkInput, ObservedState, TableContent};
+use acp_core_network::{Alias, Cidr, Mac, TableContent};
 use acp_dev_fuzz::{check, peak_bytes};
 use serde_json::Value;
 
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
-
-fn a_network() -> DesiredState {
-    let spec = serde_json::from_str(r#"{"address": "10.77.0.1/24"}"#).expect("a good spec");
-    let name = "lan".parse().expect("a good name");
-    DesiredState::from_specs(
-        &[],
-        &[NetworkInput { uid: Uid::from_u128(1), name, version: 1, runtime: Default::default(), spec }],
-        &[],
-    )
-}
 
 #[test]
 fn arbitrary_listings_are_handled_with_bounded_memory() {
@@ -26,7 +15,7 @@ fn arbitrary_listings_are_handled_with_bounded_memory() {
         assert!(content.has_shape_of(&content));
         let written: Value = serde_json::from_str(&listing.to_string()).expect("it was written from a value");
         assert_eq!(TableContent::of_listing(&written), content);
-        drop(ForeignFilters::of_listing(&listing).problems(&a_network(), &ObservedState::default()));
+        drop(acp_core_network::host_firewall::other_rules(&listing, &[], &[]));
     });
 }
 

@@ -1,6 +1,6 @@
 //! Tests of plans for links and of firewall rules.
 
-mod foreign;
 mod fuzz;
+mod host_links;
 mod nft;
 mod plan;

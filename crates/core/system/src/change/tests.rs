@@ -99,7 +99,7 @@ fn disks_are_detached_from_the_top_and_attached_from_the_bottom() {
         volume: "default/data".into(),
         layers: vec![layer(true), layer(false)],
     };
-    let steps = plug_disk(&disk);
+    let steps = plug_disk(&disk, &spec(&[]));
     assert_eq!(
         commands(&steps),
         [
@@ -121,10 +121,10 @@ fn disks_are_detached_from_the_top_and_attached_from_the_bottom() {
 fn a_disc_is_changed_by_opening_the_drive() {
     let wanted = name("netinst");
     let mut with = spec(&[]);
-    with.vm.cd = Some(wanted.clone());
+    with.vm.cd = vec![wanted.clone()];
     let empty = has(&[]);
-    assert_eq!(changes(&with, &empty), [Change::ChangeDisc]);
-    let steps = change_disc(Some(&wanted), &empty);
+    assert_eq!(changes(&with, &empty), [Change::ChangeDisc(0)]);
+    let steps = change_disc(0, Some(&wanted), &empty);
     let insert = [
         "blockdev-open-tray \"cd\"",
         "blockdev-remove-medium \"cd\"",
@@ -141,10 +141,10 @@ fn a_disc_is_changed_by_opening_the_drive() {
     }
     full.files.push(GivenFile { set: 7, fd: 0, name: "cd.0=netinst".into() });
     assert_eq!(changes(&with, &full), []);
-    assert_eq!(changes(&spec(&[]), &full), [Change::ChangeDisc]);
+    assert_eq!(changes(&spec(&[]), &full), [Change::ChangeDisc(0)]);
     let take = ["blockdev-del \"cd.0\"", "blockdev-del \"cd.0.file\"", "remove-fd 7"];
     let out = [&insert[..2], &take, &insert[6..]].concat();
-    assert_eq!(commands(&change_disc(None, &full)), out);
+    assert_eq!(commands(&change_disc(0, None, &full)), out);
 }
 
 #[test]

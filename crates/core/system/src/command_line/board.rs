@@ -1,6 +1,6 @@
 //! The mainboard of a machine: chipset, processors, memory, clock and TPM.
 
-use acp_base::ByteSize;
+use acp_base::{ByteSize, Uid};
 use acp_wire_model::system::{Clock, Firmware, SystemSpec};
 
 use super::{Accelerator, FD_TPM, FDS_FIRMWARE, Line, Machine, TRANSLATION_BUFFER_MIB};
@@ -41,14 +41,20 @@ impl Line {
         self.option("-boot", "strict=on");
         self.option("-global", "ICH9-LPC.disable_s3=1");
         self.option("-global", "ICH9-LPC.disable_s4=1");
+        // After a panic, the guest does what it is configured to do.
+        self.option("-device", "pvpanic");
+        self.option("-action", "panic=none");
+        let generation = u128::from(machine.additions.disk_generation) << 64 | 1;
+        self.option("-device", format!("vmgenid,guid={}", Uid::from_u128(machine.uid.as_u128() ^ generation)));
         self.flag("-S");
     }
 
     fn processors_and_memory(&mut self, machine: &Machine<'_>) {
-        let Machine { spec, accelerator, vendor, additions, .. } = *machine;
+        let Machine { spec, accelerator, additions, .. } = *machine;
         let ((cpus, cpus_max), (memory, memory_max)) = (additions.cpu_range(spec), additions.memory_range(spec));
-        let mut model = cpu::option(spec.cpu_model(), accelerator, vendor, memory_max);
+        let mut model = cpu::option(spec.cpu_model(), accelerator, memory_max);
         model += &cpu::additions(spec.cpu_model(), &spec.vm.cpu_features, accelerator);
+        model.extend(additions.cpu_flags.iter().flat_map(|flag| [",", flag]));
         if spec.is_windows() && accelerator == Accelerator::Kvm {
             model = format!("{model},{}", cpu::HYPER_V);
         }

@@ -3,12 +3,19 @@
 use std::collections::BTreeSet;
 
 use acp_wire_api::network::VHOST_SOCKET;
-use acp_wire_model::system::{DiskSpec, NicModel, SlotNumber, SystemSpec};
+use acp_wire_model::system::{DiskBus, DiskSpec, NicModel, SlotNumber, SystemSpec};
+use serde_json::{Value, json};
 
-use super::{Disk, Line, Machine, Nic, ON_ERROR, disk_fd, tap_fds};
+use super::{Disk, Line, Machine, Nic, ON_ERROR, SLOT_SCSI, disc_fd, disc_name, disk_fd, drive_id, tap_fds};
 
 /// QEMU's device for a SATA disk.
 pub(crate) const SATA_DISK: &str = "ide-hd";
+
+/// QEMU's device for a SCSI disk.
+const SCSI_DISK: &str = "scsi-hd";
+
+/// Default boot index of the first drive. It comes after every disk, so an installer's disc only starts while nothing is installed.
+const BOOT_CD: usize = 17;
 
 /// QEMU's device for [`NicModel::E1000e`].
 pub(crate) const E1000E: &str = "e1000e";
@@ -30,6 +37,29 @@ const SATA_PORTS: u32 = 6;
 /// Returns whether the spec has a SATA disk in this slot.
 pub(crate) fn is_sata(spec: &SystemSpec, slot: u32) -> bool {
     spec.disks.0.values().find(|disk| disk.slot == SlotNumber::new(slot)).is_some_and(DiskSpec::is_sata)
+}
+
+/// Returns QEMU's device for a disk.
+pub(crate) fn disk_driver(disk: &DiskSpec) -> &'static str {
+    match disk.bus.unwrap_or_default() {
+        DiskBus::Virtio => "virtio-blk-pci",
+        DiskBus::Sata => SATA_DISK,
+        DiskBus::Scsi => SCSI_DISK,
+    }
+}
+
+/// Returns QEMU's device for a disk, and the properties that depend on its bus.
+pub(crate) fn disk_device(spec: &SystemSpec, disk: &Disk) -> (&'static str, Vec<(&'static str, Value)>) {
+    let declared =
+        spec.disks.0.values().find(|declared| declared.slot == SlotNumber::new(disk.slot)).cloned().unwrap_or_default();
+    let ssd = declared.ssd.unwrap_or(true).then(|| ("rotation_rate", json!(1)));
+    let (controller, port) = sata_port(disk);
+    let properties = match declared.bus.unwrap_or_default() {
+        DiskBus::Virtio => vec![("bus", json!("disks")), ("addr", json!(format!("{:#04x}", disk.slot)))],
+        DiskBus::Sata => [("bus", json!(format!("sata{controller}.{port}")))].into_iter().chain(ssd).collect(),
+        DiskBus::Scsi => [("bus", json!("scsi0.0")), ("scsi-id", json!(disk.slot))].into_iter().chain(ssd).collect(),
+    };
+    (disk_driver(&declared), properties)
 }
 
 /// Returns QEMU's device for the network interface in this slot.
@@ -61,6 +91,8 @@ fn sata_port(disk: &Disk) -> (u32, u32) {
 impl Line {
     /// Adds the disks in boot order, and the SATA controllers that they need.
     pub(super) fn disks(&mut self, machine: &Machine<'_>, fdset: &mut usize) {
+        // It always exists, so that the first SCSI disk can be hot-plugged. Its queues must not depend on the number of processors.
+        self.option("-device", format!("virtio-scsi-pci,id=scsi0,num_queues=1,addr={SLOT_SCSI:#04x}"));
         let on_sata = machine.disks.iter().filter(|disk| is_sata(machine.spec, disk.slot));
         for controller in on_sata.map(|disk| sata_port(disk).0).collect::<BTreeSet<u32>>() {
             self.option("-device", format!("ich9-ahci,id=sata{controller},addr={:#04x}", SLOT_SATA + controller));
@@ -68,12 +100,11 @@ impl Line {
         for (boot, disk) in (1..).zip(machine.disks) {
             self.layers(disk, fdset);
             let slot = disk.slot;
-            let (driver, place) = if is_sata(machine.spec, slot) {
-                let (controller, port) = sata_port(disk);
-                (SATA_DISK, format!("bus=sata{controller}.{port}"))
-            } else {
-                ("virtio-blk-pci", format!("bus=disks,addr={slot:#04x}"))
+            let (driver, properties) = disk_device(machine.spec, disk);
+            let text = |(key, value): &(&str, Value)| {
+                format!("{key}={}", value.as_str().map_or_else(|| value.to_string(), str::to_owned))
             };
+            let place = properties.iter().map(text).collect::<Vec<_>>().join(",");
             let boot = boot_index(machine.spec, &format!("disk.{}", disk.name), boot);
             let (drive, serial) = (disk_fd(slot, 0), disk.serial());
             self.option(
@@ -83,6 +114,19 @@ impl Line {
                      werror={ON_ERROR},rerror={ON_ERROR}"
                 ),
             );
+        }
+    }
+
+    /// Adds the CD drives. The first one always exists, because a drive cannot be hot-plugged, but a disc can be inserted later.
+    pub(super) fn drives(&mut self, spec: &SystemSpec, fdset: usize) {
+        for drive in 0..spec.drives() {
+            let mut device = format!("ide-cd,id={},bus=ide.{drive}", drive_id(drive));
+            device.extend((drive == 0).then(|| format!(",bootindex={}", boot_index(spec, "cd", BOOT_CD))));
+            if let Some(disc) = spec.vm.cd.get(drive) {
+                self.read_only(&disc_fd(drive), &disc_name(drive, disc), fdset + drive);
+                device.push_str(&format!(",drive={}", disc_fd(drive)));
+            }
+            self.option("-device", device);
         }
     }
 

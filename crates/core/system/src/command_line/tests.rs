@@ -17,7 +17,6 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
         uid: Uid::from_u128(7),
         spec: &SystemSpec::on(name("n1")),
         accelerator,
-        vendor: Vendor::Intel,
         local_time: None,
         additions: &Additions::default(),
         disks: &(1..).zip(layers).map(disk).collect::<Vec<_>>(),
@@ -28,7 +27,7 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
 
 fn emulated(name: &Name, spec: &SystemSpec, disks: &[Disk], nics: &[Nic]) -> Vec<String> {
     let (uid, accelerator, additions) = (Uid::from_u128(7), Accelerator::Tcg, &Additions::default());
-    arguments(&Machine { name, uid, spec, accelerator, vendor: Vendor::Amd, local_time: None, additions, disks, nics })
+    arguments(&Machine { name, uid, spec, accelerator, local_time: None, additions, disks, nics })
 }
 
 fn values<'a>(line: &'a [String], option: &str) -> Vec<&'a str> {
@@ -39,14 +38,14 @@ fn values<'a>(line: &'a [String], option: &str) -> Vec<&'a str> {
 fn the_disc_boots_after_the_disks_and_the_cloud_init_disk_comes_last() {
     let name = |text: &str| -> Name { text.parse().expect("a name") };
     let mut spec = SystemSpec::on(name("n1"));
-    spec.vm.cd = Some(name("netinst"));
+    spec.vm.cd = vec![name("netinst")];
     let line = |spec: &SystemSpec| emulated(&name("demo"), spec, &[], &[]);
     let installs = line(&spec);
     assert_eq!(values(&installs, "-add-fd")[1], "fd={fd:cd.0},set=2,opaque=cd.0=netinst");
     assert_eq!(values(&installs, "-device").last(), Some(&"ide-cd,id=cd,bus=ide.0,bootindex=17,drive=cd.0"));
     let node: Value = serde_json::from_str(values(&installs, "-blockdev")[1]).expect("json");
     assert_eq!((&node["node-name"], &node["read-only"]), (&json!("cd.0"), &json!(true)));
-    (spec.vm.cd, spec.vm.cloud_init) = (None, Some(CloudSpec::default()));
+    (spec.vm.cd, spec.vm.cloud_init) = (Vec::new(), Some(CloudSpec::default()));
     let seeded = line(&spec);
     let devices = values(&seeded, "-device");
     assert_eq!(
@@ -85,7 +84,6 @@ fn disk_only_qemu_has_no_machine_or_devices() {
         uid,
         spec: &spec,
         accelerator,
-        vendor: Vendor::Amd,
         local_time: None,
         additions: &Additions::default(),
         disks: &[disk],
@@ -113,11 +111,12 @@ fn the_maximum_number_of_devices_has_unique_addresses() {
         let parts = device.split(',').filter(|part| part.starts_with("addr=") || part.starts_with("bus="));
         parts.collect::<Vec<_>>().join(",")
     };
-    let mut places: Vec<String> = values(&line, "-device").into_iter().map(place).collect();
-    assert_eq!(places.len(), 42);
+    let has_bus = |device: &&str| !["pvpanic", "vmgenid"].iter().any(|name| device.starts_with(name));
+    let mut places: Vec<String> = values(&line, "-device").into_iter().filter(has_bus).map(place).collect();
+    assert_eq!(places.len(), 43);
     places.sort_unstable();
     places.dedup();
-    assert_eq!(places.len(), 42);
+    assert_eq!(places.len(), 43);
     let mut sets: Vec<&str> =
         values(&line, "-add-fd").into_iter().filter_map(|value| value.split(',').nth(1)).collect();
     sets.sort_unstable();
@@ -186,7 +185,6 @@ fn windows_guest_hardware_is_stable() {
         uid: Uid::from_u128(7),
         spec: &serde_json::from_value(spec).expect("a spec"),
         accelerator: Accelerator::Kvm,
-        vendor: Vendor::Intel,
         local_time: None,
         additions: &Additions::default(),
         disks: &[Disk { name: name.clone(), slot: 1, volume: String::new(), layers: vec![TOP], backup: None }],

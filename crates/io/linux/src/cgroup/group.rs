@@ -103,6 +103,32 @@ impl Group {
         self.set(limits, "cpu.")
     }
 
+    /// Limits the group to these processors and to the memory of their NUMA nodes. Without processors, it may use all.
+    ///
+    /// # Errors
+    /// The kernel rejects a value, or the host lacks the controller `cpuset`.
+    pub fn pin(&self, processors: &[u32]) -> Result<(), CgroupError> {
+        let Some(place) = self.places.iter().find(|place| place.has("cpuset")) else {
+            let missing =
+                || CgroupError::access("set", Path::new("cpuset.cpus"))(std::io::ErrorKind::Unsupported.into());
+            return if processors.is_empty() { Ok(()) } else { Err(missing()) };
+        };
+        let entries = processors
+            .iter()
+            .flat_map(|number| fs::read_dir(format!("/sys/devices/system/cpu/cpu{number}")))
+            .flatten()
+            .flatten();
+        let nodes: BTreeSet<u32> =
+            entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix("node")?.parse().ok()).collect();
+        for (file, numbers) in [("cpuset.cpus", processors.to_vec()), ("cpuset.mems", nodes.into_iter().collect())] {
+            match numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(",") {
+                none if none.is_empty() && !place.unified => super::tree::inherit(&place.folder, file)?,
+                list => write(&place.folder.join(file), "set", &format!("{list}\n"))?,
+            }
+        }
+        Ok(())
+    }
+
     /// Sets only the memory limit.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use std::{fmt, path::PathBuf};
 
 /// Controllers that ACP uses.
-pub(crate) const CONTROLLERS: [&str; 4] = ["memory", "cpu", "cpuacct", "pids"];
+pub(crate) const CONTROLLERS: [&str; 5] = ["memory", "cpu", "cpuacct", "pids", "cpuset"];
 
 /// Name of the layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +127,7 @@ mod tests {
             "cpuset cpu io memory hugetlb pids".into()
         });
         assert_eq!(v2.version(), Version::V2);
-        assert_eq!(v2.controllers(), ["memory", "cpu", "pids"]);
+        assert_eq!(v2.controllers(), ["memory", "cpu", "pids", "cpuset"]);
         assert_eq!(Layout::parse("1 2 0:3 / / rw - ext4 /dev/vda rw", none).version(), Version::None);
     }
 

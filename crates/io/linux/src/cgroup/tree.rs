@@ -54,6 +54,11 @@ impl Cgroups {
     fn prepare(hierarchy: &Hierarchy, base: &Path, root: &str, own: &str) -> Result<GroupDirectory, CgroupError> {
         let folder = base.join(root);
         make(&folder)?;
+        if !hierarchy.unified && hierarchy.controllers.contains(&"cpuset") {
+            // In v1, a new group has no processors and no memory, and accepts no process.
+            ["cpuset.cpus", "cpuset.mems"].into_iter().try_for_each(|file| inherit(&folder, file))?;
+            write(&folder.join("cgroup.clone_children"), "set", "1")?;
+        }
         if hierarchy.unified && !hierarchy.controllers.is_empty() {
             give_controllers(base, &hierarchy.controllers, &folder.join(own))?;
             give_controllers(&folder, &hierarchy.controllers, &folder.join(own))?;
@@ -157,6 +162,11 @@ pub(crate) fn remove(folder: &Path) -> Result<(), CgroupError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(CgroupError::access("remove", folder)(error)),
     }
+}
+
+/// Gives a group of v1 the value that its parent has in a file.
+pub(crate) fn inherit(folder: &Path, file: &str) -> Result<(), CgroupError> {
+    write(&folder.join(file), "set", &fs::read_to_string(folder.with_file_name(file)).unwrap_or_default())
 }
 
 #[cfg(test)]

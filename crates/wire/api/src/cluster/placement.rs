@@ -122,3 +122,21 @@ pub struct AssignSystemRequest {
     /// Reason, for the log.
     pub reason: String,
 }
+
+/// See [`ListMisfits`](super::ListMisfits).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct ListMisfitsReply {
+    /// At most 100 systems.
+    pub systems: Vec<Misfit>,
+}
+
+/// A system that does not suit its node, or any other one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct Misfit {
+    /// The system.
+    pub system: Name,
+    /// Whether no other node could take it. Otherwise another node could, and its own could not.
+    pub is_stuck: bool,
+    /// The obstacle, as a sentence that begins with the name of a node.
+    pub reason: String,
+}

@@ -3,7 +3,7 @@
 use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{
     job::JobError,
-    system::{Clock, Firmware},
+    system::{Clock, DiskBus, Firmware},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -177,8 +177,8 @@ pub struct ImportedDisk {
     /// Size of the disk; absent: not known yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<ByteSize>,
-    /// Whether it is a virtio device. Otherwise, it is a SATA disk.
-    pub is_virtio: bool,
+    /// Bus to which it is attached.
+    pub bus: DiskBus,
     /// Whether it has no content.
     pub is_empty: bool,
     /// Names of the files with its content. A backup of Proxmox VE has none.

@@ -18,6 +18,20 @@ pub enum DiskBus {
     Virtio,
     /// SATA (AHCI), which guests support without additional drivers. Adding or removing such a disk needs a restart.
     Sata,
+    /// SCSI (virtio-scsi), which can be hot-plugged. The guest needs a virtio driver, and calls the disks `sda` and so on.
+    Scsi,
+}
+
+/// Use of the host's page cache for a disk. Every mode honours the flushes of the guest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum DiskCache {
+    /// Direct I/O.
+    None,
+    /// Reads and writes use the page cache. Shared pools do not allow it.
+    Writeback,
 }
 
 /// A disk of a system.
@@ -48,9 +62,15 @@ pub struct DiskSpec {
     /// Disk of a snapshot in the same pool for the initial content, for example `web-root@before-upgrade`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<FrozenVolume>,
-    /// Controller: `virtio`, or `sata` for guests without virtio drivers. Default: `virtio`.
+    /// Controller: `virtio`, `scsi`, or `sata` for guests without virtio drivers. Default: `virtio`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bus: Option<DiskBus>,
+    /// Whether a SCSI or SATA disk tells the guest that it is an SSD. Default: yes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ssd: Option<bool>,
+    /// Use of the host's page cache, from the next start. Default: `none` in shared pools, otherwise `writeback`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<DiskCache>,
     /// Whether to allocate all its space in advance. Needs an `lvm`, `btrfs` or unshared `directory` pool.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reserve: bool,

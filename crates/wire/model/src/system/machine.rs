@@ -10,6 +10,12 @@ use crate::{cpu_feature::CpuFeature, cpu_model::CpuModel, machine_type::MachineT
 /// Limit for the pause of a live migration, in milliseconds.
 pub type PauseLimit = BoundedU32<10, 86_400_000>;
 
+/// Newest version of the virtual hardware.
+pub const HARDWARE_NEWEST: u32 = 1;
+
+/// Maximum number of CD drives.
+pub const DRIVES_MAX: usize = 4;
+
 /// Settings of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -40,7 +46,11 @@ pub struct VmSpec {
     /// Whether it has a TPM 2.0, whose state is kept with its boot disk. Default: no, except for Windows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tpm: Option<bool>,
-    /// Machine type, that is, the version of the virtual hardware. Default: the newest one that all its possible
+    /// Version of the devices that ACP gives the guest. `latest`, or 0, raises it and the machine type to the newest ones that all its
+    /// possible nodes support, from the next start. Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardware: Option<u32>,
+    /// Machine type, that is, the version of QEMU's chipset. Default: the newest one that all its possible
     /// nodes support when the system is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineType>,
@@ -60,9 +70,10 @@ pub struct VmSpec {
     /// Whether it has a watchdog device, which resets a guest that hangs. The guest must enable the device.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub watchdog: bool,
-    /// ISO image in its CD drive. The system boots from it if it cannot boot from its disks.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cd: Option<Name>,
+    /// ISO images in its CD drives, at most four. The system boots from the first one if it cannot boot from its disks. The number
+    /// of drives changes with the next start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cd: Vec<Name>,
     /// Devices to boot from first, like `cd` or `disk.root,nic.lan`. Only a listed interface boots from the network.
     /// Default: the disks, then the CD drive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -172,6 +183,16 @@ impl SystemSpec {
     /// Removes the devices that it no longer has from the list of boot devices.
     pub fn forget_missing_boot_devices(&mut self) {
         self.vm.boot = self.vm.boot.iter().filter(|device| self.has_boot_device(device)).cloned().collect();
+    }
+
+    /// Returns the version of its virtual hardware.
+    pub fn hardware(&self) -> u32 {
+        self.vm.hardware.unwrap_or(1)
+    }
+
+    /// Returns the number of its CD drives. The first one always exists.
+    pub fn drives(&self) -> usize {
+        self.vm.cd.len().max(1)
     }
 
     /// Whether its guest is Windows.

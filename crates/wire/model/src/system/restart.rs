@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use super::SystemSpec;
+use super::{DiskSpec, SystemSpec};
 use crate::device::DeviceClass;
 
 /// Restart policy of a container's program.
@@ -25,6 +25,9 @@ impl SystemSpec {
     /// Lists the differences from the spec of the running guest that need a restart.
     pub fn restart_reasons(&self, running: &Self) -> Vec<String> {
         let (now, then) = (self, running);
+        let has_disk_changed = |differs: fn(&DiskSpec, &DiskSpec) -> bool| {
+            now.disks.0.iter().any(|(name, disk)| then.disks.0.get(name).is_some_and(|old| differs(disk, old)))
+        };
         let plain = [
             ("cpus", now.cpus != then.cpus),
             ("memory", now.memory_bytes != then.memory_bytes),
@@ -38,6 +41,10 @@ impl SystemSpec {
             ("nic-queues", now.vm.nic_queues.unwrap_or_default() != then.vm.nic_queues.unwrap_or_default()),
             ("vhost-user", !now.changed_vhost_user_slots(then).is_empty()),
             ("machine", now.vm.machine.is_some_and(|machine| then.vm.machine.is_some_and(|then| then != machine))),
+            ("hardware", now.hardware() != then.hardware()),
+            ("drives", now.drives() != then.drives()),
+            ("cache", has_disk_changed(|disk, old| disk.cache != old.cache)),
+            ("ssd", has_disk_changed(|disk, old| disk.ssd.unwrap_or(true) != old.ssd.unwrap_or(true))),
             ("cpu-model", now.cpu_model() != then.cpu_model()),
             ("cpu-features", now.vm.cpu_features != then.vm.cpu_features),
             ("clock", now.vm.clock.unwrap_or_default() != then.vm.clock.unwrap_or_default()),

@@ -15,7 +15,7 @@ use acp_wire_model::device::DeviceClass;
 use super::{Outcome, Parts, Purpose, StepContext};
 use crate::{
     guest::{
-        container, firmware, memory,
+        container, firmware, identity, memory,
         opening::{OpenDisk, OpenNic, open_disc},
         seed, shares,
     },
@@ -29,6 +29,15 @@ impl StepContext {
         let saved =
             if self.purpose == Purpose::Run { memory::awaited(&self.client, &self.system).await? } else { None };
         saved.iter().for_each(|additions| self.additions.clone_from(additions));
+        if self.purpose != Purpose::Copy && !self.system.spec.is_container() {
+            identity::prepare(
+                &self.client,
+                &self.system,
+                &mut self.additions,
+                saved.is_some() || self.purpose == Purpose::Receive,
+            )
+            .await?;
+        }
         let networks = parts.nics.iter().map(|open| (open.nic.slot, open.guest.clone())).collect();
         let (mut request, mut fds) = match self.system.spec.is_container() {
             true => container::request(&self.client, &self.system, self.mountable(parts.disks).await?).await?,
@@ -56,8 +65,8 @@ impl StepContext {
                 disk.map_err(|error| Failure::unavailable(format!("cannot create the disk for cloud-init: {error}")))?,
             );
         }
-        if let Some(image) = self.system.spec.vm.cd.as_ref().filter(|_| is_whole) {
-            request.fds.push(command_line::FD_CD.to_owned());
+        for (drive, image) in self.system.spec.vm.cd.iter().enumerate().filter(|_| is_whole) {
+            request.fds.push(command_line::disc_fd(drive));
             fds.push(open_disc(&self.client, image).await?);
         }
         if saved.is_some() {
@@ -89,7 +98,7 @@ impl StepContext {
             uid: self.system.uid,
             spec: &self.system.spec,
             accelerator: parts.accelerator,
-            vendor: host::vendor(),
+
             additions: &self.additions,
             local_time: local_time.as_deref(),
             disks: &disks,

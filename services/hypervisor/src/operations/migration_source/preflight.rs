@@ -18,7 +18,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind, Object,
     resource::Named,
-    snapshot::{Consistency, Label, SnapshotStatus},
+    snapshot::{Label, SnapshotStatus},
     system::DiskSpec,
     volume::VolumeStatus,
 };
@@ -157,7 +157,7 @@ impl MigrationPlan {
         let staying = if is_local { self.staying_snapshots().await? } else { Vec::new() };
         let kept = (!staying.is_empty()).then(|| {
             format!(
-                "snapshots with memory, and those that a revert has left behind, cannot be migrated; delete them first: \
+                "snapshots that a revert has left behind cannot be migrated; delete them first: \
                  acpctl snapshot delete {}",
                 staying.join(" ")
             )
@@ -198,11 +198,7 @@ impl MigrationPlan {
         bases: Option<Named<Uid>>,
         additions: Vec<String>,
     ) -> Result<(ReceiveCall, ReceiveSystemReply), Failure> {
-        let machine = if self.is_running {
-            Some(accelerator::machine_host(&self.system.verdict, &self.system.spec).await?)
-        } else {
-            None
-        };
+        let machine = if self.is_running { Some(crate::guest::identity::of_guest(&self.system).await?) } else { None };
         let (system, version) = (self.system.uid, self.version);
         let replicas = crate::guest::replicas::after_migration(&self.system, self.context.node_uid(), self.target);
         let request = ReceiveSystemRequest {
@@ -223,8 +219,7 @@ impl MigrationPlan {
         Ok((receiving, reply))
     }
 
-    /// Lists the snapshots that cannot be migrated: those that are not layers below the current disks, and those with
-    /// memory.
+    /// Lists the snapshots that cannot be migrated: those that are not layers below the current disks.
     async fn staying_snapshots(&self) -> Result<Vec<String>, Failure> {
         let mut found = self.snapshots().await?;
         if found.is_empty() {
@@ -234,11 +229,7 @@ impl MigrationPlan {
         for disk in self.system.spec.disks.0.values() {
             labels.extend(self.frozen(disk).await?.into_iter().flatten());
         }
-        let goes = |status: &SnapshotStatus| {
-            let mut its = labels.iter().filter(|label| label.snapshot.as_ref() == Some(&status.snapshot)).peekable();
-            its.peek().is_some() && its.all(|label| label.consistency != Consistency::Memory)
-        };
-        found.retain(|status| !goes(status));
+        found.retain(|status| !labels.iter().any(|label| label.snapshot.as_ref() == Some(&status.snapshot)));
         Ok(found.into_iter().map(|status| format!("{}/{}", status.system, status.snapshot)).collect())
     }
 

@@ -23,7 +23,10 @@ use acp_wire_api::{
     },
     vmm::{Apply, ApplyRequest, GetProgress, Hardware, Inspect, MachineState, Pause, Progress, Step, Watch},
 };
-use acp_wire_model::{resource::Named, snapshot::Label};
+use acp_wire_model::{
+    resource::Named,
+    snapshot::{Consistency, Label},
+};
 use futures_util::future::{pending, try_join3};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -67,6 +70,7 @@ impl OutgoingMigration {
     /// Copies disks and memory until the guest is paused.
     pub(super) async fn transfer(&mut self) -> Result<(), Failure> {
         refuse(&self.journey.obstacles().await?)?;
+        crate::guest::identity::publish(&self.journey.context.client, &self.journey.system).await?;
         let (to, storage) = (&self.journey.to, self.journey.at_target().service("storage"));
         let say = |step: &str, percent| self.job.step(&format!("{to}: {step}"), percent);
         images::fetch(&storage, images::disc(&self.journey.system.spec), say)
@@ -232,6 +236,10 @@ impl OutgoingMigration {
     async fn skip_replicated(&self, frozen: &mut FrozenLayers) -> Option<Named<Uid>> {
         let (system, storage) = (self.journey.system.uid, self.journey.at_target().service("storage"));
         let mut labels = frozen.values().flat_map(|(_name, labels)| labels.iter().flatten());
+        // A replica has no saved memory.
+        if labels.clone().any(|label| label.consistency == Consistency::Memory) {
+            return None;
+        }
         labels.find(|label| label.base_for.contains(&self.ends.target))?;
         let there = storage.call::<ListLayers>(ListLayersRequest { system }).await.ok()?.layers;
         let base = |(slot, (name, labels)): (&u32, &(Name, Vec<Option<Label>>))| {
@@ -272,7 +280,10 @@ impl OutgoingMigration {
                 let Some(label) = label.clone() else { continue };
                 self.send_firmware(firmware, disk.clone(), Some(label.restore_point)).await?;
                 let request = FreezePartRequest { system: self.journey.system.uid, disk: disk.clone(), label };
-                self.journey.there().deadline(STEPS_DEADLINE).call::<FreezePart>(request).await?;
+                match request.label.consistency {
+                    Consistency::Memory => self.freeze_with_memory(request).await?,
+                    _ => drop(self.journey.there().deadline(STEPS_DEADLINE).call::<FreezePart>(request).await?),
+                }
             }
         }
         Ok(())

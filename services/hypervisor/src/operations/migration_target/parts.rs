@@ -54,6 +54,7 @@ impl IncomingMigrations {
         arrival: &IncomingMigration,
         disk: &Name,
         label: &Label,
+        memory: Option<&mut acp_io_rpc::UpgradedStream>,
     ) -> Result<(), Failure> {
         let record = arrival.known()?;
         let place = record.spec.disks.0.get(disk).and_then(|disk| disk.slot.zip(disk.place()));
@@ -70,7 +71,7 @@ impl IncomingMigrations {
             cancelled: CancellationToken::new(),
             lease: None,
         };
-        stacks.freeze_coming(label).await
+        stacks.freeze_coming(label, memory).await
     }
 
     /// Connects to the disks of the system's QEMU.

@@ -1,14 +1,21 @@
 //! Checks of the target node before a migration. All obstacles are reported at once, each as a sentence.
 
 use acp_base::{Code, Failure, Name};
-use acp_core_system::migrate::release;
+use acp_core_placement::{Way, fit};
 use acp_wire_api::{
     cluster::{Get, GetRequest},
     hypervisor::ReceiveSystemRequest,
 };
 use acp_wire_model::{
-    Kind, Object, image::ImageSpec, node::NodeSpec, node_filter, notes::Notes, pool::PoolSpec, resource::Resource as _,
-    share::ShareSpec, system::SystemSpec,
+    Kind, Object,
+    image::ImageSpec,
+    node::{NodeSpec, NodeStatus},
+    node_filter,
+    notes::Notes,
+    pool::PoolSpec,
+    resource::Resource as _,
+    share::ShareSpec,
+    system::SystemSpec,
 };
 use tokio::sync::oneshot;
 
@@ -48,37 +55,11 @@ impl IncomingMigrations {
         if self.shared.live.lock().contains_key(&request.system) {
             obstacles.push(format!("{here} is still removing {REMOVING} of {name}: try again"));
         }
-        if let Some(theirs) = &request.machine {
-            let ours = accelerator::machine_host(&self.shared.verdict, spec).await?;
-            let compared = [
-                (theirs.accelerator == ours.accelerator, "runs guests with", &theirs.accelerator, &ours.accelerator),
-                (takes_memory(&ours.qemu, &theirs.qemu), "has QEMU", &theirs.qemu, &ours.qemu),
-                (theirs.processor == ours.processor, "has the processor", &theirs.processor, &ours.processor),
-            ];
-            for (_fits, what, theirs, ours) in compared.into_iter().filter(|(fits, ..)| !fits) {
-                obstacles
-                    .push(format!("{here} {what} {ours}, the current node {theirs}: migrate {name} while it is off"));
-            }
-        }
+        let cpus = std::thread::available_parallelism().map_or(1, |cpus| u32::try_from(cpus.get()).unwrap_or(u32::MAX));
+        let status = NodeStatus { cpus, ..accelerator::status(&self.shared.verdict).await? };
+        let unfit = fit(spec, &status, request.machine.as_ref().map_or(Way::Boot, Way::Live));
+        obstacles.extend(unfit.iter().map(|reason| format!("{here} {}", reason.with_remedy(name))));
         obstacles.extend(crate::guest::firmware::missing_package(spec).map(|reason| format!("{here} {reason}")));
-        let decided = self.shared.verdict.borrow().clone();
-        if let Some(reason) = decided.as_ref().and_then(|verdict| verdict.check_hardware(name, spec).err()) {
-            obstacles.push(format!("{here} {reason}"));
-        }
-        if let Some(reason) =
-            decided.as_ref().filter(|_| !spec.is_container()).and_then(|verdict| verdict.check_kvm().err())
-        {
-            obstacles.push(format!("{here} {reason}"));
-        }
-        if let Some((machine, verdict)) = spec.vm.machine.zip(decided)
-            && let Err(reason) = verdict.check_machine(machine)
-        {
-            obstacles.push(format!("{here}: {reason}; {name} uses that type"));
-        }
-        let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        if usize::try_from(spec.cpus.get()).unwrap_or(usize::MAX) > cpus {
-            obstacles.push(format!("{here} has {cpus} processors, but {name} needs {}", spec.cpus.get()));
-        }
         let (reply, answer) = oneshot::channel();
         let needs = request.machine.is_some().then(|| Box::new(spec.clone()));
         let ending = || Failure::unavailable("the hypervisor is ending");
@@ -104,7 +85,7 @@ impl IncomingMigrations {
         named.sort_unstable();
         named.dedup();
         let mut obstacles = Vec::new();
-        if let Some(disc) = &spec.vm.cd {
+        for disc in &spec.vm.cd {
             let image = GetRequest { local: Some(true), uids: true, ..GetRequest::named(Kind::Image, disc) };
             let image = self.shared.context.client.service("cluster").call::<Get>(image).await?.object;
             named.extend(image.spec_as::<ImageSpec>().ok().map(|image| (Kind::Pool, image.pool)));
@@ -139,29 +120,5 @@ impl IncomingMigrations {
                  to migrate the system without the share: --unset share.{name}"
             )
         }))
-    }
-}
-
-/// Returns whether QEMU can load the memory of a guest from another QEMU: its major and minor version must be the same
-/// or newer. The patch level and the packager do not matter.
-fn takes_memory(ours: &str, theirs: &str) -> bool {
-    ours == theirs || release(ours).zip(release(theirs)).is_some_and(|(ours, theirs)| ours >= theirs)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::takes_memory;
-
-    #[test]
-    fn memory_cannot_be_loaded_by_an_older_qemu() {
-        for (ours, theirs, takes) in [
-            ("7.2.22 (Debian 1:7.2+dfsg-7+deb12u18)", "7.2.15 (Debian 1:7.2+dfsg-7+deb12u12)", true),
-            ("7.2.15", "7.2.22", true),
-            ("10.0.2 (Debian 1:10.0.2+ds-2+deb13u1)", "7.2.22 (Debian 1:7.2+dfsg-7+deb12u18)", true),
-            ("7.2.22", "10.0.2", false),
-            ("", "7.2.22", false),
-        ] {
-            assert_eq!(takes_memory(ours, theirs), takes, "{theirs} to {ours}");
-        }
     }
 }

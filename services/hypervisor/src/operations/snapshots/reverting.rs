@@ -3,13 +3,15 @@
 //! **Invariant**: before the disks change, a snapshot of the current state is taken. If a revert of several disks is
 //! interrupted, the system's record says so, and it does not start with disks of two moments.
 
-use acp_wire_api::hypervisor::{BEFORE_REVERT, REVERTS_MAX};
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name};
 use acp_io_failpoint::point;
 use acp_io_rpc::{Backoff, Client};
-use acp_wire_api::cluster::{Get, GetRequest};
+use acp_wire_api::{
+    cluster::{Get, GetRequest},
+    hypervisor::{BEFORE_REVERT, REVERTS_MAX},
+};
 use acp_wire_model::{Kind, snapshot::SnapshotStatus, system::DiskSpec};
 use tokio::time::Instant;
 
@@ -67,6 +69,7 @@ impl DiskChains {
         let RevertPlan { back, before, memory, notes } = plan;
         // A memory snapshot that was to be loaded at the next start does not match the reverted disks.
         memory::forget(&self.system.memory)?;
+        crate::guest::identity::renew(&self.client, &self.system).await?;
         // With a single disk and no firmware state, the revert is atomic and needs no note in the record.
         let (is_several, was_noted) =
             (self.disks.len() > 1 || self.system.spec.has_firmware_state(), self.system.reverts.is_some());

@@ -23,7 +23,11 @@ pub(crate) fn of(arguments: &[String]) -> Devices {
     for pair in arguments.windows(2) {
         let options: Value =
             pair[1].split(',').filter_map(|part| part.split_once('=')).map(|(k, v)| (k, json!(v))).collect();
-        let options = if pair[1].starts_with('{') { serde_json::from_str(&pair[1]).expect("JSON") } else { options };
+        let mut options =
+            if pair[1].starts_with('{') { serde_json::from_str(&pair[1]).expect("JSON") } else { options };
+        if pair[0] == "-device" && options["driver"].is_null() {
+            options["driver"] = json!(pair[1].split(',').next());
+        }
         let command = match pair[0].as_str() {
             "-device" if options["id"].is_string() => "device_add",
             "-blockdev" => "blockdev-add",

@@ -82,7 +82,7 @@ fn without_local_parts(spec: &mut SystemSpec) -> Vec<String> {
     let mut omitted = Vec::new();
     omitted.extend(std::mem::take(&mut spec.shares).0.keys().map(|share| format!("share {share}")));
     omitted.extend(std::mem::take(&mut spec.devices).0.keys().map(|device| format!("device {device}")));
-    omitted.extend(spec.vm.cd.take().map(|image| format!("the CD {image}")));
+    omitted.extend(spec.vm.cd.drain(..).map(|image| format!("the CD {image}")));
     omitted.extend(std::mem::take(&mut spec.floating).then(|| "failover".to_owned()));
     omitted
         .extend((std::mem::take(&mut spec.placement) != Default::default()).then(|| "its placement rules".to_owned()));

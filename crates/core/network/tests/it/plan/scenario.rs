@@ -1,14 +1,11 @@
 //! Tests of plans for individual situations.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use acp_base::Uid;
 use acp_core_network::{
-    Alias, Cidr, DesiredState, FORWARDING6_SYSCTL, LinkKind, Mac, ObservedLink, ObservedRoute, ObservedState,
-    PeerAddresses, Plan, Problem, advertisements_sysctl, bridge_link, bridge_mac, nft_document, plan,
+    Alias, Cidr, DesiredState, FORWARDING6_SYSCTL, LinkKind, ObservedLink, ObservedRoute, ObservedState, PeerAddresses,
+    Plan, Problem, advertisements_sysctl, bridge_link, bridge_mac, nft_document, plan,
 };
 use acp_wire_model::{network::NetworkSpec, resource::BoundedU32};
 
@@ -346,17 +343,10 @@ fn a_vlan_is_a_port_on_the_bridge_of_its_trunk() {
 }
 
 #[test]
-fn node_addresses_are_kept_after_their_original_link_is_gone() {
+fn a_bridge_loses_its_address_when_its_network_gets_an_uplink() {
     let mut wire = network(1, "10.77.0.1/24");
     (wire.spec.address, wire.spec.uplink) = (None, Some("eth2".to_owned()));
-    let (mut wanted, mut observed) = (desired(&[wire], &[]), built());
-    wanted.keep_own_addresses(&BTreeSet::new(), &observed);
-    let left = ["remove 10.77.0.1/24 from acpb0000000001"];
-    assert_eq!(steps(&plan(&wanted, &observed)), left, "it was the gateway of the network that is now a wire");
-    // The bridge has taken over the MAC address from eth1, which no longer exists.
-    change(&mut observed, BRIDGE, |bridge| bridge.mac = Some(Mac([0x3c, 0xec, 0xef, 0, 0, 1])));
-    wanted.keep_own_addresses(&BTreeSet::new(), &observed);
-    assert_eq!(plan(&wanted, &observed), Plan::default());
+    assert_eq!(steps(&plan(&desired(&[wire], &[]), &built())), ["remove 10.77.0.1/24 from acpb0000000001"]);
 }
 
 #[test]

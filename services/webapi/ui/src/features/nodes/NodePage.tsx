@@ -31,6 +31,7 @@ import { askToGoDown, MaintenanceFailure, maintenanceWord, Progress } from "./Re
 import { Log, Units } from "./Services";
 
 const NodeDevices = onDemand(() => import("./NodeDevices"));
+const NodeLinks = onDemand(() => import("./NodeLinks"));
 
 export function NodePage() {
   const { name = "", unit } = useParams({ strict: false });
@@ -229,6 +230,7 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
           <Systems systems={systems} members={members} />
         </div>
       </div>
+      <ErrorBoundary part="The list of links">{isOn && <NodeLinks node={member.name} />}</ErrorBoundary>
       <ErrorBoundary part="The list of devices">
         <NodeDevices node={member.name} />
       </ErrorBoundary>

@@ -1,3 +1,2 @@
 //! The parts of this feature that others use.
 
-export { nextOpening } from "./windows";

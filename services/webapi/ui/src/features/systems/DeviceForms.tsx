@@ -251,11 +251,11 @@ export function Disc({ system, close }: FormProps) {
       <Save
         system={system}
         close={close}
-        action={change(system, { vm: { cd: disc } })}
+        action={change(system, { vm: { cd: [disc, ...(system.spec.vm?.cd ?? []).slice(1)] } })}
         fault={
           !disc
             ? `No ISO image on ${nodeOf(system)}. Import one under Storage.`
-            : disc === system.spec.vm?.cd
+            : system.spec.vm?.cd?.includes(disc)
               ? "This CD is in the drive already."
               : undefined
         }

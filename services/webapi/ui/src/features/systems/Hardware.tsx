@@ -239,7 +239,7 @@ export function Parts({ system, open, edit }: PartsProps) {
           device.class === "pci" && later("devices"),
         ),
       )}
-      {vm.cd && row("cd drive", IconDisc, "CD", `${vm.cd}; boots if the disks do not`, later("cd"))}
+      {vm.cd && row("cd drive", IconDisc, "CD", `${vm.cd.join(", ")}; boots if the disks do not`, later("cd"))}
       {vm.cloud_init?.keys &&
         row(
           "keys",

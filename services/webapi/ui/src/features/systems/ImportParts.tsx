@@ -200,7 +200,7 @@ export function Effects({
     .filter(({ name, spec }) => spec.address && nics.some((nic) => nic.network === name))
     .map((one) => one.name);
   const emulated = [
-    plan.disks.some((disk) => !disk.is_virtio) && "SATA",
+    plan.disks.some((disk) => disk.bus === "sata") && "SATA",
     nics.some((nic) => !nic.is_virtio) && "e1000e",
   ].filter((one) => one !== false);
   return (

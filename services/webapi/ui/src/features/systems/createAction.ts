@@ -66,7 +66,7 @@ export function createAction(choice: Choice): Action {
   const vm: VmSpec = {
     os: isWindows ? "windows" : undefined,
     firmware: chosenIn(FIRMWARES, firmware),
-    cd: cd || undefined,
+    cd: cd ? [cd] : undefined,
     cloud_init: key ? { keys: [key] } : undefined,
   };
   const container: ContainerSpec | undefined = isContainer && Object.keys(env).length ? { env } : undefined;

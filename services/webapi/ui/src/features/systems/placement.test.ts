@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { nextOpening } from "../nodes";
+
 import { placementRows, verdict } from "./placement";
 
 const nodes = [
@@ -27,14 +27,4 @@ test("every node is listed, and a better one is not called the second choice", (
     "n4,n5 not possible: cannot use pool a: full; free space",
   ]);
   expect(rows("n3")[1]).toBe("n1 best choice now: usage 1");
-});
-
-test("a window across midnight is open on the next day, and then opens in a week", () => {
-  const window: Parameters<typeof nextOpening>[0] = { at: "22:00", for_s: 4 * 3_600, days: ["sat"] };
-  const next = (now: string) => new Date(nextOpening(window, Date.parse(now))).toISOString().slice(0, 16);
-  expect(["2026-12-26T21:00Z", "2026-12-27T01:59Z", "2026-12-27T02:00Z"].map(next)).toEqual([
-    "2026-12-26T22:00",
-    "2026-12-26T22:00",
-    "2027-01-02T22:00",
-  ]);
 });

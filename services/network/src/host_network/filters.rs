@@ -2,7 +2,7 @@
 //! bridge, to which these rules do not apply. The test with neighbours does not notice this, because it uses only
 //! hardware addresses.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use acp_base::sentence;
 use acp_core_network::TABLE_NAME;
@@ -20,7 +20,7 @@ const RULESET_BYTES_MAX: usize = 8 << 20;
 const LEGACY: [(&str, &str); 2] =
     [("/proc/net/ip_tables_names", "iptables-legacy-save"), ("/proc/net/ip6_tables_names", "ip6tables-legacy-save")];
 
-/// Returns a description of a chain or set with rules for `link` but none for `bridge`. Returns `None` if there is none
+/// Returns a description of a chain or set with a rule for `link` that `bridge` lacks. Returns `None` if there is none
 /// or the rules cannot be read.
 pub(super) async fn naming(nft: &str, link: &str, bridge: &str) -> Option<String> {
     let list = Command::new(nft).time_limit(NFT_TIME_MAX).stdout_bytes_max(RULESET_BYTES_MAX);
@@ -47,42 +47,50 @@ pub(super) async fn naming_legacy(link: &str, bridge: &str) -> Result<Option<Str
 }
 
 fn found_legacy(saved: &str, link: &str, bridge: &str) -> Option<String> {
-    let mut places: BTreeMap<String, [bool; 2]> = BTreeMap::new();
-    let mut table = "";
+    let (mut rules, mut table) = (Vec::new(), "");
     for line in saved.lines() {
-        if let Some(name) = line.strip_prefix('*') {
-            table = name;
+        table = line.strip_prefix('*').unwrap_or(table);
+        if let Some((chain, rule)) = line.strip_prefix("-A ").and_then(|rule| rule.split_once(' ')) {
+            rules.push((
+                format!("{table} {chain}"),
+                rule.replace('+', "*").split_whitespace().map(Value::from).collect(),
+            ));
         }
-        let Some(rule) = line.strip_prefix("-A ") else { continue };
-        let words: Vec<&str> = rule.split_whitespace().collect();
-        let is_for = |link: &str| {
-            let is_it = |name: &str| {
-                name == link || name.strip_suffix('+').is_some_and(|start| !start.is_empty() && link.starts_with(start))
-            };
-            words.windows(2).any(|pair| ["-i", "-o"].contains(&pair[0]) && is_it(pair[1]))
-        };
-        let chain = words.first().copied().unwrap_or_default();
-        let known = places.entry(format!("{table} {chain}")).or_default();
-        known[0] |= is_for(link);
-        known[1] |= is_for(bridge);
     }
-    places.into_iter().find(|(_, known)| *known == [true, false]).map(|(place, _)| place)
+    without_twin(&rules, link, bridge)
 }
 
 fn found(listing: &Value, link: &str, bridge: &str) -> Option<String> {
-    let mut places: BTreeMap<String, [bool; 2]> = BTreeMap::new();
+    let mut rules = Vec::new();
     for object in listing["nftables"].as_array()? {
         for (kind, name, content) in [("rule", "chain", "expr"), ("set", "name", "elem"), ("map", "name", "elem")] {
             let object = &object[kind];
             let words = ["family", "table", name].map(|key| object[key].as_str().unwrap_or_default());
-            if words[1] != TABLE_NAME {
-                let known = places.entry(words.join(" ")).or_default();
-                known[0] |= names(&object[content], link);
-                known[1] |= names(&object[content], bridge);
+            // The helper puts the bridge into the same zone of firewalld.
+            if ![TABLE_NAME, "firewalld"].contains(&words[1]) {
+                let parts = object[content].as_array().into_iter().flatten();
+                rules.push((words.join(" "), parts.filter(|part| part.get("counter").is_none()).cloned().collect()));
             }
         }
     }
-    places.into_iter().find(|(_, known)| *known == [true, false]).map(|(place, _)| place)
+    without_twin(&rules, link, bridge)
+}
+
+/// Returns the place of a rule for `link` that does not apply to `other`, if the place has no equal rule for `other`.
+fn without_twin(rules: &[(String, Vec<Value>)], link: &str, other: &str) -> Option<String> {
+    let count = |rule: &[Value], name: &str| rule.iter().filter(|part| names(part, name)).count();
+    // A rule with the link as both input and output is about frames within a bridge.
+    let mut own = rules.iter().filter(|(_place, rule)| count(rule, link) == 1 && count(rule, other) == 0);
+    let lonely = own.find(|(place, rule)| {
+        let is_equal = |(ours, theirs): (&Value, &Value)| {
+            ours == theirs
+                || names(ours, link) && names(theirs, other) && ours["match"]["left"] == theirs["match"]["left"]
+        };
+        let is_twin =
+            |twin: &[Value]| count(twin, other) == 1 && twin.len() == rule.len() && rule.iter().zip(twin).all(is_equal);
+        !rules.iter().any(|(there, twin)| there == place && is_twin(twin))
+    });
+    lonely.map(|(place, _rule)| place.clone())
 }
 
 /// Returns whether a value contains this name, or a pattern with a star at the end that matches it.
@@ -125,6 +133,8 @@ mod tests {
         assert_eq!(asked("-A INPUT -i eth0 -p tcp -j ACCEPT"), Some("filter INPUT".to_owned()));
         assert_eq!(asked("-A INPUT ! -i eth+ -j DROP"), Some("filter INPUT".to_owned()));
         assert_eq!(asked("-A INPUT -i eth0 -j ACCEPT\n-A INPUT -i acpb+ -j ACCEPT"), None);
+        assert!(asked("-A INPUT -i eth0 --dport 22 -j ACCEPT\n-A INPUT -i acpb+ --dport 80 -j ACCEPT").is_some());
+        assert_eq!(asked("-A FORWARD -i eth0 -o eth0 -j ACCEPT"), None);
         assert_eq!(asked("-A INPUT -i eth1 -j ACCEPT\n-A INPUT -s 10.0.0.0/8 -j ACCEPT"), None);
     }
 }

@@ -1,0 +1,55 @@
+//! Transfer of the memory that a snapshot has saved.
+
+use std::{fs::File, io};
+
+use acp_base::{ByteSize, Failure};
+use acp_core_system::convergence::silent_work_max;
+use acp_wire_api::{
+    hypervisor::{FreezePartRequest, FreezePartWithMemory},
+    storage::{OpenMemory, OpenMemoryRequest},
+};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    time::timeout,
+};
+
+use super::OutgoingMigration;
+use crate::operations::migration_stream::forward;
+
+impl OutgoingMigration {
+    /// Makes the target create a snapshot from the data that it has received, and sends the snapshot's memory.
+    pub(super) async fn freeze_with_memory(&self, request: FreezePartRequest) -> Result<(), Failure> {
+        let place = self.journey.system.spec.disks.0.get(&request.disk).and_then(|disk| disk.place());
+        let ((pool, volume), snapshot) = place
+            .zip(request.label.snapshot.clone())
+            .ok_or_else(|| Failure::internal("a snapshot with memory has no name"))?;
+        let to = &self.journey.to;
+        self.job.step(&format!("copying the memory of snapshot {snapshot} to {to}"), None);
+        let failed = |error: io::Error| {
+            Failure::unavailable(format!(
+                "cannot copy the memory of snapshot {snapshot} to {to}, which may lack space: {error}"
+            ))
+        };
+        let open = OpenMemoryRequest {
+            pool: pool.clone(),
+            volume: volume.clone(),
+            snapshot: snapshot.clone(),
+            system: request.system,
+        };
+        let (_reply, mut fds) =
+            self.journey.context.client.service("storage").call_fds::<OpenMemory>(open, Vec::new()).await?;
+        let file = tokio::fs::File::from_std(File::from(
+            fds.pop().ok_or_else(|| Failure::internal("storage returned no descriptor for the memory"))?,
+        ));
+        let bytes = file.metadata().await.map_err(failed)?.len();
+        let (_empty, mut stream) = self.journey.there().bulk().upgrade::<FreezePartWithMemory>(request).await?;
+        self.traffic.note();
+        tokio::select! {
+            sent = async { stream.write_u64(bytes).await?; forward(file, &mut stream, &self.traffic).await } => sent.map_err(failed)?,
+            failure = self.traffic.stalled() => return Err(failure),
+        }
+        let stored = timeout(silent_work_max(ByteSize(bytes)), stream.read_u8()).await;
+        self.traffic.note();
+        stored.unwrap_or_else(|elapsed| Err(elapsed.into())).map(drop).map_err(failed)
+    }
+}
