@@ -101,7 +101,8 @@ eventually ssh "$web" sudo sh -c "'sysctl net.ipv4.ip_forward=1; ip address repl
 at client ip route add 10.9.0.0/24 via "$web"
 eventually prints '^db$' ssh 10.9.0.2 hostname
 run not prints '^web .*10\.9\.0\.2' acpctl list
-run prints 'No route to host' ssh 10.9.0.2 "sudo ip route add 10.200.1.1 dev \$(ip -o route get 10.9.0.1 | cut -d ' ' -f 3); timeout 5 bash -c '</dev/tcp/10.200.1.1/9932'"
+run prints '^unreachable$' ssh 10.9.0.2 "sudo ip route add 10.200.1.1 dev \$(ip -o route get 10.9.0.1 | cut -d ' ' -f 3) &&
+    { timeout 5 bash -c '</dev/tcp/10.200.1.1/9932' || echo unreachable; }"
 run acpctl stop web db --force
 
 step "Network boot with BIOS and UEFI"

@@ -1,0 +1,62 @@
+#!/bin/bash
+# A Debian server with 8 TiB on SCSI, three CDs and many snapshots fills its memory, is reverted and migrated, and stops slowly.
+# packages: jq openssh-client genisoimage
+# fixtures: cloud-disk
+. "$(dirname "$0")/lib.sh"
+
+guest=198.18.8.60
+ssh() { at client timeout --foreground $limit_s ssh -n -i key -o BatchMode=yes -o ConnectTimeout=60 -o LogLevel=error \
+    -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null debian@$guest "$@"; }
+reseeds() { ssh sudo dmesg | grep -c 'reseeded due to virtual machine fork' || :; }
+reseeded() { [ "$(reseeds)" = "$1" ]; }
+
+step "The guest sees its hardware"
+start_site
+start_nodes 2
+run ssh-keygen -q -t ed25519 -N '' -f key
+run acpctl image import debian "$fixtures/cloud-disk/disk.qcow2"
+for disc in first second third; do
+    genisoimage -quiet -V $disc -o $disc.iso key.pub
+    run acpctl image import $disc "$work/$disc.iso"
+done
+run acpctl network create wire --uplink eth1 --subnet 198.18.8.0/24 --gateway $router
+run acpctl system create db --on n1 --image debian --key key.pub --memory 1GiB --nic wire,address=$guest \
+    --disk data,size=8TiB,bus=scsi --cd first --cd second --cd third --cpu-features aes --start
+eventually ssh true
+run prints '^sda +8T +0$' ssh lsblk --nodeps --output name,size,rota
+# Debian's cloud kernel has no driver for CD drives.
+run prints 'third' acpctl show db
+run prints ' aes ' ssh lscpu
+run acpctl set db --disk more,size=1GiB,bus=scsi,ssd=no
+eventually prints '^sdb +1G +1$' ssh lsblk --nodeps --output name,size,rota
+
+step "16 layers with scattered data, and all memory in use"
+for layer in $(seq 16); do
+    ssh "for n in \$(seq 16); do echo $layer | sudo dd of=/dev/sda bs=4k seek=\$((n * 120000000 + $layer * 7000000)) conv=fsync status=none; done"
+    run acpctl system snapshot db layer-$layer
+done
+run ssh 'sudo dd if=/dev/sda of=/dev/null bs=1M count=1200 status=none'
+read_layers="for layer in \$(seq 16); do dd if=/dev/sda bs=4k skip=\$((1920000000 + layer * 7000000)) count=1 iflag=direct status=none | head -n 1; done"
+has_data() { [ "$(ssh "sudo sh -c '$read_layers'")" = "$(seq 16)" ]; }
+run has_data
+
+step "A migration keeps the generation ID and takes a snapshot with memory along. A revert changes the ID"
+run acpctl system snapshot db running --memory
+run acpctl system move db n2
+run has_data
+run reseeded 0
+run acpctl system revert db running --yes
+eventually reseeded 1
+run has_data
+
+step "A slow guest gets its time to stop"
+run ssh sudo systemd-run --quiet --property=ExecStop='"sleep 40"' --remain-after-exit true
+run acpctl set db --stop-time 5m
+run acpctl stop db
+run prints 'Power down' acpctl logs db
+run acpctl start db
+eventually has_data
+
+step "health reports a panic"
+ssh 'sudo modprobe pvpanic-mmio; sudo modprobe pvpanic-pci; sudo systemd-run --quiet --on-active=1 sh -c "echo c >/proc/sysrq-trigger"'
+eventually prints 'db.*panic' acpctl health
