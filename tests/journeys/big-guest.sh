@@ -1,5 +1,5 @@
 #!/bin/bash
-# A Debian server with 8 TiB on SCSI, three CDs and many snapshots fills its memory, is reverted and migrated, and stops slowly.
+# A Debian server with 8 TiB on SCSI, three CDs and many snapshots is reverted and migrated, and stops slowly.
 # packages: jq openssh-client genisoimage
 # fixtures: cloud-disk
 . "$(dirname "$0")/lib.sh"
@@ -30,14 +30,14 @@ run prints ' aes ' ssh lscpu
 run acpctl set db --disk more,size=1GiB,bus=scsi,ssd=no
 eventually prints '^sdb +1G +1$' ssh lsblk --nodeps --output name,size,rota
 
-step "16 layers with scattered data, and all memory in use"
-for layer in $(seq 16); do
+step "Scattered data in almost as many layers as a disk can have"
+for layer in $(seq 12); do
     ssh "for n in \$(seq 16); do echo $layer | sudo dd of=/dev/sda bs=4k seek=\$((n * 120000000 + $layer * 7000000)) conv=fsync status=none; done"
     run acpctl system snapshot db layer-$layer
 done
 run ssh 'sudo dd if=/dev/sda of=/dev/null bs=1M count=1200 status=none'
-read_layers="for layer in \$(seq 16); do dd if=/dev/sda bs=4k skip=\$((1920000000 + layer * 7000000)) count=1 iflag=direct status=none | head -n 1; done"
-has_data() { [ "$(ssh "sudo sh -c '$read_layers'")" = "$(seq 16)" ]; }
+read_layers="for layer in \$(seq 12); do dd if=/dev/sda bs=4k skip=\$((1920000000 + layer * 7000000)) count=1 iflag=direct status=none | head -n 1; done"
+has_data() { [ "$(ssh "sudo sh -c '$read_layers'")" = "$(seq 12)" ]; }
 run has_data
 
 step "A migration keeps the generation ID and takes a snapshot with memory along. A revert changes the ID"

@@ -81,7 +81,7 @@ works
 step "health finds other rules, and its remedy helps"
 run on n1 nft 'add table inet site; add chain inet site forward { type filter hook forward priority 5; policy drop; }'
 eventually prints 'firewall of .* drops .*traffic to the outside' acpctl health
-run on n1 sh -ec "$(acpctl health | sed -n '/firewall of .* drops/{n;p;q}')"
+run on n1 sh -ec "$(acpctl health | sed -n '/on the host n1: /{s///p;q}')"
 works
 
 step "The rules go with the package"

@@ -91,7 +91,8 @@ run is_on eth1
 
 step "A rule for the card is not lost, and a new address needs a confirmation"
 run on "$host" sh -ec 'ufw allow in on eth1 to any port 22; ufw allow in on acph0 to any port 80; ufw --force enable'
-run prints 'a rule of the packet filter names eth1' acpctl network create wire --uplink eth1
+run not acpctl network create wire --uplink eth1
+eventually prints 'a rule of the packet filter names eth1' acpctl network list
 run acpctl --yes network delete wire
 run on "$host" sh -ec 'ufw --force reset >/dev/null'
 for new in 198.18.8.77 "$address"; do
@@ -138,7 +139,7 @@ create_wire
 sed -i "s/addresses: \[$address/addresses: [198.18.8.51\/24, $address/" "$host/etc/netplan/50.yaml"
 run on "$host" netplan generate
 eventually prints 'was edited' acpctl health
-run on "$host" sh -ec "$(acpctl health | sed -n '/was edited/{n;p}')"
+run on "$host" sh -ec "$(acpctl health | sed -n '/was edited/{n;p;q}')"
 run ssh 198.18.8.51 true
 eventually not prints 'was edited' acpctl health
 

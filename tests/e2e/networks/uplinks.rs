@@ -206,7 +206,7 @@ fn put_back(world: &World) -> Result<()> {
     site.delete()
 }
 
-/// The helper is killed after each of its steps. The node keeps its address.
+/// The helper is killed after each of its steps. A new one repeats the request.
 fn killed(world: &World) -> Result<()> {
     let site = Site::build(world)?;
     let points = Failpoints::open(world.node.layout())?;
@@ -216,9 +216,7 @@ fn killed(world: &World) -> Result<()> {
         site.create()?;
         ensure!(points.has_fired(&point), "{point} was not reached");
         points.disarm(&point)?;
-        // After the journal, the change is completed. Before it, it is undone.
-        let place = if step.contains('-') { "acph" } else { LINK };
-        wait_for("the node to have its address", LIMIT, || site.is_on(place)).with_context(|| point.clone())?;
+        wait_for("the node to have its address", LIMIT, || site.is_on("acph")).with_context(|| point.clone())?;
         site.delete().and_then(|()| chat.end()).with_context(|| format!("killed after {point}"))?;
     }
     Ok(())

@@ -18,11 +18,9 @@ cases! {
     }
 }
 
-/// A QEMU that fails the probe for x86-64-v3, because it also asks for a feature that emulation lacks. It also
-/// reports that `pdpe1gb` is missing.
+/// A QEMU that reports that `avx2` and `pdpe1gb` are missing.
 const OLDER_QEMU: &str = r#"#!/bin/sh
-case "$*" in *+pdpe1gb*) echo "no support requested feature: CPUID.80000001H:EDX.pdpe1gb [bit 26]" >&2; exit 1;; esac
-case "$*" in *+avx2*) set -- "$@" -global qemu64-x86_64-cpu.avx512f=on;; esac
+case "$*" in *"-qmp stdio"*) qemu-system-x86_64 "$@" | sed -E 's/"(avx2|pdpe1gb)": true/"\1": false/g'; exit;; esac
 exec qemu-system-x86_64 "$@"
 "#;
 
@@ -59,8 +57,8 @@ fn story(cluster: &Cluster) -> Result<()> {
     run("system move late n2")?;
     ensure!(!cpu_option(cluster, "late")?.contains("+avx"), "the guest has more features than its model");
 
-    says(cluster, "system set late --cpu-features pdpe1gb", "node n2 lacks pdpe1gb; it has svm, ")?;
-    says(cluster, "system set late --cpu-features invtsc", "use vmx, svm, ")?;
+    says(cluster, "system set late --cpu-features pdpe1gb", "node n2 lacks the CPU feature pdpe1gb")?;
+    says(cluster, "system set late --cpu-features invtsc", "lacks the CPU feature invtsc")?;
     says(cluster, "system create wrong --cpu-features vmx", "lacks the CPU feature vmx")?;
     says(
         cluster,

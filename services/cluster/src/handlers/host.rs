@@ -57,6 +57,13 @@ impl App {
             Some(RejectReason::Processors { has, wants }) => {
                 Err(Failure::invalid(format!("cpus is {wants}, but node {node} has only {has}")))
             }
+            Some(obstacle @ RejectReason::CpuModel { .. }) if !host.cpu_model_reason.is_empty() => {
+                Err(Failure::precondition(format!(
+                    "{}: node {node} {obstacle} ({})",
+                    obstacle.field(),
+                    host.cpu_model_reason
+                )))
+            }
             Some(obstacle) => Err(Failure::precondition(format!("{}: node {node} {obstacle}", obstacle.field()))),
             None => Ok(Some(host)),
         }

@@ -103,7 +103,9 @@ fn link(name: &str, shown: &Value, routes: &[Value]) -> HostLink {
 
 async fn find_manager(host: &Host, name: &str, index: &Value, link: &mut HostLink) {
     let stanzas: String = host.interfaces.values().map(|text| ifupdown::stanzas(text, name)).collect();
-    if let Some(path) = networkd_value(&format!("links/{index}"), "NETWORK_FILE") {
+    // After a rollback, networkd may still name ACP's file.
+    let file = networkd_value(&format!("links/{index}"), "NETWORK_FILE").filter(|path| Path::new(path).exists());
+    if let Some(path) = file {
         (link.manager, link.source) = (Manager::Networkd, source(&path).filter(|_| !path.contains("-acp-")));
         link.live.client_id = hex_bytes(&networkd_value(&format!("leases/{index}"), "CLIENTID").unwrap_or_default());
     } else if text(format!("/run/NetworkManager/devices/{index}")).contains("managed=true") {

@@ -280,6 +280,10 @@ async fn complete() -> Result<(), String> {
         if files.keys().any(|path| path.starts_with("/etc/NetworkManager/")) {
             attempt("nmcli general reload conf").await;
         }
+        // Otherwise networkd keeps naming the file of the trial, and the next change would not find the card's own.
+        if change.before.cards_without(&change.after).any(|(_card, manager)| manager == Manager::Networkd) {
+            attempt("networkctl reload").await;
+        }
         disarm().await?;
     }
     put(JOURNAL, None)
