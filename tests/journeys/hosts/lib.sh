@@ -22,6 +22,7 @@ unpack_package() {
     cp "$checkout"/deploy/systemd/* package/usr/lib/systemd/system/
     for kind in sysusers.d tmpfiles.d; do cp "$checkout/deploy/$kind/acp.conf" package/usr/lib/$kind/; done
     cp "$checkout/deploy/resolved.conf.d/acp.conf" package/usr/lib/systemd/resolved.conf.d/
+    install -D -m 644 -t package/usr/lib/NetworkManager/conf.d "$checkout/deploy/NetworkManager.conf.d/acp.conf"
     echo 'accelerator = "tcg"' >package/etc/acp/hypervisor.toml
 }
 

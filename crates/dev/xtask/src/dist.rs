@@ -47,12 +47,13 @@ const PROGRAMS: [(&str, &str); 4] = [
 ];
 
 /// Files that are copied unchanged: path in the workspace, path on the host.
-const FILES: [(&str, &str); 16] = [
+const FILES: [(&str, &str); 17] = [
     ("deploy/defaults", "usr/lib/acp/defaults"),
     ("deploy/host", "usr/lib/acp/host"),
     ("deploy/systemd/acp.service", "usr/lib/systemd/system/acp.service"),
     ("deploy/systemd/acp-defaults.service", "usr/lib/systemd/system/acp-defaults.service"),
     ("deploy/systemd/acp-links.service", "usr/lib/systemd/system/acp-links.service"),
+    ("deploy/NetworkManager.conf.d/acp.conf", "usr/lib/NetworkManager/conf.d/acp.conf"),
     ("deploy/sysusers.d/acp.conf", "usr/lib/sysusers.d/acp.conf"),
     ("deploy/udev/59-acp.rules", "usr/lib/udev/rules.d/59-acp.rules"),
     ("deploy/tmpfiles.d/acp.conf", "usr/lib/tmpfiles.d/acp.conf"),
