@@ -24,7 +24,7 @@ pub(crate) fn backup_node(slot: u32, socket: &str) -> Value {
     })
 }
 
-fn node(slot: u32) -> String {
+pub(crate) fn node(slot: u32) -> String {
     format!("backup-disk{slot}")
 }
 

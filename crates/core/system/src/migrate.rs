@@ -5,6 +5,7 @@
 //!
 //! **Invariant**: none of these steps starts the processors, on either side.
 
+use crate::fetch;
 use std::time::Duration;
 
 use acp_wire_api::vmm::{BlockJob, BlockNode, Hardware, Step};
@@ -67,13 +68,16 @@ pub fn close_disks() -> Vec<Step> {
 ///
 /// The mode `write-blocking` must not be used: QEMU corrupts its heap if such a job fails while the guest writes (ADR 0045).
 pub fn copy_disk(slot: u32, is_above: bool, has: &Hardware) -> Option<Vec<Step>> {
-    Some(copy(slot, "blockdev-mirror", freeze::top(has, slot)?, is_above))
+    // The new volume on the target reads as zeros. For a full copy, QEMU would first write them.
+    let is_alone = freeze::layers(has, slot).len() == 1 && !fetch::is_incomplete(has, slot);
+    Some(copy(slot, "blockdev-mirror", freeze::top(has, slot)?, is_above || is_alone))
 }
 
 /// Starts to copy one of the frozen layers below a disk in the same way. Copies only what it adds to the layers below
-/// it, and everything for the lowest one.
-pub fn copy_layer(slot: u32, layer: &BlockNode, is_lowest: bool) -> Vec<Step> {
-    copy(slot, "blockdev-backup", layer, !is_lowest)
+/// it. A full copy of the lowest one would send its empty parts too, which takes hours for some TiB.
+/// That is only needed if a backup is below the layers.
+pub fn copy_layer(slot: u32, layer: &BlockNode, has: &Hardware) -> Vec<Step> {
+    copy(slot, "blockdev-backup", layer, !fetch::is_incomplete(has, slot))
 }
 
 fn copy(slot: u32, how: &str, from: &BlockNode, is_above: bool) -> Vec<Step> {
@@ -211,8 +215,12 @@ mod tests {
         assert_eq!(copy_disk(2, false, &has), None);
         let adds = |steps: &[Step]| steps[2].command.arguments["sync"] == "top";
         let lowest = freeze::layers(&has, 1)[1];
-        assert!(!adds(&steps) && !adds(&copy_layer(1, lowest, true)), "all of it is copied");
-        assert!(adds(&copy_disk(1, true, &has).expect("there")) && adds(&copy_layer(1, lowest, false)));
+        assert!(!adds(&steps), "the layers below are copied with it");
+        assert!(adds(&copy_disk(1, true, &has).expect("there")) && adds(&copy_layer(1, lowest, &has)));
+        let mut single = Hardware { nodes: vec![node("disk1.0")], ..Hardware::default() };
+        assert!(adds(&copy_disk(1, false, &single).expect("there")), "its empty parts are not sent");
+        single.nodes.push(node(&fetch::node(1)));
+        assert!(!adds(&copy_disk(1, false, &single).expect("there")) && !adds(&copy_layer(1, lowest, &single)));
         let job = |id: &str| BlockJob { id: id.into(), ..BlockJob::default() };
         let jobs = [job("move-disk1"), job("backup")];
         assert_eq!(finish(&jobs, false).len(), 2, "other jobs are somebody else's");

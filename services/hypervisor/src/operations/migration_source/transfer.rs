@@ -271,9 +271,8 @@ impl OutgoingMigration {
     ) -> Result<(), Failure> {
         for (slot, (disk, labels)) in frozen {
             let all = freeze::layers(has, *slot);
-            let has_base = labels.len() < all.len();
-            for (at, (layer, label)) in all.into_iter().zip(labels).skip(1).rev().enumerate() {
-                let steps = migrate::copy_layer(*slot, layer, at == 0 && !has_base);
+            for (layer, label) in all.into_iter().zip(labels).skip(1).rev() {
+                let steps = migrate::copy_layer(*slot, layer, has);
                 self.apply_with(steps, self.open_stream(Part::Frozen).await?).await?;
                 self.wait_for_copies("concluded", "snapshots").await?;
                 self.forget_copies().await?;
@@ -397,6 +396,7 @@ impl OutgoingMigration {
         if convergence.must_pause() {
             self.vmm().call::<Pause>(Empty {}).await?;
         } else if convergence.allowed() != before {
+            tracing::info!(system = %self.journey.system.name, allowed_ms = convergence.allowed().as_millis(), "allowed a longer pause");
             self.apply(migrate::allow_pause(convergence.allowed())).await?;
         }
         Ok(())
