@@ -122,6 +122,13 @@ fn is_unicast(address: &IpAddr) -> bool {
     !address.is_unspecified() && !address.is_multicast()
 }
 
+/// Returns whether it is the first or the last address of an IPv4 subnet. A subnet with two addresses uses both (RFC 3021).
+fn is_reserved(prefix: Prefix) -> bool {
+    let IpAddr::V4(address) = prefix.address() else { return false };
+    let host_bits = u32::MAX.checked_shr(prefix.length().into()).unwrap_or(0);
+    host_bits > 1 && [0, host_bits].contains(&(address.to_bits() & host_bits))
+}
+
 fn set_addresses(file: &mut UnitFile, words: &[String]) -> Result<(), String> {
     if words.is_empty() {
         return Ok(());
@@ -145,6 +152,11 @@ fn set_addresses(file: &mut UnitFile, words: &[String]) -> Result<(), String> {
                 let address = text.parse().ok().filter(|prefix| text.contains('/') && is_host(prefix));
                 let address = address
                     .ok_or_else(|| format!("addresses: {text:?} is not like 10.9.0.1/24, dhcp, or only none"))?;
+                if is_reserved(address) {
+                    return Err(format!(
+                        "addresses: {text} is the address of the subnet itself, or its broadcast address"
+                    ));
+                }
                 file.add("Network", "Address", address);
             }
         }

@@ -90,6 +90,8 @@ fn invalid_requests_are_refused_with_their_reason() {
         (json!({ "link": "eno2", "bond": "lacp" }), "cards to bond"),
         (json!({ "link": "eno2", "addresses": ["10.9.0.1"] }), "not like"),
         (json!({ "link": "eno2", "addresses": ["none", "dhcp"] }), "not like"),
+        (json!({ "link": "eno2", "addresses": ["10.9.0.0/24"] }), "of the subnet itself"),
+        (json!({ "link": "eno2", "addresses": ["10.9.0.255/24"] }), "of the subnet itself"),
         (json!({ "link": "eno1", "gateway": "10.1.0.1" }), "not another host in a subnet"),
         (json!({ "link": "eno1", "dns": ["1.1.1.1\nDHCP=yes"] }), "not the IP address"),
         (json!({ "link": "eno1", "copy_again": true }), "had no file"),
