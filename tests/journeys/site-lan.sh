@@ -1,5 +1,5 @@
 #!/bin/bash
-# Debian servers on the site's LAN: by DHCP, with static addresses, behind a router guest, with rate limits, and by network boot.
+# Debian servers on the site's LAN: by DHCP, with static addresses, with only IPv6, behind a router guest, with rate limits, and by network boot.
 # packages: jq openssh-client ipxe-qemu
 # fixtures: cloud-disk
 . "$(dirname "$0")/lib.sh"
@@ -104,6 +104,19 @@ run not prints '^web .*10\.9\.0\.2' acpctl list
 run prints '^unreachable$' ssh 10.9.0.2 "sudo ip route add 10.200.1.1 dev \$(ip -o route get 10.9.0.1 | cut -d ' ' -f 3) &&
     { timeout 5 bash -c '</dev/tcp/10.200.1.1/9932' || echo unreachable; }"
 run acpctl stop web db --force
+
+step "A server in a network with only IPv6 gets an address, a route and a name server"
+run acpctl network create six --address6 fd00:6::1/64
+run prints 'has only IPv6' acpctl system create six --image debian --nic six,address=10.6.0.2
+run acpctl system create six --image debian --key key.pub --nic six --start
+eventually prints '^six .* fd00:6:' acpctl list
+six=$(acpctl list | grep --only-matching 'fd00:6:[0-9a-f:]*')
+on_six() { on n1 ssh -F "$work/ssh_config" "$six" "$@"; }
+eventually prints '^default .*via fe80:' on_six ip -6 route
+run test -z "$(on_six ip -4 address show scope global)"
+run prints "^$six " on_six getent hosts six.acp.internal
+run on_six -o 'ProxyCommand=acpctl tunnel six 22' true
+run acpctl stop six --force
 
 step "Network boot with BIOS and UEFI"
 for firmware in bios uefi; do

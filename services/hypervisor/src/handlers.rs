@@ -2,6 +2,7 @@
 
 mod planned;
 
+use acp_wire_api::hypervisor::PredictMove;
 use std::time::{Duration, Instant};
 
 use acp_base::{Change, Code, Failure, Name, Uid};
@@ -80,6 +81,7 @@ impl Handlers {
         routes.once::<GetNode, _>(|this, _call| this.node());
         routes.once::<AdaptSystem, _>(|this, call| this.adapt(call.request.name, call.caller.actor()));
         routes.once::<CheckMove, _>(|this, call| this.plan_move(call.request, false));
+        routes.once::<PredictMove, _>(|this, call| this.plan_move(call.request, true));
         routes.once::<ShutdownGuests, _>(|this, call| async move {
             let (reply, answer) = oneshot::channel();
             this.tell(Message::ShutdownGuests { force: call.request.force, reply }).await?;

@@ -1,5 +1,6 @@
 //! Creates the configuration of nginx from the declared ingresses.
 
+use acp_wire_model::network::NetworkSpec;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
@@ -29,18 +30,20 @@ pub(crate) enum DeclaredObject {
 impl DeclaredObject {
     /// Returns all declared objects with the versions of their specs.
     pub(crate) fn all(mirror: &Mirror) -> BTreeMap<Uid, (u64, Self)> {
+        let networks = mirror.all::<NetworkSpec>().into_iter().map(|network| (network.name, network.spec)).collect();
         let objects = mirror.objects();
-        objects.filter_map(|object| Some((object.uid, (object.version, Self::read(object)?)))).collect()
+        objects.filter_map(|object| Some((object.uid, (object.version, Self::read(object, &networks)?)))).collect()
     }
 
-    fn read(object: &Object) -> Option<Self> {
+    fn read(object: &Object, networks: &BTreeMap<Name, NetworkSpec>) -> Option<Self> {
         if object.kind == Kind::Ingress {
             return object.spec_as().ok().map(Self::Ingress);
         }
         let spec: SystemSpec = object.spec_as().ok().filter(|_| object.kind == Kind::System)?;
         let mut nics: Vec<&NicSpec> = spec.nics.0.values().collect();
         nics.sort_by_key(|nic| nic.slot);
-        let address = nics.into_iter().find_map(|nic| nic.address.as_deref()?.parse().ok());
+        let routed = |nic: &NicSpec| nic.routed_address(networks.get(nic.network.as_ref()?)?);
+        let address = nics.into_iter().find_map(|nic| routed(nic).or_else(|| nic.address.as_deref()?.parse().ok()));
         Some(Self::System(object.name.parse().ok()?, spec.node, address))
     }
 }
@@ -381,7 +384,7 @@ mod tests {
         let read = |(uid, (kind, name, spec)): (u128, &(Kind, &str, Value))| {
             let (uid, name, spec) = (Uid::from_u128(uid), (*name).to_owned(), spec.clone());
             let object = Object { kind: *kind, name, uid, version: 1, spec, runtime: <_>::default(), slots: vec![] };
-            (uid, (1, DeclaredObject::read(&object).expect("it is readable")))
+            (uid, (1, DeclaredObject::read(&object, &BTreeMap::new()).expect("it is readable")))
         };
         (1..).zip(objects).map(read).collect()
     }

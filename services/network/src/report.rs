@@ -140,6 +140,9 @@ impl Reports {
                 if address.is_ipv4() { tap.sender.address.is_none() } else { tap.sender.address6.is_none() }
             };
             unassigned.extend(used.iter().filter(is_free).copied());
+            // In an IPv6-only network, the address usually follows from the MAC address, and is not in the spec.
+            let has_only_ipv6 = desired.networks.get(&tap.network).is_some_and(|network| network.address.is_none());
+            unassigned.extend(tap.sender.address6.filter(|_| has_only_ipv6).map(std::net::IpAddr::V6));
             link.addresses = used.iter().map(ToString::to_string).collect();
             link.address_problem = self.addresses.problem(tap, found.index);
         }

@@ -2,6 +2,7 @@
 //!
 //! This tests which program actually answers there. A name server of the host may have taken the port first.
 
+use std::net::{IpAddr, Ipv6Addr};
 use std::{
     collections::BTreeMap,
     io,
@@ -37,7 +38,8 @@ struct ProbeHistory {
 impl Resolvers {
     /// Sends a query for a name below `domain` to the bridge of this network.
     pub(crate) async fn look(&mut self, network: &DesiredNetwork, domain: &HostName) -> Resolver {
-        let answers = timeout(ANSWER_TIME_MAX, ask(network.address.address(), domain.as_str())).await;
+        let Some(gateway) = network.gateways().next() else { return Resolver::Absent };
+        let answers = timeout(ANSWER_TIME_MAX, ask(gateway.address(), domain.as_str())).await;
         let is_ours = |answer: &[u8]| RESOLVER.parse().is_ok_and(|own: Ipv4Addr| answer.ends_with(&own.octets()));
         let heard = self.0.entry(network.uid).or_default();
         heard.note(matches!(answers, Ok(Ok(answer)) if is_ours(&answer)));
@@ -61,8 +63,9 @@ impl ProbeHistory {
 }
 
 /// Asks a name server for the test name below `domain`, and returns its answer.
-pub(crate) async fn ask(server: Ipv4Addr, domain: &str) -> io::Result<Vec<u8>> {
-    let socket = UdpSocket::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))).await?;
+pub(crate) async fn ask(server: IpAddr, domain: &str) -> io::Result<Vec<u8>> {
+    let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect((server, 53)).await?;
     socket.send(&question(domain)).await?;
     let mut answer = [0; 512];

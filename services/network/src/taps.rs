@@ -1,6 +1,7 @@
 //! Creates taps for virtual machines, and pairs of links for containers.
 
-use std::{net::Ipv4Addr, os::fd::OwnedFd};
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
 
 use acp_base::{Failure, Name};
 use acp_core_network::{
@@ -132,7 +133,7 @@ impl TapPlan {
         &self,
         netlink: &Netlink,
         bridge: &ObservedLink,
-        names: (Vec<Ipv4Addr>, Option<HostName>),
+        names: (Vec<IpAddr>, Option<HostName>),
     ) -> Result<(OpenTapReply, Vec<OwnedFd>), OpenError> {
         let before = find(netlink, &self.link).await.map_err(StepError::from)?;
         if before.as_ref().is_some_and(|link| link.tap_of().is_none_or(|(system, _)| system != self.system.uid)) {
@@ -144,7 +145,7 @@ impl TapPlan {
                 self.renew_pair(netlink, before, inside, *mac, (*process, bridge.mtu)).await?;
                 let (name_servers, domain) = names;
                 let of_site = Some(inside.name_servers.clone()).filter(|servers| !servers.is_empty());
-                let name_servers = of_site.unwrap_or_else(|| name_servers.iter().map(Ipv4Addr::to_string).collect());
+                let name_servers = of_site.unwrap_or_else(|| name_servers.iter().map(IpAddr::to_string).collect());
                 let network = self.network.name.host_name();
                 let domains = |domain: HostName| vec![format!("{network}.{NETWORKS}.{domain}"), domain.to_string()];
                 (
@@ -206,13 +207,14 @@ impl TapPlan {
 fn guest_network(nic: &NicSpec, network: &NetworkInput, has_default_route: bool) -> GuestNetwork {
     let (link, spec) = (inside(nic, network, has_default_route), &network.spec);
     let uses_dhcp = if spec.is_routed() {
-        spec.dhcp
+        spec.dhcp && spec.address.is_some()
     } else {
         nic.address.is_none() && (spec.subnet.is_some() || link.address6.is_none())
     };
     let link = if spec.is_routed() && spec.dhcp { Link::default() } else { link };
     let mtu = spec.mtu.filter(|_| !spec.dhcp).map(|mtu| mtu.get());
-    GuestNetwork { uses_dhcp, is_bare: nic.is_bare(), has_default_route, mtu, link }
+    let uses_dhcp6 = spec.is_routed() && spec.dhcp && !uses_dhcp;
+    GuestNetwork { uses_dhcp, uses_dhcp6, is_bare: nic.is_bare(), has_default_route, mtu, link }
 }
 
 /// Returns the static settings of a guest's link. On a private network, they are the same as it would get by DHCP.

@@ -3,13 +3,9 @@
 //! **Invariant**: a connection only goes to an address that the log assigns to this system, through the bridge of a network
 //! whose addresses ACP manages. So a caller cannot reach other hosts with the address of the node.
 
-use std::{
-    io,
-    net::{Ipv4Addr, SocketAddr},
-    pin::Pin,
-    sync::Arc,
-    time::Duration,
-};
+use acp_wire_model::network::NetworkSpec;
+use std::net::IpAddr;
+use std::{io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
 use acp_io_daemon::Context;
@@ -92,16 +88,14 @@ impl Tunnels {
     }
 
     /// Returns the bridge and the address of the first interface in a network with a subnet.
-    async fn address_of(&self, system: &Object) -> Result<(String, Ipv4Addr), Failure> {
+    async fn address_of(&self, system: &Object) -> Result<(String, IpAddr), Failure> {
         let spec: SystemSpec =
             system.spec_as().map_err(|error| Failure::internal(format!("system {}: {error}", system.name)))?;
         let mut nics: Vec<_> = spec.nics.0.values().collect();
         nics.sort_by_key(|nic| nic.slot);
-        for (network, address) in
-            nics.iter().filter_map(|nic| Some((nic.network.as_ref()?, nic.address.as_ref()?.parse().ok()?)))
-        {
+        for (nic, network) in nics.iter().filter_map(|nic| Some((nic, nic.network.as_ref()?))) {
             let network = self.get(Kind::Network, network.as_str()).await?;
-            if network.spec["address"].is_string() {
+            if let Some(address) = network.spec_as::<NetworkSpec>().ok().and_then(|spec| nic.routed_address(&spec)) {
                 return Ok((acp_core_network::bridge_link(network.uid), address));
             }
         }
@@ -113,7 +107,7 @@ impl Tunnels {
 }
 
 async fn connect(bridge: &str, guest: SocketAddr) -> io::Result<TcpStream> {
-    let socket = TcpSocket::new_v4()?;
+    let socket = if guest.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.bind_device(Some(bridge.as_bytes()))?;
     socket.set_keepalive(true)?;
     socket.set_nodelay(true)?;

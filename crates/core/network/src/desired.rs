@@ -70,8 +70,8 @@ pub struct DesiredNetwork {
     pub version: u64,
     /// Name of the bridge.
     pub link: String,
-    /// IPv4 address of the bridge.
-    pub address: Cidr,
+    /// IPv4 address of the bridge, if any. It has at least one of both addresses.
+    pub address: Option<Cidr>,
     /// IPv6 address of the bridge, if any.
     pub address6: Option<Prefix>,
     /// Whether dnsmasq runs as DHCP server for this network.
@@ -85,6 +85,16 @@ pub struct DesiredNetwork {
     /// Addresses of guests whose default route uses another interface. Their replies to other networks would leave
     /// through that interface.
     pub aside: Vec<IpAddr>,
+}
+
+impl DesiredNetwork {
+    /// Returns the addresses of the bridge, that of IPv4 first. Guests use the first one as name server.
+    pub fn gateways(&self) -> impl Iterator<Item = Prefix> + use<> {
+        self.address
+            .map(|address| Prefix::new(address.address().into(), address.prefix()))
+            .into_iter()
+            .chain(self.address6)
+    }
 }
 
 /// Desired state of a tap. It only applies while the tap exists.
@@ -149,8 +159,8 @@ pub struct DesiredFirewall {
 pub struct DesiredForward {
     /// The ports.
     pub forward: Forward,
-    /// IPv4 address of the guest.
-    pub address: Ipv4Addr,
+    /// IPv4 address of the guest, if any.
+    pub address: Option<Ipv4Addr>,
     /// IPv6 address of the guest, if any.
     pub address6: Option<Ipv6Addr>,
     /// ID of the guest's network.
@@ -321,7 +331,7 @@ impl DesiredState {
                     has_ipv6,
                     mtu,
                 };
-                let served = address.map(|address| DesiredNetwork {
+                let served = (address.is_some() || has_ipv6).then(|| DesiredNetwork {
                     uid: *uid,
                     name: bridge.name.clone(),
                     version,
@@ -395,7 +405,7 @@ mod tests {
         let hosts = &desired.networks[&uid(1)].hosts;
         assert_eq!(hosts.len(), 1);
         assert_eq!(
-            (hosts[0].mac.to_string(), hosts[0].address.to_string()),
+            (hosts[0].mac.to_string(), hosts[0].address.expect("an address").to_string()),
             ("52:54:00:00:00:01".into(), "10.77.0.10".into())
         );
         assert!(desired.networks[&uid(2)].hosts.is_empty());

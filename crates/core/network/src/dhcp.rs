@@ -44,8 +44,8 @@ const ASIDE: &str = "aside";
 pub struct Host {
     /// MAC address, which identifies the guest.
     pub mac: Mac,
-    /// IPv4 address.
-    pub address: Ipv4Addr,
+    /// IPv4 address, if the network has one.
+    pub address: Option<Ipv4Addr>,
     /// IPv6 address for DHCPv6, if any.
     pub address6: Option<Ipv6Addr>,
     /// Whether the guest's default route uses another interface.
@@ -62,9 +62,10 @@ impl Host {
 
     /// Returns the content of the guest's file in the hosts directory.
     pub fn entry(&self) -> String {
+        let address = self.address.map(|address| format!("{address},")).unwrap_or_default();
         let address6 = self.address6.map(|address| format!("[{address}],")).unwrap_or_default();
         let aside = if self.is_aside { format!("set:{ASIDE},") } else { String::new() };
-        format!("{},{aside}{},{address6}{}\n", self.mac, self.address, self.name.host_name())
+        format!("{},{aside}{address}{address6}{}\n", self.mac, self.name.host_name())
     }
 }
 
@@ -101,12 +102,14 @@ pub fn arguments(
     way_out: &UplinkOptions,
     resolver: &Resolver,
 ) -> Vec<String> {
-    let address = network.address;
     let name_servers: Vec<_> = match resolver {
-        Resolver::Answers(_) => vec![address.address().to_string()],
-        Resolver::Starting | Resolver::Absent => {
-            way_out.name_servers.iter().filter(|_| network.nat).map(Ipv4Addr::to_string).collect()
-        }
+        Resolver::Answers(_) => network.gateways().take(1).map(|gateway| gateway.address().to_string()).collect(),
+        Resolver::Starting | Resolver::Absent => way_out
+            .name_servers
+            .iter()
+            .filter(|_| network.nat && network.address.is_some())
+            .map(Ipv4Addr::to_string)
+            .collect(),
     };
     let is_final = *resolver != Resolver::Starting && !(network.nat && name_servers.is_empty());
     let lease_time = if is_final { LEASE_TIME } else { LEASE_TIME_MIN };
@@ -122,12 +125,27 @@ pub fn arguments(
         "--dhcp-authoritative".to_owned(),
         "--dhcp-ignore-clid".to_owned(),
         "--leasefile-ro".to_owned(),
-        format!("--dhcp-lease-max={}", address.guest_count().min(LEASES_MAX)),
-        format!("--dhcp-range={},static,{},{lease_time}", address.network(), address.netmask()),
-        format!("--dhcp-hostsdir={hosts_dir}"),
+        format!(
+            "--dhcp-lease-max={}",
+            network.address.map_or(LEASES_MAX, |address| address.guest_count().min(LEASES_MAX))
+        ),
     ];
+    arguments.extend(
+        network
+            .address
+            .map(|address| format!("--dhcp-range={},static,{},{lease_time}", address.network(), address.netmask())),
+    );
+    arguments.push(format!("--dhcp-hostsdir={hosts_dir}"));
     let mtu = way_out.mtu.filter(|_| network.nat).into_iter().chain(network.mtu).min();
     arguments.extend(network.address6.into_iter().flat_map(|address| arguments6(network, address, mtu, lease_time)));
+    let Some(address) = network.address else {
+        let servers: String = name_servers.iter().map(|server| format!(",[{server}]")).collect();
+        arguments.push(format!("--dhcp-option=option6:dns-server{servers}"));
+        if let Resolver::Answers(domain) = resolver {
+            arguments.push(format!("--dhcp-option=option6:domain-search,{domain}"));
+        }
+        return arguments;
+    };
     let routed = network.nat.then(|| address.address().to_string());
     arguments.push(option("router", routed.as_slice()));
     arguments.push(format!("--dhcp-option=tag:{ASIDE},option:router"));
@@ -140,7 +158,7 @@ pub fn arguments(
 }
 
 /// Returns the arguments for DHCPv6 and router advertisements. Without NAT, the router is not announced as default
-/// router. Name servers are only announced over IPv4.
+/// router. A network with IPv4 announces its name servers only there.
 fn arguments6(network: &DesiredNetwork, address: Prefix, mtu: Option<u32>, lease_time: &str) -> [String; 3] {
     let subnet = address.subnet();
     let mtu = mtu.map(|mtu| format!("mtu:{mtu},")).unwrap_or_default();
@@ -189,7 +207,7 @@ mod tests {
     fn host(last: u8, name: &str) -> Host {
         let name = name.parse().expect("a good name");
         let address = Ipv4Addr::new(10, 77, 0, last);
-        Host { mac: Mac([0x52, 0x54, 0, 0, 0, last]), address, address6: None, is_aside: false, name }
+        Host { mac: Mac([0x52, 0x54, 0, 0, 0, last]), address: Some(address), address6: None, is_aside: false, name }
     }
 
     fn network(nat: bool) -> DesiredNetwork {
@@ -198,7 +216,7 @@ mod tests {
             uid: Uid::from_u128(1),
             name: "lan".parse().expect("a good name"),
             link: "acpb0000000001".to_owned(),
-            address: "10.77.0.1/24".parse().expect("a good address"),
+            address: "10.77.0.1/24".parse().ok(),
             address6: None,
             dhcp: true,
             nat,

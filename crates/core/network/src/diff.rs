@@ -206,13 +206,13 @@ pub fn plan(desired: &DesiredState, observed: &ObservedState) -> Plan {
         }
         plan.problems.extend(network.and_then(|network| crossed(network, observed)));
         // If the node runs a name server, the dns service reports missing upstream servers.
-        if network.is_some_and(|network| network.dhcp && network.nat)
+        if network.is_some_and(|network| network.dhcp && network.nat && network.address.is_some())
             && observed.name_servers.is_none()
             && desired.domain.is_none()
         {
             plan.problems.push(Problem::NoNameServer { network: bridge.uid });
         }
-        let address = network.map(|network| network.address);
+        let address = network.and_then(|network| network.address);
         match observed.link(&bridge.link) {
             None => plan.create(bridge, address, observed),
             Some(link) if link.is_bridge_of(bridge.uid) => plan.repair(bridge, address, link, observed),
@@ -233,31 +233,36 @@ pub fn plan(desired: &DesiredState, observed: &ObservedState) -> Plan {
 /// Checks whether the subnet of a network that is not set up yet is in use: by a foreign link, by another network that
 /// is set up, or by an older network.
 fn overlap(network: &DesiredNetwork, desired: &DesiredState, observed: &ObservedState) -> Option<Problem> {
+    let address = network.address?;
     let stands = |network: &DesiredNetwork| {
         let link = observed.link(&network.link).filter(|link| link.is_bridge_of(network.uid));
-        link.is_some_and(|link| link.addresses.contains(&network.address))
+        link.zip(network.address).is_some_and(|(link, address)| link.addresses.contains(&address))
     };
     if stands(network) {
         return None;
     }
-    let foreign = observed.overlapping(&network.address).map(|(link, found)| (format!("link {}", link.name), found));
+    let foreign = observed.overlapping(&address).map(|(link, found)| (format!("link {}", link.name), found));
     // A wider route is usually a summary, like 10.0.0.0/8 of a VPN, and is only reported.
     let routed = || {
-        let (link, route) = observed.crossing(&network.address)?;
+        let (link, route) = observed.crossing(&address)?;
         (route.prefix() >= ROUTE_PREFIX_MIN).then(|| (format!("a route over link {}", link.name), route))
     };
     let (owner, found) = foreign.or_else(routed).or_else(|| {
-        let mut others = desired.networks.values().filter(|other| other.uid != network.uid);
-        let first =
-            others.find(|other| other.address.overlaps(&network.address) && (stands(other) || other.uid < network.uid));
-        first.map(|other| (format!("network {}", other.name), other.address))
+        let others = desired
+            .networks
+            .values()
+            .filter(|other| other.uid != network.uid && (stands(other) || other.uid < network.uid));
+        others
+            .filter_map(|other| Some((format!("network {}", other.name), other.address?)))
+            .find(|(_owner, other)| other.overlaps(&address))
     })?;
-    Some(Problem::Overlap { network: network.uid, address: network.address, found, owner })
+    Some(Problem::Overlap { network: network.uid, address, found, owner })
 }
 
 fn crossed(network: &DesiredNetwork, observed: &ObservedState) -> Option<Problem> {
-    let (link, route) = observed.crossing(&network.address)?;
-    Some(Problem::Crossed { network: network.uid, address: network.address, route, link: link.name.clone() })
+    let address = network.address?;
+    let (link, route) = observed.crossing(&address)?;
+    Some(Problem::Crossed { network: network.uid, address, route, link: link.name.clone() })
 }
 
 fn obstacle(bridge: &DesiredBridge, link: &ObservedLink) -> Problem {

@@ -154,7 +154,7 @@ fn own_frames(tap: &DesiredTap, desired: &DesiredState) -> Vec<Value> {
         commands.extend(ADDRESSES.map(|(of, field)| others(of, field, own.clone())));
     } else {
         // The guest may choose its address, but not one of the bridge, nor one that has `management`.
-        let served = desired.networks.get(&tap.network).map(|network| network.address.address());
+        let served = desired.networks.get(&tap.network).and_then(|network| Some(network.address?.address()));
         let carried =
             desired.bridges.get(&tap.network).into_iter().flat_map(|bridge| bridge.node_addresses.iter().copied());
         let exempt = desired.management_addresses(tap.network).filter(IpAddr::is_ipv4);
@@ -283,8 +283,7 @@ fn always(desired: &DesiredState) -> Vec<Value> {
         }
         // Only for guests of this network: on a physical network, any host could use the address of another network's
         // gateway.
-        let addresses = [Some(IpAddr::from(network.address.address())), network.address6.map(|six| six.address())];
-        for address in addresses.into_iter().flatten() {
+        for address in network.gateways().map(|gateway| gateway.address()) {
             let protocol = if address.is_ipv4() { "ip" } else { "ip6" };
             let address = json!(address.to_string());
             // Check the original source address. Packets that another guest sends through a port forwarding have the

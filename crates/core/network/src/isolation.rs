@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::{
     TABLE_FAMILY,
-    desired::{DesiredBridge, DesiredNetwork, DesiredState},
+    desired::{DesiredNetwork, DesiredState},
     expressions::{self, any_of, equals, hook, jump, matches, meta, payload, verdict},
     observed::ObservedState,
     storage_servers::NFS_PORT,
@@ -94,23 +94,24 @@ fn host_addresses(desired: &DesiredState, observed: &ObservedState) -> BTreeSet<
 }
 
 /// Returns the chains that keep packets on bridges without an address away from the node and its routes. The kernel would accept
-/// them for any address of the node, and the host's firewall trusts ACP's bridges.
+/// them for any address of the node, and the host's firewall trusts ACP's bridges. The same applies to IPv4 in an IPv6-only network.
 pub(crate) fn switches(desired: &DesiredState) -> Vec<Value> {
-    let is_switch = |bridge: &&DesiredBridge| !desired.networks.contains_key(&bridge.uid);
     let mut rules = Vec::new();
-    for (number, bridge) in desired.bridges.values().filter(is_switch).enumerate() {
-        if number == 0 {
+    for bridge in desired.bridges.values() {
+        let mut is_from = vec![equals(meta("iifname"), json!(bridge.link))];
+        match desired.networks.get(&bridge.uid) {
+            Some(network) if network.address.is_some() => continue,
+            Some(_only_ipv6) => is_from.push(equals(meta("nfproto"), json!("ipv4"))),
+            None => {}
+        }
+        if rules.is_empty() {
             rules.push(hook(TABLE_FAMILY, SWITCH_INPUT, "input", "filter", PRIORITY));
             rules.push(hook(TABLE_FAMILY, SWITCH_FORWARD, "forward", "filter", PRIORITY));
         }
-        let (comment, is_from) = (format!("network {}", bridge.name), equals(meta("iifname"), json!(bridge.link)));
-        rules.push(rule(SWITCH_INPUT, &comment, [is_from.clone()], "drop"));
-        rules.push(rule(
-            SWITCH_FORWARD,
-            &comment,
-            [is_from, matches("!=", meta("oifname"), json!(bridge.link))],
-            "drop",
-        ));
+        let comment = format!("network {}", bridge.name);
+        rules.push(rule(SWITCH_INPUT, &comment, is_from.clone(), "drop"));
+        is_from.push(matches("!=", meta("oifname"), json!(bridge.link)));
+        rules.push(rule(SWITCH_FORWARD, &comment, is_from, "drop"));
     }
     rules
 }
@@ -126,9 +127,7 @@ fn input(desired: &DesiredState, observed: &ObservedState, all: &Value) -> Vec<V
     rules.extend(replies(INPUT));
     rules.push(rule(INPUT, "the node itself", [equals(meta("iifname"), json!("lo"))], "accept"));
     let is_from_outside = || matches("!=", meta("iifname"), all.clone());
-    let gateways = desired.networks.values().flat_map(|network| {
-        [network.address.address().into()].into_iter().chain(network.address6.map(|six| six.address()))
-    });
+    let gateways = desired.networks.values().flat_map(DesiredNetwork::gateways).map(|gateway| gateway.address());
     // A network that was declared with an address of the host must not cut the host off.
     let of_host = host_addresses(desired, observed);
     for is_gateway in among("daddr", gateways.filter(|gateway| !of_host.contains(gateway))) {

@@ -94,22 +94,25 @@ fn link(operator: &str, key: &str, link: &str) -> Value {
     matches(operator, meta(key), json!(link))
 }
 
+/// Returns the addresses of a bridge, each with the name of its protocol in nftables.
+fn with_protocols(network: &DesiredNetwork) -> impl Iterator<Item = (&'static str, Prefix)> {
+    network.gateways().map(|gateway| (if gateway.address().is_ipv4() { "ip" } else { "ip6" }, gateway))
+}
+
 /// Returns a masquerading rule for each IP version of the network.
 fn masquerade(network: &DesiredNetwork) -> Vec<Value> {
-    let old = Prefix::new(network.address.address().into(), network.address.prefix());
     let hide = |(protocol, prefix): (&str, Prefix)| {
         let from_guests = equals(payload(protocol, "saddr"), subnet(&prefix));
         let elsewhere = link("!=", "oifname", &network.link);
         rule("postrouting", network, json!([from_guests, elsewhere, { "masquerade": null }]))
     };
-    [Some(("ip", old)), network.address6.map(|new| ("ip6", new))].into_iter().flatten().map(hide).collect()
+    with_protocols(network).map(hide).collect()
 }
 
 /// Masquerades packets from outside the network to guests whose default route uses another interface. They reply to the
 /// node, which is in the network, so the reply leaves through the interface on which the request arrived. Firewalls
 /// still see the original source address.
 fn stand_for_others(network: &DesiredNetwork) -> Vec<Value> {
-    let old = Prefix::new(network.address.address().into(), network.address.prefix());
     let hide = |(protocol, prefix): (&str, Prefix)| {
         let is_of = |address: &&IpAddr| address.is_ipv4() == prefix.address().is_ipv4();
         let guests: Vec<String> = network.aside.iter().filter(is_of).map(ToString::to_string).collect();
@@ -119,7 +122,7 @@ fn stand_for_others(network: &DesiredNetwork) -> Vec<Value> {
         (!guests.is_empty())
             .then(|| rule("postrouting", network, json!([out, to_guests(), from_others, { "masquerade": null }])))
     };
-    [Some(("ip", old)), network.address6.map(|new| ("ip6", new))].into_iter().flatten().filter_map(hide).collect()
+    with_protocols(network).filter_map(hide).collect()
 }
 
 /// Forwards a port of the node to a guest. The chain `output` is for connections from the node itself. Connections to
@@ -134,9 +137,10 @@ fn lead(chain: &str, forward: &DesiredForward) -> Vec<Value> {
         let expressions = json!([local, is_no_loopback, port, guest]);
         expressions::rule(TABLE_FAMILY, chain, &format!("system {system}"), expressions)
     };
-    let old = to("ip", json!({ "prefix": { "addr": "127.0.0.0", "len": 8 } }), address.to_string());
+    let old =
+        address.map(|address| to("ip", json!({ "prefix": { "addr": "127.0.0.0", "len": 8 } }), address.to_string()));
     let new = address6.map(|address| to("ip6", json!("::1"), address.to_string()));
-    std::iter::once(old).chain(new).collect()
+    old.into_iter().chain(new).collect()
 }
 
 /// Masquerades connections from a guest to a forwarded port that leads to its own network. Otherwise the reply would

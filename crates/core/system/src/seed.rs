@@ -146,8 +146,10 @@ fn network(spec: &SystemSpec, networks: &BTreeMap<u32, GuestNetwork>) -> Value {
 }
 
 /// Configures one interface. The boot waits only for the one with the default route, and only if it gets an address.
-fn interface(mac: &str, GuestNetwork { uses_dhcp, is_bare, has_default_route, mtu, link }: &GuestNetwork) -> Value {
-    let is_awaited = *has_default_route && (*uses_dhcp || link.address.is_some() || link.address6.is_some());
+fn interface(mac: &str, network: &GuestNetwork) -> Value {
+    let GuestNetwork { uses_dhcp, uses_dhcp6, is_bare, has_default_route, mtu, link } = network;
+    let is_awaited =
+        *has_default_route && (*uses_dhcp || *uses_dhcp6 || link.address.is_some() || link.address6.is_some());
     let mut config = json!({ "match": { "macaddress": mac }, "dhcp4": uses_dhcp, "optional": !is_awaited });
     if let Some(mtu) = mtu {
         config["mtu"] = json!(mtu);
@@ -158,6 +160,9 @@ fn interface(mac: &str, GuestNetwork { uses_dhcp, is_bare, has_default_route, mt
         if !has_default_route {
             config["dhcp4-overrides"] = json!({ "route-metric": SECONDARY_METRIC });
         }
+    }
+    if *uses_dhcp6 {
+        config["dhcp6"] = json!(true);
     }
     if *is_bare {
         (config["accept-ra"], config["link-local"]) = (json!(false), json!([]));

@@ -65,6 +65,8 @@ interface! {
     /// Returns everything that prevents the migration of a system to another node. Changes nothing. Fails if the system is busy with an operation
     /// that can take hours.
     Once CheckMove(MoveSystemRequest) -> CheckMoveReply, Internal, ["cluster", "node"];
+    /// Does the same as `CheckMove`, and measures for some seconds how long the migration and its pause would take.
+    Once PredictMove(MoveSystemRequest) -> CheckMoveReply, Internal, ["cluster", "node"];
     /// Prepares this node for a system that is migrated to it. The first reply lists obstacles. The second one says
     /// that the disks, and the memory of a running guest, can be sent. If the caller disconnects before [`CommitMigration`]
     /// has replied, the received data is deleted.

@@ -94,6 +94,9 @@ pub struct OpenTapReply {
 pub struct GuestNetwork {
     /// Whether it asks for an address by DHCP. Otherwise it uses `link`.
     pub uses_dhcp: bool,
+    /// Whether it asks by DHCPv6, in a network that has no IPv4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_dhcp6: bool,
     /// Whether it has no address at all, not even for IPv6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_bare: bool,

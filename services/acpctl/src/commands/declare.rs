@@ -55,6 +55,7 @@ async fn create(session: &mut Session, kind: Kind, name: Name, spec: Value, is_w
     let written = declare(session, kind, &name, spec, is_waiting).await?;
     let subnet = written.spec["address"]
         .as_str()
+        .or(written.spec["address6"].as_str())
         .filter(|_| kind == Kind::Network)
         .map(|address| format!(" with the address {address}"));
     session.out.done(&format!("{kind} {name} is created{}", subnet.unwrap_or_default()), &fields(&name, &written))?;
@@ -173,6 +174,9 @@ async fn delete(session: &mut Session, kind: Kind, names: Vec<Name>) -> Result<u
     in_turn(session, kind, &names, delete).await
 }
 
+/// Time to wait for a network. The nodes take over their cards one after the other, and a check of one can take 90 seconds.
+const UPLINK_PATIENCE: Duration = Duration::from_secs(300);
+
 /// Waits until the nodes have applied a version of an object.
 pub(super) async fn settle(
     session: &Session,
@@ -184,8 +188,12 @@ pub(super) async fn settle(
     if !is_waiting {
         return Ok(());
     }
-    // Copying an image to other nodes takes much longer.
-    let usual = if kind == Kind::Image { JOB_LIMIT } else { PATIENCE };
+    let usual = match kind {
+        // Copying an image to other nodes takes much longer.
+        Kind::Image => JOB_LIMIT,
+        Kind::Network => UPLINK_PATIENCE,
+        _ => PATIENCE,
+    };
     let patience = session.timeout().unwrap_or(usual);
     let AppliedObject { object, away } = session.acp().objects().settled(kind, uid, version, patience).await?;
     if kind == Kind::Schedule && session.out.is_for_people() {

@@ -4,6 +4,7 @@
 //!
 //! **Invariant**: a plan contains only migrations that the hypervisors of both nodes have confirmed.
 
+use acp_core_system::convergence::in_words;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -17,7 +18,7 @@ use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::{
     Empty,
     cluster::{BALANCE_REASON, BalanceMove, BalancePlan, BalanceSystem, FindMigrations, NodeLoad},
-    hypervisor::{CheckMove, CheckMoveReply, MoveSystem, MoveSystemRequest},
+    hypervisor::{CheckMoveReply, MoveSystem, MoveSystemRequest, PredictMove},
     monitor::{AVERAGES_MAX, CpuAveragesRequest, GetCpuAverages},
 };
 use acp_wire_model::{Kind, entry::Action, window::WindowTask};
@@ -35,6 +36,9 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(8);
 
 /// Time before the deadline of a call at which a plan ends, so that the caller gets the part that is known.
 const REPLY_RESERVE: Duration = Duration::from_secs(1);
+
+/// Longest predicted pause of a guest that is worth a better balance, in milliseconds.
+const PAUSE_MS_MAX: u64 = 1_000;
 
 /// Time for which rebalancing does not migrate a system again, in milliseconds.
 const REST_MS: u64 = 86_400_000;
@@ -64,6 +68,10 @@ pub(super) async fn find(app: Arc<App>, call: Call<FindMigrations>) -> Result<Ba
         };
         let (balancer, name) = (Arc::make_mut(&mut balancer), migration.system.name.clone());
         match answer {
+            Ok(CheckMoveReply { pause_ms: Some(pause_ms), .. }) if pause_ms > PAUSE_MS_MAX => {
+                let pause = in_words(Duration::from_millis(pause_ms));
+                balancer.facts.held.insert(name, format!("a migration would pause its guest for about {pause}"));
+            }
             Ok(reply) if reply.obstacles.is_empty() => {
                 balancer.accept(&migration);
                 moves.push(describe(migration, &reply));
@@ -114,12 +122,12 @@ fn describe(Migration { system, to, reason }: Migration, reply: &CheckMoveReply)
 }
 
 impl App {
-    /// Asks the hypervisor of a system for the obstacles of a migration.
+    /// Asks the hypervisor of a system for the obstacles and the pause of a migration. It measures for about two seconds.
     async fn confirm(&self, Migration { system, to, .. }: &Migration) -> Result<CheckMoveReply, Failure> {
         let from = Some(&system.spec.node).filter(|from| **from != self.here());
         let hypervisor = self.maintainer.client.on(from).service("hypervisor").deadline(ANSWER_LIMIT);
         hypervisor
-            .call::<CheckMove>(MoveSystemRequest {
+            .call::<PredictMove>(MoveSystemRequest {
                 name: system.name.clone(),
                 to: to.clone(),
                 reason: None,

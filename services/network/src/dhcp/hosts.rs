@@ -150,7 +150,7 @@ mod tests {
         let name = format!("guest{last}").parse().expect("a good name");
         Host {
             mac: Mac([0x52, 0x54, 0, 0, 0, last]),
-            address: [10, 77, 0, last].into(),
+            address: Some([10, 77, 0, last].into()),
             address6: None,
             is_aside: false,
             name,

@@ -158,7 +158,8 @@ impl Check {
             },
             Self::Resolver(server, domain) => {
                 // A star in the domain stands for a label that no cache has.
-                let answer = timeout(ANSWER_MAX, ask(*server, &domain.replace('*', &new_uid().simple()))).await;
+                let answer =
+                    timeout(ANSWER_MAX, ask((*server).into(), &domain.replace('*', &new_uid().simple()))).await;
                 let is_answered = matches!(answer, Ok(Ok(answer)) if answer.get(3).is_some_and(|flags| ANSWERED.contains(&(flags & 0x0f))));
                 (is_answered, format!("the resolver at {server} does not answer DNS queries"))
             }

@@ -1,9 +1,11 @@
 //! Creates taps on request.
 
-use std::{net::Ipv4Addr, os::fd::OwnedFd};
+use acp_wire_model::{network::NetworkSpec, prefix::Prefix};
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
 
 use acp_base::Failure;
-use acp_core_network::{Cidr, NetworkInput};
+use acp_core_network::NetworkInput;
 use acp_wire_api::network::OpenTapReply;
 use acp_wire_model::{
     host_name::HostName,
@@ -65,18 +67,20 @@ impl Service {
     /// Returns the name servers and the search domain for a container in this network. As for guests with DHCP, this is
     /// only the node itself if it answers, because some programs ask all name servers and accept the first answer that
     /// a name does not exist.
-    fn names_of(&self, network: &NetworkInput) -> (Vec<Ipv4Addr>, Option<HostName>) {
+    fn names_of(&self, network: &NetworkInput) -> (Vec<IpAddr>, Option<HostName>) {
         let zones = self.objects.all::<ZoneSpec>();
         let zone = zones.into_iter().find(|zone| zone.name.as_str() == zone::DEFAULT && self.name_servers.is_none());
         // Networks without DHCP were not tested.
         let silent = &self.dhcp.silent;
         let is_silent = silent.contains(&network.uid) || (!network.spec.dhcp && !silent.is_empty());
-        let bridge = network.spec.address.as_deref().and_then(|text| text.parse::<Cidr>().ok());
+        let NetworkSpec { address, address6, .. } = &network.spec;
+        let bridge = address.as_ref().or(address6.as_ref()).and_then(|text| text.parse::<Prefix>().ok());
         if let (Some(zone), Some(bridge), false) = (zone, bridge, is_silent) {
             return (vec![bridge.address()], Some(zone.spec.domain));
         }
-        let others = self.name_servers.clone().or_else(resolvers::of_node).filter(|_| network.spec.nat);
-        (others.unwrap_or_default(), None)
+        let others =
+            self.name_servers.clone().or_else(resolvers::of_node).filter(|_| network.spec.nat && address.is_some());
+        (others.into_iter().flatten().map(IpAddr::V4).collect(), None)
     }
 
     fn no_bridge(&self, tap: &TapPlan) -> OpenError {

@@ -78,7 +78,7 @@ impl State {
     /// # Errors
     /// `ResourceExhausted` if no subnet was found.
     pub fn add_network_defaults(&self, spec: &mut Value, routes: &[Cidr]) -> Result<(), Refusal> {
-        if !spec.is_object() || ["address", "uplink", "trunk"].iter().any(|field| !spec[field].is_null()) {
+        if !spec.is_object() || ["address", "address6", "uplink", "trunk"].iter().any(|field| !spec[field].is_null()) {
             return Ok(());
         }
         let networks =

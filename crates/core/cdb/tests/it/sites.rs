@@ -93,3 +93,16 @@ fn the_boot_order_names_only_devices_of_the_system() {
     world.update(Kind::System, world.uid_of(Kind::System, "x"), json!({"nics": {"lan": null}})).expect("valid");
     assert_eq!(world.state().find(Kind::System, "x").expect("it exists").value["vm"]["boot"], json!(["cd"]));
 }
+
+#[test]
+fn a_network_can_have_only_ipv6() {
+    let mut world = World::furnished();
+    world.create(Kind::Network, "dmz", json!({"address6": "fd00:6::1/64"})).expect("valid");
+    let refusal = world.create(Kind::System, "a", guest(json!({"address": "10.0.0.5"}))).expect_err("no IPv4");
+    assert!(refusal.message.contains("has only IPv6"), "{}", refusal.message);
+    world.create(Kind::System, "a", guest(json!({"address6": "fd00:6::5"}))).expect("valid");
+    let dmz = world.uid_of(Kind::Network, "dmz");
+    let network = &world.state().get(dmz).expect("it is created").value;
+    assert_eq!((&network["address"], &network["dhcp"], &network["nat"]), (&json!(null), &json!(true), &json!(true)));
+    assert!(world.update(Kind::Network, dmz, json!({"address6": "fd00:7::1/64"})).is_err(), "it has a guest");
+}

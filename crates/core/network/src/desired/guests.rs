@@ -48,23 +48,26 @@ impl DesiredState {
                 continue;
             };
             let network = self.networks.get_mut(uid);
-            let is_guest =
-                |address: &Ipv4Addr| network.as_ref().is_none_or(|network| network.address.is_guest(*address));
+            let is_guest = |address: &Ipv4Addr| {
+                network.as_ref().is_none_or(|network| network.address.is_some_and(|subnet| subnet.is_guest(*address)))
+            };
             let address = sender.address.filter(is_guest);
+            let has_address = address.is_some()
+                || network.as_ref().is_some_and(|network| network.address.is_none()) && sender.address6.is_some();
             let name = nic.firewall.as_ref().or(bridge.firewall.as_ref());
             if let Some((uid, firewall)) = self.firewalls.iter_mut().find(|(_, firewall)| name == Some(&firewall.name))
             {
                 tap.firewall = Some(*uid);
                 let addresses = address.map(IpAddr::V4).into_iter().chain(sender.address6.map(IpAddr::V6)).collect();
                 firewall.guests.push((bridge.link.clone(), addresses));
-                if address.is_none() {
+                if !has_address {
                     firewall.without_address.push(format!("{nic_name} of system {}", system.name));
                 }
             }
             self.taps.insert(link, tap);
             // On a physical network, guests are reachable without port forwarding.
             let Some(network) = network else { continue };
-            for (forward, address) in nic.forwards.0.values().filter_map(|forward| Some((*forward, address?))) {
+            for forward in nic.forwards.0.values().copied().filter(|_forward| has_address) {
                 let (network, system) = (*uid, system.name.clone());
                 let address6 = sender.address6;
                 self.forwards.push(DesiredForward { forward, address, address6, network, system });
@@ -73,7 +76,7 @@ impl DesiredState {
             if is_aside {
                 network.aside.extend(address.map(IpAddr::V4).into_iter().chain(sender.address6.map(IpAddr::V6)));
             }
-            if let (true, Some(mac), Some(address)) = (network.dhcp, sender.mac, address) {
+            if let Some(mac) = sender.mac.filter(|_| network.dhcp && has_address) {
                 let (address6, name) = (sender.address6, system.name.clone());
                 network.hosts.push(Host { mac, address, address6, is_aside, name });
             }

@@ -1,5 +1,7 @@
 //! Network interfaces of a system.
 
+use crate::network::NetworkSpec;
+use std::net::IpAddr;
 use std::net::Ipv6Addr;
 
 use acp_base::Name;
@@ -104,6 +106,14 @@ impl NicSpec {
     /// Returns whether it is connected to a switch by a socket instead of a tap.
     pub fn is_vhost_user(&self) -> bool {
         self.model == Some(NicModel::VhostUser)
+    }
+
+    /// Returns the address at which its node reaches it, if the nodes are the routers of its network. It is of IPv4 if possible.
+    pub fn routed_address(&self, network: &NetworkSpec) -> Option<IpAddr> {
+        match &network.address {
+            Some(_subnet) => self.address.as_deref()?.parse().ok(),
+            None => self.address6(Some(Prefix::of_bridge6(network.address6.as_deref()?).ok()?)).map(IpAddr::V6),
+        }
     }
 
     /// Returns its IPv6 address: the assigned one, or the one that is derived from its MAC address in this subnet.

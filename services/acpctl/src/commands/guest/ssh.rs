@@ -1,5 +1,6 @@
 //! Runs OpenSSH with `acpctl tunnel` as its proxy, so that it reaches a guest behind NAT from any machine.
 
+use acp_wire_model::network::NetworkSpec;
 use std::{
     fs, io,
     os::unix::{
@@ -233,8 +234,9 @@ async fn options(
         guest_login::key_files().into_iter().map(|public| public.with_extension("")).chain([directory.join(KEY_FILE)]);
     options.extend(keys.filter(|key| key.exists()).map(|key| ("IdentityFile", file(key))));
     let mut direct = None;
-    for (network, address) in spec.nics.0.values().filter_map(|nic| nic.network.as_ref().zip(nic.assigned_address())) {
-        if session.get(Kind::Network, network.as_str()).await?.spec["address"].is_string() {
+    for (nic, network) in spec.nics.0.values().filter_map(|nic| Some((nic, nic.network.as_ref()?))) {
+        let network = session.get(Kind::Network, network.as_str()).await?.spec_as::<NetworkSpec>();
+        if network.is_ok_and(|network| nic.routed_address(&network).is_some()) {
             let program = std::env::current_exe()
                 .map_err(|error| Failure::internal(format!("cannot find this program: {error}")))?;
             let tunnel = ["tunnel".to_owned(), system.uid.to_string(), "22".to_owned()];
@@ -246,7 +248,7 @@ async fn options(
             ));
             return Ok(options);
         }
-        direct = direct.or(address.parse::<std::net::Ipv4Addr>().ok());
+        direct = direct.or(nic.assigned_address().and_then(|address| address.parse::<std::net::Ipv4Addr>().ok()));
     }
     let unknown = || {
         Failure::precondition(format!(
