@@ -2,6 +2,7 @@
 //! memory. Clock, watchdog and huge pages survive a migration. The guest itself reads all results.
 
 mod hot_plug;
+mod kvm;
 
 use std::{
     fs,

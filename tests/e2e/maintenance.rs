@@ -1,6 +1,8 @@
 //! Reboots and drains. The nodes of a lab share one host, so a script takes its place: it notes the request, and the case
 //! stops and starts the node.
 
+use crate::fixtures::run_in;
+use crate::placement::balance::says;
 use std::{
     fs,
     os::unix::fs::PermissionsExt as _,
@@ -24,6 +26,7 @@ cases! {
     slow {
         a_reboot_is_refused_or_undone_if_a_system_cannot_stop: reboots;
         several_nodes_reboot_without_their_command: rolling_reboot;
+        two_nodes_get_advice_on_voters_and_a_plan_of_an_upgrade: || run_in(Cluster::with_nodes(2)?, two_nodes);
     }
 }
 
@@ -32,6 +35,13 @@ const POOL: &str = "only-n3";
 
 /// A guest that can be migrated, and one that cannot.
 const GUESTS: [&str; 2] = ["mobile", "bound"];
+
+fn two_nodes(cluster: &Cluster) -> Result<()> {
+    says(cluster, "cluster voters 3", "needs 3 nodes, and it has 2")?;
+    let said = |words: &[&str]| cluster.acpctl(NodeId::N1, words).map(|output| output.stdout + &output.stderr);
+    ensure!(said(&["upgrade", "start", "--plan"])? == said(&["upgrade", "plan"])?, "the two plans differ");
+    says(cluster, "upgrade status", "no upgrade has been started")
+}
 
 fn start_guests(cluster: &Cluster) -> Result<()> {
     cluster.run(NodeId::N1, &["pool", "create", POOL, "--nodes", "n3"])?;

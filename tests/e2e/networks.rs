@@ -3,7 +3,6 @@
 mod bonds;
 mod encryption;
 mod firewall;
-mod host;
 mod lan;
 mod overlay;
 mod switch;

@@ -3,4 +3,5 @@
 pub(crate) mod balance;
 mod cpu_models;
 mod priority;
+mod qemu_versions;
 pub(crate) mod spread;

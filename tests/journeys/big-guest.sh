@@ -1,7 +1,7 @@
 #!/bin/bash
 # A Debian server with 8 TiB on SCSI, three CDs and many snapshots is reverted and migrated, and stops slowly.
 # packages: jq openssh-client genisoimage
-# fixtures: cloud-disk
+# fixtures: server-disk
 . "$(dirname "$0")/lib.sh"
 
 guest=198.18.8.60
@@ -14,7 +14,7 @@ step "The guest sees its hardware"
 start_site
 start_nodes 2
 run ssh-keygen -q -t ed25519 -N '' -f key
-run acpctl image import debian "$fixtures/cloud-disk/disk.qcow2"
+run acpctl image import debian "$fixtures/server-disk/disk.qcow2"
 for disc in first second third; do
     genisoimage -quiet -V $disc -o $disc.iso key.pub
     run acpctl image import $disc "$work/$disc.iso"
@@ -24,8 +24,7 @@ run acpctl system create db --on n1 --image debian --key key.pub --memory 1GiB -
     --disk data,size=8TiB,bus=scsi --cd first --cd second --cd third --cpu-features aes --start
 eventually ssh true
 run prints '^sda +8T +0$' ssh lsblk --nodeps --output name,size,rota
-# Debian's cloud kernel has no driver for CD drives.
-run prints 'third' acpctl show db
+run prints '^first second third$' ssh 'sudo blkid --match-tag LABEL --output value /dev/sr? | xargs'
 run prints ' aes ' ssh lscpu
 run acpctl set db --disk more,size=1GiB,bus=scsi,ssd=no
 eventually prints '^sdb +1G +1$' ssh lsblk --nodeps --output name,size,rota
@@ -44,6 +43,7 @@ step "A migration keeps the generation ID and takes a snapshot with memory along
 run acpctl system snapshot db running --memory
 run acpctl system move db n2
 run has_data
+run test "$(du --summarize --block-size 1M lab/n2/state | cut -f 1)" -lt 3000
 run reseeded 0
 run acpctl system revert db running --yes
 eventually reseeded 1
@@ -56,7 +56,9 @@ run acpctl stop db
 run prints 'Power down' acpctl logs db
 run acpctl start db
 eventually has_data
+run not prints 'recovery|orphan' ssh "sudo dmesg | grep EXT4"
+run not prints 'db.*killed' acpctl health
 
 step "health reports a panic"
-ssh 'sudo modprobe pvpanic-mmio; sudo modprobe pvpanic-pci; sudo systemd-run --quiet --on-active=1 sh -c "echo c >/proc/sysrq-trigger"'
+ssh 'sudo systemd-run --quiet --on-active=1 sh -c "echo c >/proc/sysrq-trigger"'
 eventually prints 'db.*panic' acpctl health

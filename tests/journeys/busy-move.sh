@@ -1,8 +1,7 @@
 #!/bin/bash
 # A busy PostgreSQL server is migrated over a link that is slower than its writes. The pause is predicted, and no commit is lost.
-# packages: jq openssh-client e2fsprogs umoci iputils-ping
+# packages: jq openssh-client e2fsprogs umoci iputils-ping genisoimage socat
 # fixtures: cloud-disk postgres-17
-# qemu: 10
 . "$(dirname "$0")/lib.sh"
 
 db=198.18.8.60
@@ -21,10 +20,32 @@ start_database() {
     run ssh -n 'sudo mount /dev/disk/by-id/virtio-data /mnt && sudo mount --rbind /dev /mnt/dev'
     run as_postgres pg_ctl --pgdata /var/lib/postgresql/data --log /var/lib/postgresql/data/log --timeout 600 start
 }
+cat >load.py <<'END'
+import mmap, os, time
+memory, pages, turn = mmap.mmap(-1, 64 << 20), 64 << 8, 0
+while not os.path.exists("/mnt/stop"):
+    assert memory[::4096] == bytes([turn % 256]) * pages, "a write was lost"
+    turn += 1
+    memory[::4096] = bytes([turn % 256]) * pages
+    time.sleep(0.05)
+print("the memory is intact")
+END
+start_load() {
+    ssh 'cat >load.py' <load.py
+    ssh -n python3 load.py >load.log 2>&1 &
+    load=$!
+    as_postgres "sh -ec 'until test -e /stop; do pgbench --no-vacuum --transactions 20 postgres >/dev/null; echo 20; done'" >commits.log &
+    bench=$!
+    servers+=($load $bench)
+    eventually test -s commits.log
+}
+longest_gap_ms() {
+    awk -F '[][]' '/bytes from/ { if (last && $2 - last > gap) gap = $2 - last; last = $2 } END { printf "%d", gap * 1000 }' ping.log
+}
 
 step "Two nodes, and a server whose database is on a volume that existed before"
 start_site
-start_nodes 2
+start_nodes 2 --qemu 10
 mkdir oci
 tar --extract --file "$fixtures/postgres-17/postgres.tar" --directory oci
 umoci raw unpack --image oci:1 tree
@@ -44,22 +65,7 @@ start_database
 run as_postgres pgbench --initialize --quiet postgres
 
 step "pgbench runs, and a program rewrites 64 MiB of memory all the time"
-ssh 'cat >load.py' <<'END'
-import mmap, os, time
-memory, pages, turn = mmap.mmap(-1, 64 << 20), 64 << 8, 0
-while not os.path.exists("/mnt/stop"):
-    assert memory[::4096] == bytes([turn % 256]) * pages, "a write was lost"
-    turn += 1
-    memory[::4096] = bytes([turn % 256]) * pages
-    time.sleep(0.05)
-print("the memory is intact")
-END
-ssh -n python3 load.py >load.log 2>&1 &
-load=$!
-as_postgres "sh -ec 'until test -e /stop; do pgbench --no-vacuum --transactions 20 postgres >/dev/null; echo 20; done'" >commits.log &
-bench=$!
-servers+=($load $bench)
-eventually test -s commits.log
+start_load
 
 step "The link fails during the copy: the server stays"
 link 200mbit
@@ -92,12 +98,14 @@ step "The plan predicts the pause, and the migration ends"
 eventually prints 'paused for about' acpctl move db n2 --plan
 planned_ms=$(acpctl -o json move db n2 --plan | jq '[.. | .pause_ms? | numbers][0]')
 serve client ping -D -i 0.1 $db
+ping=${servers[-1]}
 run acpctl -o json move db n2 >moved.json &
 move=$!
 eventually prints 'copying memory to n2, pass [0-9]+ at .*guest slowed by [0-9]+%, pause about' acpctl job list
 run wait $move
 run ssh -n 'sudo touch /mnt/stop'
-gap_ms=$(awk -F '[][]' '/bytes from/ { if (last && $2 - last > gap) gap = $2 - last; last = $2 } END { printf "%d", gap * 1000 }' ping.log)
+gap_ms=$(longest_gap_ms)
+kill "$ping"
 reported_ms=$(jq '[.. | .pause_ms? | numbers][0]' moved.json)
 step "Pause: $planned_ms ms in the plan, $reported_ms ms in the result, $gap_ms ms by ping"
 run test $((gap_ms < 2 * planned_ms && planned_ms < 2 * gap_ms && reported_ms < gap_ms + 500)) = 1
@@ -117,3 +125,39 @@ step "The volume has moved, and still outlives its system"
 run acpctl --yes delete db --force --purge
 eventually prints '^\["n2"\]$' sh -c "'$xtask' lab --dir '$work/lab' exec n1 -- acpctl -o json volume list |
     jq --compact-output '[.[] | select(.name == \"default/data\") | .node]'"
+
+limit_ms=$(sed -n 's/.*allowed a longer pause.*allowed_ms[^0-9]*\([0-9]*\).*/\1/p' lab/n1/log/hypervisor.log | tail -n 1)
+step "QEMU alone migrates the same server over an equal link, with ACP's last limit of $limit_ms ms"
+qemu-img create -q -f qcow2 -F qcow2 -b "$fixtures/cloud-disk/disk.qcow2" root.qcow2
+printf '#cloud-config\nssh_authorized_keys: [%s]\n' "$(cat key.pub)" >user-data
+echo 'instance-id: peer' >meta-data
+echo "{version: 2, ethernets: {eth0: {addresses: [$db/24]}}}" >network-config
+genisoimage -quiet -V cidata -rock -o seed.iso user-data meta-data network-config
+rm known_hosts commits.log
+at client ip neighbour flush all
+at router tc qdisc add dev lo root tbf rate 200mbit burst 256k latency 50ms
+# start_qemu NAME [OPTION...]: starts the nodes' QEMU on the router.
+start_qemu() {
+    at router ip tuntap add "$1" mode tap
+    at router ip link set "$1" master switch up
+    serve router unshare --mount sh -ec '[ ! -e "$0" ] || mount -t overlay none -o "lowerdir=$(realpath "$0")/usr:/usr" /usr; exec "$@"' \
+        lab/n1/packages qemu-system-x86_64 -nodefaults -display none -machine q35 -cpu max -m 512 -serial "file:$1.log" \
+        -monitor "unix:$1.sock,server,wait=off" -nic "tap,ifname=$1,script=no,downscript=no,model=virtio-net-pci" \
+        -drive file=root.qcow2,if=none,id=root -drive file=data.qcow2,if=none,id=data -drive file=seed.iso,if=none,id=seed,readonly=on \
+        -device virtio-blk-pci,drive=root -device virtio-blk-pci,drive=data,serial=data -device virtio-blk-pci,drive=seed "${@:2}"
+}
+monitor() { printf '%s\n' "$@" | socat -t 1 - UNIX-CONNECT:source.sock,shut-none; }
+start_qemu source
+eventually ssh -n true
+start_database
+run as_postgres pgbench --initialize --quiet postgres
+start_load
+start_qemu target -incoming tcp:127.0.0.1:4444
+eventually prints :4444 at router ss --listening --tcp --numeric
+serve client ping -D -i 0.1 $db
+monitor "migrate_set_parameter downtime-limit $limit_ms" 'migrate -d tcp:127.0.0.1:4444' >/dev/null
+eventually prints 'status: completed' monitor 'info migrate'
+eventually ssh -n 'sudo touch /mnt/stop'
+peer_ms=$(longest_gap_ms)
+step "Pause by ping: $gap_ms ms with ACP, $peer_ms ms with QEMU alone"
+run test $((4 * gap_ms <= 5 * peer_ms)) = 1

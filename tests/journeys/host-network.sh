@@ -1,7 +1,7 @@
 #!/bin/bash
 # The only card of a Debian server becomes the uplink of its guests, under each network manager. Then changes go wrong.
 # packages: systemd-container openssh-client iputils-ping
-# fixtures: host-tree
+# fixtures: host-tree host-tree-13
 . "$(dirname "$0")/lib.sh"
 . "$journeys/hosts/lib.sh"
 limit_s=180
@@ -68,20 +68,21 @@ has_stopped() { on "$host" test -e "/run/acp/failpoints/network.link.$1.fired"; 
 start_site --address=/site.example/$router --address=/example.org/$router --enable-ra --dhcp-range=2001:db8:8::,ra-only
 at router ip address add 2001:db8:8::1/64 dev switch nodad
 number=0
-for manager in ${MANAGERS:-NetworkManager ifupdown netplan}; do
-    for method in dhcp static; do
-        step "$manager, $method: the card becomes an uplink, and is released after a reboot"
-        ((number == 0)) || cut_power "$host"
-        configure n$((++number)) $manager $method
-        run prints "eth1 .*$address.* ${manager/netplan/networkd}" acpctl node link list
-        without_interruption create_wire
-        power_cycle "$host"
-        eventually is_on acph0
-        without_interruption delete_wire
-        power_cycle "$host"
-        eventually is_on eth1
-        run prints "eth1 .*$address.* ${manager/netplan/networkd}" acpctl node link list
-    done
+all=$(echo {NetworkManager,ifupdown,netplan}:dhcp:13 {NetworkManager,ifupdown,netplan}:{dhcp,static}:12)
+for setup in ${SETUPS:-$all}; do
+    IFS=: read -r manager method debian <<<"$setup"
+    step "Debian $debian, $manager, $method: the card becomes an uplink, and is released after a reboot"
+    ((number == 0)) || cut_power "$host"
+    fixture=host-tree-$debian
+    fixture=${fixture%-12} configure n$((++number)) $manager $method
+    run prints "eth1 .*$address.* ${manager/netplan/networkd}" acpctl node link list
+    without_interruption create_wire
+    power_cycle "$host"
+    eventually is_on acph0
+    without_interruption delete_wire
+    power_cycle "$host"
+    eventually is_on eth1
+    run prints "eth1 .*$address.* ${manager/netplan/networkd}" acpctl node link list
 done
 
 step "A taken address is refused, and a wrong gateway is rolled back"

@@ -70,10 +70,10 @@ on() { lab exec "$1" -- timeout --foreground $limit_s "${@:2}" </dev/null; }
 
 acpctl() { on n1 acpctl "$@"; }
 
-# start_nodes COUNT: starts a cluster. The card eth1 of each node is plugged into the switch of the site.
+# start_nodes COUNT [OPTION...]: starts a cluster with these options of `lab up`. The card eth1 of each node is plugged into the switch of the site.
 start_nodes() {
     local number
-    run lab up --nodes "$1" --bin-dir "$bin"
+    run lab up --nodes "$1" --bin-dir "$bin" "${@:2}"
     for number in $(seq "$1"); do
         plug "n$number" on "n$number"
     done
@@ -185,7 +185,7 @@ finish() {
     set +e
     trap '' INT TERM HUP
     exec >&$transcript
-    ((status == 0)) || { step "Failure: state of the cluster"; keep_logs; }
+    ((status == 0 || status == 77)) || { step "Failure: state of the cluster"; keep_logs; }
     step "Clean up"
     stop_nodes || status=1
     kill "${servers[@]}" 2>/dev/null
@@ -194,6 +194,6 @@ finish() {
         ip netns delete "$namespace"
     done
     [ -e lab ] || rm -rf "$work"
-    step "$journey has $( ((status == 0)) && echo passed || echo FAILED)"
+    step "$journey has $(case $status in 0) echo passed ;; 77) echo 'not run completely' ;; *) echo FAILED ;; esac)"
     exit $status
 }

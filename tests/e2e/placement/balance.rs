@@ -68,7 +68,9 @@ fn in_a_window(cluster: &Cluster) -> Result<()> {
     for name in ["dns-1", "dns-2"] {
         create(cluster, &format!("{name} --anti-affinity dns --on {}", source.name()))?;
     }
-    says(cluster, &format!("window create night --at {} --tasks balance --paused", time_of_day()?), "night")?;
+    // This time zone has no daylight saving time.
+    let at = time_of_day(9)?;
+    says(cluster, &format!("window create night --at {at} --time-zone Asia/Tokyo --tasks balance --paused"), "night")?;
     let request = json!({ "name": "dns-1", "to": leader.name() });
     let said = format!("{:?}", cluster.call(source, "cluster", "acp.cluster.BalanceSystem", request.clone()));
     ensure!(said.contains("while a window with balance is open"), "a closed window has allowed a migration: {said}");
@@ -115,9 +117,9 @@ fn in_a_failover(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Returns the current time as the field `at` of a window.
-pub(crate) fn time_of_day() -> Result<String> {
-    let minutes = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() / 60;
+/// Returns the current time as the field `at` of a window, in a zone that is some hours ahead of UTC.
+pub(crate) fn time_of_day(hours_ahead: u64) -> Result<String> {
+    let minutes = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() / 60 + hours_ahead * 60;
     Ok(format!("{:02}:{:02}", minutes / 60 % 24, minutes % 60))
 }
 

@@ -1,5 +1,6 @@
 //! Tests of requests that exceed the resources of a node.
 
+use std::{collections::BTreeSet, fs};
 use std::{path::Path, process::Command};
 
 use acp_dev_testkit::process;
@@ -11,14 +12,18 @@ cases! {
     slow {
         a_guest_with_twelve_snapshots_stays_within_its_memory_limit: many_layers;
         a_start_without_enough_memory_is_refused: lack_of_memory;
+        a_disk_can_bypass_the_page_cache_and_grow: cache_and_size;
     }
 }
+
+/// Flag of open(2) on x86-64.
+const O_DIRECT: u32 = 0o40000;
 
 fn lack_of_memory(world: &World) -> Result<()> {
     let more = world.refused(&["system", "create", "giant", "--image", "demo", "--memory", "4TiB"], 64)?;
     ensure!(more.contains(", but node"), "more than the node has is taken, or refused for something else: {more:?}");
     // The total memory of the host is never free.
-    let host = std::fs::read_to_string("/proc/meminfo")?;
+    let host = fs::read_to_string("/proc/meminfo")?;
     let kib: u64 = host.split_whitespace().nth(1).context("/proc/meminfo begins with the total memory")?.parse()?;
     let memory = format!("{}MiB", kib / 1024);
     world.node.run(&["system", "create", "giant", "--image", "demo", "--memory", &memory])?;
@@ -31,6 +36,32 @@ fn lack_of_memory(world: &World) -> Result<()> {
     ensure!(qemu.is_none(), "a process is left behind");
     ensure!(world.node.layout().namespace().links()? == links, "a link is left behind");
     world.delete("giant")
+}
+
+fn cache_and_size(world: &World) -> Result<()> {
+    let run = |line: &str| world.node.run(&line.split(' ').collect::<Vec<_>>());
+    run(
+        "system create two --memory 64MiB --disk direct,size=1GiB,cache=none --disk cached,size=1GiB,cache=writeback --start",
+    )?;
+    let process = Path::new("/proc").join(world.show("two")?.status["pid"].to_string());
+    let mut modes = BTreeSet::new();
+    for entry in fs::read_dir(process.join("fd"))?.flatten() {
+        let Ok(file) = fs::read_link(entry.path()) else { continue };
+        let Some(disk) = ["direct", "cached"].into_iter().find(|disk| file.ends_with(format!("two-{disk}.qcow2")))
+        else {
+            continue;
+        };
+        let info = fs::read_to_string(process.join("fdinfo").join(entry.file_name()))?;
+        let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).context("a descriptor has flags")?;
+        modes.insert((disk, u32::from_str_radix(flags.trim(), 8)? & O_DIRECT != 0));
+    }
+    ensure!(
+        modes.contains(&("direct", true)) && !modes.contains(&("cached", true)),
+        "disks and their direct I/O: {modes:?}"
+    );
+    let said = run("system set two --disk direct,size=2GiB")?;
+    ensure!(said.contains("growpart"), "it does not say how the guest uses the space: {said}");
+    run("--yes system delete --purge --force two").map(drop)
 }
 
 /// A small guest reads a large disk with twelve snapshots, so that QEMU fills the table cache of every layer.

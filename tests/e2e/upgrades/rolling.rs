@@ -210,7 +210,7 @@ fn updates_in_a_window(cluster: &Cluster, dir: &Path) -> Result<()> {
     let updates = dir.join("root/n2/updates");
     fs::write(&updates, "Inst extra\n")?;
     fs::write(dir.join("root/n3/updates"), "Inst extra\n")?;
-    let at = time_of_day()?;
+    let at = time_of_day(0)?;
     cluster.run(NodeId::N1, &["window", "create", "night", "--at", &at, "--tasks", "updates", "--nodes", "n1,n2"])?;
     wait_until(cluster, "the window to update n2", |upgrade| {
         upgrade["by"] == "window night"

@@ -30,7 +30,7 @@ unpack_package() {
 install_host() {
     [ -e package ] || unpack_package
     mkdir "$1" "$1.changes" "$1.work"
-    mount -t overlay none -o "lowerdir=package:$fixtures/host-tree/tree,upperdir=$1.changes,workdir=$1.work" "$1"
+    mount -t overlay none -o "lowerdir=package:$fixtures/${fixture:-host-tree}/tree,upperdir=$1.changes,workdir=$1.work" "$1"
     hosts+=("$1")
     echo "$1" >"$1/etc/hostname"
     echo "127.0.0.1 localhost $1" >"$1/etc/hosts"

@@ -60,6 +60,19 @@ pub fn ensure(layout: &Layout, options: &Options) -> Result<bool> {
     Ok(true)
 }
 
+/// Symbolic link in the directory of a node to unpacked packages, whose files replace those of the host.
+const OTHER_PROGRAMS: &str = "packages";
+
+/// Gives a node the programs of unpacked Debian packages, from its next start on.
+pub fn use_packages(layout: &Layout, tree: &Path) -> Result<()> {
+    let link = layout.dir().join(OTHER_PROGRAMS);
+    fs::create_dir_all(layout.dir())?;
+    if link.is_symlink() {
+        fs::remove_file(&link)?;
+    }
+    std::os::unix::fs::symlink(tree, &link).with_context(|| format!("cannot create {}", link.display()))
+}
+
 /// Template that gives a node a systemd-networkd of its own.
 const HOST_NETWORK: &str = r#"
 [template.host-network]
@@ -117,6 +130,9 @@ fn book(layout: &Layout) -> Option<PathBuf> {
 
 fn spawn(layout: &Layout, options: &Options) -> Result<Identity> {
     let start = || {
+        if let Ok(tree) = fs::read_link(layout.dir().join(OTHER_PROGRAMS)) {
+            view::replace_programs(&tree)?;
+        }
         let book = book(layout);
         let paths: Vec<&Path> = [layout.dir(), layout.bin()].into_iter().chain(book.as_deref()).collect();
         view::open_for_all(&paths)?;

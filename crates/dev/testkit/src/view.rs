@@ -71,6 +71,14 @@ pub fn show_read_only(place: &Path) -> Result<()> {
     })
 }
 
+/// Lets this thread, and the processes that it starts, see the files of `tree` in place of those in `/usr`.
+pub(crate) fn replace_programs(tree: &Path) -> Result<()> {
+    detach()?;
+    let options = format!("lowerdir={}/usr:/usr", tree.display());
+    mount(Some("overlay"), "/usr", Some("overlay"), MsFlags::MS_RDONLY, Some(options.as_str()))
+        .with_context(|| format!("cannot use the programs in {}", tree.display()))
+}
+
 /// Creates a mount namespace for this thread. The host does not see its mounts.
 fn detach() -> Result<()> {
     unshare(CloneFlags::CLONE_NEWNS).context("cannot make a mount namespace")?;

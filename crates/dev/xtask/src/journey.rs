@@ -5,14 +5,12 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use acp_dev_fixtures::{
-    command::{self, workspace},
-    image, out, packages,
-    programs::Build,
-    qemu, recipe, tools,
-};
+use acp_dev_fixtures::{command::workspace, image, out, packages, programs::Build, recipe, tools};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+
+/// Exit status of a journey that needs a program which Debian does not have.
+const NOT_RUN: i32 = 77;
 
 /// Options of `journey`.
 #[derive(Args, Debug)]
@@ -55,10 +53,11 @@ pub(crate) fn run(name: &str) -> Result<()> {
         recipe::build(fixture)?;
     }
     let xtask = std::env::current_exe().context("cannot find the path of this program")?;
-    let needs_backport = text.lines().any(|line| line == "# qemu: 10") && !qemu::is_recent()?;
-    let mut bash = if needs_backport { qemu::with_backport("bash".as_ref())? } else { Command::new("bash") };
     out::noisy_step(&format!("journey {name}"), |_note| {
-        command::run(bash.arg(script(name)).arg(Build::Debug.dir()).arg(xtask))
+        let status = Command::new("bash").arg(script(name)).arg(Build::Debug.dir()).arg(xtask).status()?;
+        ensure!(status.code() != Some(NOT_RUN), "unmet need: see the last lines of the journey");
+        ensure!(status.success(), "the journey has ended with {status}");
+        Ok(())
     })
 }
 

@@ -1,5 +1,7 @@
 //! `lab`: runs several nodes on one machine, and injects faults.
 
+use acp_dev_fixtures::qemu;
+use anyhow::ensure;
 use std::{
     os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
@@ -47,6 +49,9 @@ enum Action {
         /// Gives each machine an IOMMU, and PCI and USB devices for passthrough
         #[arg(long, requires = "vm")]
         devices: bool,
+        /// Gives the nodes this version of QEMU from Debian's backports. Under emulation, older ones pause a guest to migrate it
+        #[arg(long, value_parser = ["10"], conflicts_with = "vm")]
+        qemu: Option<String>,
         #[command(flatten)]
         programs: Programs,
     },
@@ -111,10 +116,10 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
     needs_root("a lab (namespaces, cgroups, users)")?;
     let dir = arguments.dir.unwrap_or_else(|| workspace().join("target/lab"));
     match arguments.action {
-        Action::Up { nodes, domains, voters, vm, devices, programs } => {
+        Action::Up { nodes, domains, voters, vm, devices, qemu, programs } => {
             let machines = if vm { Some(machines(devices)?) } else { None };
             let bin = programs.dir()?;
-            up(&dir, Plan { nodes, domains, voters, bin, second_bin: None, machines }, &programs)?;
+            up(&dir, Plan { nodes, domains, voters, bin, second_bin: None, machines }, &programs, qemu.is_some())?;
         }
         Action::Inside { node, step } => inside(Lab::open(&dir)?.member(node)?, &step)?,
         Action::Exec { node, command } => return exec(&Lab::open(&dir)?, node, &command),
@@ -162,9 +167,10 @@ fn inside(member: &Member, step: &Inside) -> Result<()> {
     }
 }
 
-fn up(dir: &Path, plan: Plan, programs: &Programs) -> Result<()> {
+fn up(dir: &Path, plan: Plan, programs: &Programs, has_qemu_10: bool) -> Result<()> {
     let nodes = plan.nodes;
     if stands(dir, &plan)? {
+        ensure!(!has_qemu_10, "--qemu: the lab is running; take it down first");
         out::line(format_args!("the lab stands: n1 to n{nodes} in one cluster; nothing was built or changed"));
         return Ok(());
     }
@@ -175,7 +181,8 @@ fn up(dir: &Path, plan: Plan, programs: &Programs) -> Result<()> {
         out::step("kernel and first files of the machines", |note| image::vm_boot::ensure(kernel, note))?;
     }
     programs.complete()?;
-    raise(dir, plan, image.to_str().context("the image's path is no UTF-8")?)?;
+    let packages = (has_qemu_10 && !qemu::is_recent()?).then(qemu::backport).transpose()?;
+    raise(dir, plan, image.to_str().context("the image's path is no UTF-8")?, packages.as_deref())?;
     print_next(dir, nodes);
     Ok(())
 }
@@ -190,9 +197,12 @@ fn stands(dir: &Path, plan: &Plan) -> Result<bool> {
 }
 
 /// Creates the missing parts of the lab.
-fn raise(dir: &Path, plan: Plan, image: &str) -> Result<()> {
+fn raise(dir: &Path, plan: Plan, image: &str, packages: Option<&Path>) -> Result<()> {
     let started = Instant::now();
     let lab = Lab::plan(dir, plan)?;
+    if let Some(tree) = packages {
+        lab.each(|member| guard::use_packages(&member.layout, tree))?;
+    }
     out::step("network", |_note| lab.wire())?;
     out::step("nodes", |note| {
         *note = format!("n1 to n{}", lab.members().len());
