@@ -25,7 +25,7 @@ run acpctl system create db --on n1 --image debian --key key.pub --memory 1GiB -
 eventually ssh true
 run prints '^sda +8T +0$' ssh lsblk --nodeps --output name,size,rota
 run prints '^first second third$' ssh 'sudo blkid --match-tag LABEL --output value /dev/sr? | xargs'
-run prints ' aes ' ssh lscpu
+run ssh "lscpu | grep --only-matching --word-regexp aes"
 run acpctl set db --disk more,size=1GiB,bus=scsi,ssd=no
 eventually prints '^sdb +1G +1$' ssh lsblk --nodeps --output name,size,rota
 
@@ -34,6 +34,7 @@ for layer in $(seq 12); do
     ssh "for n in \$(seq 16); do echo $layer | sudo dd of=/dev/sda bs=4k seek=\$((n * 120000000 + $layer * 7000000)) conv=fsync status=none; done"
     run acpctl system snapshot db layer-$layer
 done
+# This fills the memory of the guest with its page cache.
 run ssh 'sudo dd if=/dev/sda of=/dev/null bs=1M count=1200 status=none'
 read_layers="for layer in \$(seq 12); do dd if=/dev/sda bs=4k skip=\$((1920000000 + layer * 7000000)) count=1 iflag=direct status=none | head -n 1; done"
 has_data() { [ "$(ssh "sudo sh -c '$read_layers'")" = "$(seq 12)" ]; }
@@ -50,10 +51,13 @@ eventually reseeded 1
 run has_data
 
 step "A slow guest gets its time to stop"
-run ssh sudo systemd-run --quiet --property=ExecStop='"sleep 40"' --remain-after-exit true
-run acpctl set db --stop-time 5m
+run ssh sudo systemd-run --quiet --property=ExecStop='"sleep 240"' --property=TimeoutStopSec=300 --remain-after-exit true
+run acpctl set db --stop-time 10m
+begun=$SECONDS
 run acpctl stop db
-run prints 'Power down' acpctl logs db
+run test $((SECONDS - begun)) -ge 240
+acpctl logs db >console.log
+run grep 'Power down' console.log
 run acpctl start db
 eventually has_data
 run not prints 'recovery|orphan' ssh "sudo dmesg | grep EXT4"

@@ -5,6 +5,8 @@
 . "$(dirname "$0")/lib.sh"
 . "$journeys/hosts/lib.sh"
 limit_s=180
+# Twice the longest gap of the same steps by hand, which is that of the way back.
+gap_max_s=1.4
 
 # configure HOST MANAGER static|dhcp: installs a host as Debian's installers do.
 configure() {
@@ -53,8 +55,8 @@ without_interruption() {
     on "$host" rm /run/session
     wait $session
     kill -INT "${servers[-1]}" && wait "${servers[-1]}"
-    awk -F '[][]' '/bytes from/ { if (last && $2 - last > gap) gap = $2 - last; last = $2 }
-        END { print "Longest gap:", gap, "s"; exit gap > 5 }' ping.log
+    awk -F '[][]' -v limit=$gap_max_s '/bytes from/ { if (last && $2 - last > gap) gap = $2 - last; last = $2 }
+        END { print "Longest gap:", gap, "s"; exit gap > limit }' ping.log
 }
 
 create_wire() { run acpctl network create wire --uplink eth1 && run is_on acph0; }

@@ -3,6 +3,7 @@
 # Debian has no VPP. Install it, or add its directory `bin` to PATH. Without it, the journey counts as not run.
 # packages: openvswitch-switch tcpdump ethtool
 # fixtures: nginx-image
+# programs: release
 . "$(dirname "$0")/lib.sh"
 limit_s=600
 

@@ -16,7 +16,7 @@ pub use ovs::switch_ports;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// Time limit of the helper, which runs up to four commands of Open vSwitch, and gives VPP the time of one.
+/// Time limit of the helper, which runs up to four commands of Open vSwitch. Those of VPP take milliseconds.
 const HELPER_LIMIT: Duration = ovs::COMMAND_LIMIT.saturating_mul(6);
 
 /// Desired state of a port.

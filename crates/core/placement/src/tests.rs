@@ -1,5 +1,6 @@
 mod balance;
 
+use acp_wire_api::hypervisor::MachineHost;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -386,4 +387,20 @@ fn a_running_guest_needs_a_qemu_that_is_not_older() {
 
     view.set_status(name("n1"), NodeStatus { is_kvm_broken: true, ..NodeStatus::default() });
     assert_eq!(chosen(&view, &system("new", "n1", 1)).as_deref(), Some("n2"));
+}
+
+#[test]
+fn a_guest_with_the_model_host_needs_only_the_features_that_it_uses() {
+    let mut spec = SystemSpec::clone(&system("db", "n1", 1).spec);
+    spec.vm.cpu_model = "host".parse().ok();
+    let node = |features: &[&str]| NodeStatus {
+        accelerator: Accelerator::Kvm.name().to_owned(),
+        cpu_model: spec.vm.cpu_model,
+        cpu_features: features.iter().map(|name| (*name).to_owned()).collect(),
+        ..NodeStatus::default()
+    };
+    let source = node(&["aes", "ibpb"]);
+    let guest = MachineHost { cpu_features: source.cpu_features.clone(), ..MachineHost::of(&source, &spec) };
+    let obstacles = |features: &[&str]| crate::fit(&spec, &node(features), crate::Way::Live(&guest)).len();
+    assert_eq!((obstacles(&["aes", "ibpb", "of-a-newer-kernel"]), obstacles(&["aes"])), (0, 1));
 }

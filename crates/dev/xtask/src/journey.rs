@@ -1,7 +1,7 @@
 //! `journey`: runs a script of `tests/journeys`, which does one whole job of a user with real software.
 //!
 //! The first comment of a script describes it. Its lines `# packages:` and `# fixtures:` name what it needs.
-//! With a line `# programs: terraform-provider-acp`, the provider is built too.
+//! With a line `# programs: terraform-provider-acp`, the provider is built too. With `# programs: release`, ACP is optimised.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -44,7 +44,8 @@ pub(crate) fn run(name: &str) -> Result<()> {
     crate::needs_root("a journey (namespaces, cgroups, users)")?;
     let text = fs::read_to_string(script(name))?;
     packages::install(&[packages::NODE, packages::FEATURES, recipe::declared_packages(&text).as_slice()].concat())?;
-    Build::Debug.run()?;
+    let build = Build::of(text.lines().any(|line| line == "# programs: release"));
+    build.run()?;
     if text.lines().any(|line| line == "# programs: terraform-provider-acp") {
         tools::build_provider()?;
     }
@@ -54,7 +55,7 @@ pub(crate) fn run(name: &str) -> Result<()> {
     }
     let xtask = std::env::current_exe().context("cannot find the path of this program")?;
     out::noisy_step(&format!("journey {name}"), |_note| {
-        let status = Command::new("bash").arg(script(name)).arg(Build::Debug.dir()).arg(xtask).status()?;
+        let status = Command::new("bash").arg(script(name)).arg(build.dir()).arg(xtask).status()?;
         ensure!(status.code() != Some(NOT_RUN), "unmet need: see the last lines of the journey");
         ensure!(status.success(), "the journey has ended with {status}");
         Ok(())

@@ -72,6 +72,9 @@ pub(super) async fn find(app: Arc<App>, call: Call<FindMigrations>) -> Result<Ba
                 let pause = in_words(Duration::from_millis(pause_ms));
                 balancer.facts.held.insert(name, format!("a migration would pause its guest for about {pause}"));
             }
+            Ok(CheckMoveReply { is_running: true, pause_ms: None, obstacles, .. }) if obstacles.is_empty() => {
+                balancer.facts.held.insert(name, "the pause of its guest could not be predicted".to_owned());
+            }
             Ok(reply) if reply.obstacles.is_empty() => {
                 balancer.accept(&migration);
                 moves.push(describe(migration, &reply));

@@ -39,10 +39,10 @@ pub(super) async fn apply(directory: &Path, sockets: &VhostSockets, wanted: &Por
     }
     let vppctl = async |line: &str| {
         let command = Command::new("vppctl").arg("-s").arg(&socket).args(line.split(' '));
-        let output = command.stdout_bytes_max(OUTPUT_BYTES_MAX).run_ok().await;
-        output.map(|output| output.text().trim().to_owned()).map_err(|_error| DOWN.to_owned())
+        let output = tokio::time::timeout(COMMAND_LIMIT, command.stdout_bytes_max(OUTPUT_BYTES_MAX).run_ok()).await;
+        output.ok().and_then(Result::ok).map(|output| output.text().trim().to_owned()).ok_or_else(|| DOWN.to_owned())
     };
-    tokio::time::timeout(COMMAND_LIMIT, reconcile(&vppctl, sockets, wanted)).await.map_err(|_late| DOWN.to_owned())?
+    reconcile(&vppctl, sockets, wanted).await
 }
 
 async fn reconcile(
@@ -64,7 +64,8 @@ async fn reconcile(
             change(format!("delete {kind} {name}")).await?;
         }
     }
-    let vlans = vlan_devices(vppctl, &change, wanted).await?;
+    let mut unused = Vec::new();
+    let vlans = vlan_devices(vppctl, &change, wanted, &mut unused).await?;
     let (domains, addresses) = (vppctl("show bridge-domain").await?, vppctl("show interface addr").await?);
     let connect = async |link: &str, Port { bridge, vlan, mtu, is_vhost_user, .. }: &Port| {
         let bridge = &vlans.get(&format!("{bridge}.{vlan}")).cloned().unwrap_or_else(|| Ok(bridge.clone()))?;
@@ -90,14 +91,20 @@ async fn reconcile(
         let problem = connect(link, port).await.err();
         reports.insert(link.clone(), PortReport { port: port.clone(), problem, has_dpdk: true });
     }
+    // Only now have the taps left them. One that the operator has added a port to stays.
+    for domain in unused {
+        drop(change(format!("create bridge-domain {domain} del")).await);
+    }
     Ok(reports)
 }
 
 /// Creates the VLAN devices that the ports need, and deletes ACP's others. Returns the bridge domain of each, or its problem.
+/// The domains of deleted devices are added to `unused`.
 async fn vlan_devices(
     vppctl: &impl AsyncFn(&str) -> Result<String, String>,
     change: &impl AsyncFn(String) -> Result<String, String>,
     wanted: &Ports,
+    unused: &mut Vec<String>,
 ) -> Result<BTreeMap<String, Result<String, String>>, String> {
     let needed: BTreeMap<String, &Port> = wanted
         .values()
@@ -105,7 +112,7 @@ async fn vlan_devices(
         .map(|port| (format!("{}.{}", port.bridge, port.vlan), port))
         .collect();
     let addresses = vppctl("show interface addr").await?;
-    let mut domains = BTreeMap::new();
+    let mut domains: BTreeMap<String, Result<String, String>> = BTreeMap::new();
     for name in addresses
         .lines()
         .filter_map(|line| line.split_once(" ("))
@@ -119,8 +126,7 @@ async fn vlan_devices(
             Some(domain) if !needed.contains_key(name) => {
                 change(format!("set interface l3 {name}")).await?;
                 change(format!("delete sub-interface {name}")).await?;
-                // It stays until its tap is gone.
-                drop(change(format!("create bridge-domain {domain} del")).await);
+                unused.push(domain);
             }
             domain => drop(domains.insert(
                 name.to_owned(),
@@ -137,7 +143,10 @@ async fn vlan_devices(
                 Some(domain) => domain?,
                 None => {
                     let used = vppctl("show bridge-domain").await?;
-                    let is_free = |id: &String| used.lines().all(|line| line.split_whitespace().next() != Some(id));
+                    // After an interruption, a tag can name a domain that does not exist yet.
+                    let tagged = || domains.values().flatten().chain(&*unused).map(String::as_str);
+                    let existing = || used.lines().filter_map(|line| line.split_whitespace().next());
+                    let is_free = |id: &String| existing().chain(tagged()).all(|other| other != id);
                     let domain = (DOMAINS_FROM..).map(|id| id.to_string()).find(is_free).unwrap_or_default();
                     change(format!("create sub-interfaces {interface} {vlan}")).await?;
                     change(format!("set interface tag {name} {TAG_PREFIX}{domain}")).await?;
@@ -151,7 +160,8 @@ async fn vlan_devices(
             }
             Ok(domain)
         };
-        domains.insert(name.clone(), connect.await);
+        let domain = connect.await;
+        domains.insert(name.clone(), domain);
     }
     Ok(domains)
 }

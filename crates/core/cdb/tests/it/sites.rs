@@ -100,9 +100,16 @@ fn a_network_can_have_only_ipv6() {
     world.create(Kind::Network, "dmz", json!({"address6": "fd00:6::1/64"})).expect("valid");
     let refusal = world.create(Kind::System, "a", guest(json!({"address": "10.0.0.5"}))).expect_err("no IPv4");
     assert!(refusal.message.contains("has only IPv6"), "{}", refusal.message);
-    world.create(Kind::System, "a", guest(json!({"address6": "fd00:6::5"}))).expect("valid");
+    world.create(Kind::System, "a", guest(json!({"mac": "52:54:00:00:00:07"}))).expect("valid");
+    let refusal =
+        world.create(Kind::System, "b", guest(json!({"address6": "fd00:6::5054:ff:fe00:7"}))).expect_err("that of a");
+    assert!(refusal.message.contains("whose MAC address it contains"), "{}", refusal.message);
     let dmz = world.uid_of(Kind::Network, "dmz");
     let network = &world.state().get(dmz).expect("it is created").value;
     assert_eq!((&network["address"], &network["dhcp"], &network["nat"]), (&json!(null), &json!(true), &json!(true)));
-    assert!(world.update(Kind::Network, dmz, json!({"address6": "fd00:7::1/64"})).is_err(), "it has a guest");
+    for patch in [json!({"address6": "fd00:7::1/64"}), json!({"address": "10.6.0.1/24"})] {
+        assert!(
+            world.update(Kind::Network, dmz, patch).is_err_and(|refusal| refusal.message.contains("its only address"))
+        );
+    }
 }

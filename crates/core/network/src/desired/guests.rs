@@ -85,7 +85,7 @@ impl DesiredState {
 }
 
 /// Returns the interface with the default route of a guest: the one declared as such, otherwise the first one whose
-/// network has a route to the outside, by NAT or by a physical router.
+/// network has a route to the outside, by NAT or by a physical router. A network with only IPv6 comes last.
 pub fn default_nic<'a, 'b>(
     system: &'a SystemSpec,
     network: impl Fn(&Name) -> Option<&'b NetworkSpec>,
@@ -101,7 +101,10 @@ pub fn default_nic<'a, 'b>(
         })
     };
     let leading = system.nics.0.iter().filter(|(_name, nic)| leads_out(nic));
-    leading.min_by_key(|(_name, nic)| (!nic.default_route, nic.slot)).map(|(name, _nic)| name)
+    let has_only_ipv6 = |nic: &NicSpec| {
+        nic.network.as_ref().and_then(&network).is_some_and(|spec| spec.is_routed() && spec.address.is_none())
+    };
+    leading.min_by_key(|(_name, nic)| (!nic.default_route, has_only_ipv6(nic), nic.slot)).map(|(name, _nic)| name)
 }
 
 /// Returns the addresses of an interface. `subnet6` is the IPv6 subnet of its network.

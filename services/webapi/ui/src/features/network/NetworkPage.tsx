@@ -152,7 +152,7 @@ function Row({ network, members }: { network: Resource<"network">; members: Node
           <b>{name}</b>
         </Link>
         <small>{about(network, members.length > 1)}</small>
-        <small>{spec.address}</small>
+        <small>{spec.address ?? spec.address6}</small>
       </th>
       {members.map((member, at) => {
         const number = guests(systems, network, member.name).length;

@@ -119,7 +119,7 @@ export function NetworkPanel({ network, close }: { network: Resource<"network">;
                 <span className="s2 num end">
                   {named(system.spec.nics)
                     .filter((nic) => nic.network === name)
-                    .map((nic) => nic.address)
+                    .map((nic) => nic.address ?? nic.address6 ?? system.stats.addresses?.[0])
                     .join(", ")}
                 </span>
               </li>

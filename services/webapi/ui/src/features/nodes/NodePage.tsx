@@ -221,7 +221,7 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
                 <Link to="/network/$name" params={{ name: network.name }}>
                   <b>{network.name}</b>
                 </Link>
-                <span className="s2">{network.spec.address}</span>
+                <span className="s2">{network.spec.address ?? network.spec.address6}</span>
                 <span className="s3 small end">{some(place.status.taps?.length ?? 0, "active interface")}</span>
               </div>
             ))}
