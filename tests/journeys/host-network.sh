@@ -69,6 +69,8 @@ has_stopped() { on "$host" test -e "/run/acp/failpoints/network.link.$1.fired"; 
 
 start_site --address=/site.example/$router --address=/example.org/$router --enable-ra --dhcp-range=2001:db8:8::,ra-only
 at router ip address add 2001:db8:8::1/64 dev switch nodad
+# Debian 13 drops a router whose neighbour advertisements say that it is none.
+at router sysctl --quiet net.ipv6.conf.all.forwarding=1
 number=0
 all=$(echo {NetworkManager,ifupdown,netplan}:dhcp:13 {NetworkManager,ifupdown,netplan}:{dhcp,static}:12)
 for setup in ${SETUPS:-$all}; do
