@@ -8,21 +8,24 @@
 limit_s=600
 
 # The node's kernel has VLANs and vhost-net. So the site is in its machine too, behind the card `cable`.
-node() { on n1 sh -ec "export OVS_RUNDIR=$work/lab/n1/openvswitch OVS_DBDIR=$work/lab/n1/openvswitch; $1"; }
-vppctl() { on n1 vppctl -s "$work/lab/n1/vpp/cli.sock" "$@"; }
+node() { on n1 sh -ec "export OVS_RUNDIR=$sockets/openvswitch OVS_DBDIR=$sockets/openvswitch; $1"; }
+vppctl() { on n1 vppctl -s "$sockets/vpp/cli.sock" "$@"; }
 fetches() { on n1 ip netns exec "vlan$1" curl --fail --silent --show-error --max-time 10 --output /dev/null "http://192.0.2.$2/"; }
 
 install_ovs() {
     node 'modprobe openvswitch; mkdir $OVS_RUNDIR; ovsdb-tool create; ovsdb-server --remote=punix:db.sock --pidfile --detach >/dev/null 2>&1'
     uplink=ovs:br0 down='Open vSwitch does not answer'
 }
-start_ovs() { node 'ovs-vswitchd --pidfile=/run/switch.pid --detach >/dev/null 2>&1; ovs-vsctl --may-exist add-br br0 -- --may-exist add-port br0 cable'; }
+start_ovs() {
+    node 'ovs-vswitchd --pidfile --detach >/dev/null 2>&1; cp $OVS_RUNDIR/ovs-vswitchd.pid /run/switch.pid
+        ovs-vsctl --may-exist add-br br0 -- --may-exist add-port br0 cable'
+}
 ports_of_ovs() { node 'ovs-vsctl list-ports br0'; }
 remove_ovs() { node 'ovs-vsctl del-br br0; kill $(cat /run/switch.pid)'; }
 
 install_vpp() {
-    node "mkdir $work/lab/n1/vpp; ln -s $(command -v vppctl) /usr/local/bin/vppctl; cat >/run/vpp.conf <<END
-unix { nodaemon log /run/vpp.log cli-listen $work/lab/n1/vpp/cli.sock runtime-dir /run/vpp pidfile /run/switch.pid poll-sleep-usec 20000 }
+    node "mkdir $sockets/vpp; ln -s $(type -P vppctl) /usr/local/bin/vppctl; cat >/run/vpp.conf <<END
+unix { nodaemon log /run/vpp.log cli-listen $sockets/vpp/cli.sock runtime-dir /run/vpp poll-sleep-usec 20000 }
 memory { main-heap-size 256M main-heap-page-size 4K }
 buffers { buffers-per-numa 8192 page-size 4K }
 plugins { plugin dpdk_plugin.so { disable } }
@@ -30,7 +33,7 @@ END"
     uplink=vpp:host-cable down='VPP does not answer'
 }
 start_vpp() {
-    node "mkdir -p /run/vpp; setsid $(command -v vpp) -c /run/vpp.conf >/run/vpp.out 2>&1 &"
+    node "mkdir -p /run/vpp; setsid $(type -P vpp) -c /run/vpp.conf >/run/vpp.out 2>&1 & echo \$! >/run/switch.pid"
     eventually vppctl show version
     run vppctl create host-interface name cable
     run vppctl set interface state host-cable up
@@ -61,6 +64,8 @@ has_only_the_cable() { [ "$("ports_of_$switch")" = cable ]; }
 
 step "A node with a trunk"
 run lab up --vm --nodes 1 --bin-dir "$bin"
+# A node from a checkout looks for the switches next to its run directory.
+sockets=$(on n1 sh -c 'echo ${ACP_RUN_DIR%/*}')
 # The single emulated processor is always busy.
 for service in monitor telemetry ingress webapi; do acpctl --yes service stop $service; done
 node 'modprobe --all veth 8021q
@@ -73,7 +78,7 @@ node 'modprobe --all veth 8021q
 run acpctl image import nginx "$fixtures/nginx-image/nginx.tar"
 
 for switch in ${SWITCHES:-ovs vpp}; do
-    [ $switch = ovs ] || command -v vpp vppctl || { echo 'VPP is not installed'; exit 77; }
+    [ $switch = ovs ] || type -P vpp vppctl || { echo 'VPP is not installed'; exit 77; }
     step "$switch: each server is in its own VLAN, although both have one subnet"
     install_$switch
     start_$switch

@@ -180,6 +180,7 @@ fn spawn_observers(
     context.spawn("measurements", observe::measurements(client.clone(), port.clone(), config.stats_interval()));
     context.spawn("cgroups", ask_about_cgroups(client, inbox.clone()));
     let (config, state, inbox) = (config.clone(), context.paths.state.clone(), inbox.clone());
+    let (permissions, drain) = (accelerator::device_permissions(), context.drain.clone());
     context.spawn("accelerator", async move {
         loop {
             let verdict = accelerator::decide(&config, &state).await;
@@ -188,7 +189,10 @@ fn spawn_observers(
             if inbox.send(Message::Accelerator).await.is_err() || is_final {
                 return;
             }
-            accelerator::until_next_probe().await;
+            if !accelerator::until_next_probe(permissions).await {
+                tracing::info!("restarting to get access to /dev/kvm");
+                return drain.cancel();
+            }
         }
     });
 }

@@ -4,6 +4,7 @@
 //! boot: the firmware reads a sector from a disk, and the code in the sector writes a marker to the serial port. A
 //! success is stored and stays valid until the host reboots or QEMU is upgraded. After a failure, the probe is repeated.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::{
     fs::OpenOptions,
     io,
@@ -36,6 +37,8 @@ use crate::{
 /// Time limit for the first start of QEMU. After a boot it reads all its libraries from a busy disk, and giving up early
 /// would leave every guest of the node with emulation.
 const FIRST_START_LIMIT: Duration = Duration::from_secs(300);
+
+const DEVICE: &str = "/dev/kvm";
 
 /// Pause before a failed probe is repeated.
 const PROBE_PAUSE: Duration = Duration::from_secs(60);
@@ -203,14 +206,22 @@ async fn kept_or_probed(config: &Config, state: &Path, qemu: String) -> Verdict 
 }
 
 fn open_device() -> io::Result<std::fs::File> {
-    OpenOptions::new().read(true).write(true).open("/dev/kvm")
+    OpenOptions::new().read(true).write(true).open(DEVICE)
 }
 
-/// Waits until a failed probe should be repeated.
-pub(crate) async fn until_next_probe() {
+/// Returns the group and the mode of KVM's device, if it exists.
+pub(crate) fn device_permissions() -> Option<(u32, u32)> {
+    std::fs::metadata(DEVICE).ok().map(|device| (device.gid(), device.mode()))
+}
+
+/// Waits until a failed probe should be repeated. Returns false if this process has to be restarted for that: it gets the group of
+/// the device only at its start, when the permissions were `at_start`.
+pub(crate) async fn until_next_probe(at_start: Option<(u32, u32)>) -> bool {
     let (deadline, mut pause) = (tokio::time::Instant::now() + PROBE_PAUSE, Backoff::new(DEVICE_PAUSE, DEVICE_PAUSE));
-    let was_there = open_device().is_ok();
-    while (was_there || open_device().is_err()) && pause.until(deadline).await {}
+    let before = device_permissions();
+    while device_permissions() == before && pause.until(deadline).await {}
+    device_permissions() == at_start
+        || !open_device().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
 }
 
 async fn probe(config: &Config, state: &Path, qemu: String) -> Verdict {
