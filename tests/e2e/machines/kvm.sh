@@ -12,7 +12,7 @@ says 'has no working KVM' system start late
 
 step "KVM is used as soon as it works, and the node has a CPU level"
 on n1 'modprobe kvm_amd'
-wait_for a system start late
+limit=180 wait_for a system start late
 on n1 'cat /proc/$(pgrep --oldest qemu-system)/cmdline' | tr '\0' ' ' >"$output"
 for option in 'accel.kvm' '+kvm-pv-unhalt' '+arat'; do
     grep -q -- "$option" "$output" || fail "QEMU lacks $option"

@@ -80,6 +80,7 @@ fn a_vlan_over_two_cables(release: &Release) -> Result<()> {
         other => Err(format!("{other:?}")),
     })?;
     by_agreement(&exec)?;
+    for_the_host(&exec)?;
     wait_for("the health of the machine's disk", DISK_LIMIT, || {
         match exec("acpctl device list --where state=healthy --fields name,pools") {
             Ok(list) if list.lines().any(|line| line.split_whitespace().eq(["disk-of-n1", "default"])) => Ok(()),
@@ -106,4 +107,20 @@ fn by_agreement(exec: &dyn Fn(&str) -> Result<String>) -> Result<()> {
         exec(agreed).map(drop).map_err(|error| format!("{error:#}"))
     })?;
     exec("acpctl --yes network delete wire").map(drop)
+}
+
+/// The host itself gets a bond with large packets, and a VLAN on it.
+fn for_the_host(exec: &dyn Fn(&str) -> Result<String>) -> Result<()> {
+    let eventually = |line: &str| wait_for(line, LIMIT, || exec(line).map(drop).map_err(|error| format!("{error:#}")));
+    eventually("! ip -o link show type bond | grep acp && ! acpctl job list | grep ' running '")?;
+    exec(
+        "ip -n site link set partner mtu 9000 && ip -n site link add link partner name storage up type vlan id 41 && \
+         ip -n site address add 10.43.0.1/24 dev storage",
+    )?;
+    exec("acpctl node link set n1 eth7+eth8 --bond lacp --address 10.42.0.9/24 --mtu 9000")?;
+    eventually("ip netns exec site ping -c 1 -W 2 -M do -s 8972 10.42.0.9")?;
+    exec("acpctl node link set n1 acpo0.41 --address 10.43.0.9/24")?;
+    eventually("ip netns exec site ping -c 1 -W 2 10.43.0.9")?;
+    exec("acpctl node link reset n1 acpo0.41 && acpctl node link reset n1 eth7+eth8")?;
+    eventually("! ip -o link | grep acpo")
 }

@@ -5,8 +5,8 @@ mkdir -p "$1/etc" "$1/work" "$2/bin"
 mount -t overlay none -o "lowerdir=/etc,upperdir=$1/etc,workdir=$1/work" /etc
 mount --bind "$2" /run
 mount --bind /run/bin /usr/local/sbin
-# With a read-only /sys, networkd does not wait for udev.
-mount -t sysfs -o ro none /sys
+# With a read-only /sys, networkd does not wait for udev. In a virtual machine, it is mounted already.
+mount -t sysfs -o ro none /sys 2>/dev/null || mount -o remount,bind,ro /sys
 if [ ! -e "$1/ready" ]; then
     rm -rf /etc/systemd/network /etc/network/interfaces /etc/network/interfaces.d /etc/resolv.conf
     [ -s /etc/machine-id ] || tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
