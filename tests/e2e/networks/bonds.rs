@@ -39,6 +39,9 @@ const ROUTER: &str = "ip -n open link add link eth0 name tagged type vlan id 40 
                       ip -n open address add 10.40.0.9/24 dev tagged && ip -n inner route add 10.41.0.0/24 via 10.40.0.9 && \
                       ip netns exec open sysctl -q net.ipv4.ip_forward=1";
 
+/// Time limit for the job that resets a link. Its checks alone may take a minute.
+const RELEASE_LIMIT: Duration = Duration::from_secs(150);
+
 /// Time limit for operations on disks, which have low priority and are slow in an emulated machine.
 const DISK_LIMIT: Duration = Duration::from_secs(300);
 
@@ -75,10 +78,7 @@ fn a_vlan_over_two_cables(release: &Release) -> Result<()> {
         exec(&format!("ip -n site link set {cable} up"))?;
     }
     exec("acpctl --yes network delete dmz && acpctl --yes network delete wire")?;
-    wait_for("the cables to be given back", LIMIT, || match exec("ip -o link show type bond") {
-        Ok(bonds) if bonds.trim().is_empty() => Ok(()),
-        other => Err(format!("{other:?}")),
-    })?;
+    wait_until_released(&exec)?;
     by_agreement(&exec)?;
     for_the_host(&exec)?;
     wait_for("the health of the machine's disk", DISK_LIMIT, || {
@@ -88,6 +88,13 @@ fn a_vlan_over_two_cables(release: &Release) -> Result<()> {
         }
     })?;
     xtask(&["lab", "down", "--purge"], &lab).map(drop)
+}
+
+/// Waits until the bond is gone and its job has ended. The loop runs in the machine, where each login takes much of its processor.
+fn wait_until_released(exec: &dyn Fn(&str) -> Result<String>) -> Result<()> {
+    let is_busy = "[ -e /sys/class/net/acpo0 ] || acpctl job list | grep -q ' running '";
+    let wait = format!("timeout {} sh -c \"while {is_busy}; do sleep 2; done\"", RELEASE_LIMIT.as_secs());
+    exec(&format!("{wait} || {{ acpctl job list >&2; exit 1; }}")).map(drop).context("the cables were not given back")
 }
 
 /// Returns the bridge interface of a network.
@@ -112,7 +119,7 @@ fn by_agreement(exec: &dyn Fn(&str) -> Result<String>) -> Result<()> {
 /// The host itself gets a bond with large packets, and a VLAN on it.
 fn for_the_host(exec: &dyn Fn(&str) -> Result<String>) -> Result<()> {
     let eventually = |line: &str| wait_for(line, LIMIT, || exec(line).map(drop).map_err(|error| format!("{error:#}")));
-    eventually("! ip -o link show type bond | grep acp && ! acpctl job list | grep ' running '")?;
+    wait_until_released(exec)?;
     exec(
         "ip -n site link set partner mtu 9000 && ip -n site link add link partner name storage up type vlan id 41 && \
          ip -n site address add 10.43.0.1/24 dev storage",
@@ -122,5 +129,5 @@ fn for_the_host(exec: &dyn Fn(&str) -> Result<String>) -> Result<()> {
     exec("acpctl node link set n1 acpo0.41 --address 10.43.0.9/24")?;
     eventually("ip netns exec site ping -c 1 -W 2 10.43.0.9")?;
     exec("acpctl node link reset n1 acpo0.41 && acpctl node link reset n1 eth7+eth8")?;
-    eventually("! ip -o link | grep acpo")
+    wait_until_released(exec)
 }
