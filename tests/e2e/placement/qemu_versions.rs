@@ -26,7 +26,7 @@ fn story(cluster: &Cluster) -> Result<()> {
         guard::use_packages(cluster.layout(node), &qemu::backport()?)?;
         cluster.kill(node)?;
         cluster.start_again(node)?;
-        eventually(&format!("-o json node show {name}"), "pc-q35-10.0")?;
+        eventually(&format!("--node {name} status"), "QEMU 10")?;
     }
 
     // n1 could take it in a failover, so it gets a machine type that n1 has.
