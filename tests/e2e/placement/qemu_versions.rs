@@ -1,5 +1,7 @@
 //! Placement while n2 and n3 have a newer QEMU than n1.
 
+use std::time::Duration;
+
 use acp_dev_fixtures::qemu;
 use acp_dev_testkit::{guard, wait_for};
 use anyhow::{Result, ensure};
@@ -15,6 +17,9 @@ cases! {
         why_and_move_agree_on_nodes_with_different_versions: story;
     }
 }
+
+/// The rule `stuck` holds back its problem for five minutes.
+const STUCK_LIMIT: Duration = Duration::from_secs(480);
 
 fn story(cluster: &Cluster) -> Result<()> {
     ensure!(!qemu::is_recent()?, "unmet need: a QEMU before version 10");
@@ -39,7 +44,10 @@ fn story(cluster: &Cluster) -> Result<()> {
 
     run("network create local --nodes n3")?;
     run("system create alone --on n3 --memory 64MiB --nic local")?;
-    eventually("health", "no other node could take it: n1 has no network local")?;
+    wait_for("the rule stuck", STUCK_LIMIT, || {
+        says(cluster, "health", "no other node could take it: n1 has no network local")
+            .map_err(|error| format!("{error:#}"))
+    })?;
     run("network set local --nodes n2,n3")?;
     wait_for("the problem to end", BOOT_LIMIT, || match says(cluster, "health", "no other node could take it") {
         Ok(()) => Err("it is still reported".to_owned()),
