@@ -63,8 +63,8 @@ create_wire() { run acpctl network create wire --uplink eth1 && run is_on acph0;
 delete_wire() { run acpctl --yes network delete wire && eventually is_on eth1 && eventually is_idle; }
 is_idle() { not prints ' running ' acpctl job list; }
 
-# arm STEP: makes the helper stop after a step of a change.
-arm() { on "$host" sh -c "mkdir -p /run/acp/failpoints && echo stop >/run/acp/failpoints/network.link.$1"; }
+# arm STEP [ACTION]: makes the helper stop, or fail, after a step of a change.
+arm() { on "$host" sh -c "mkdir -p /run/acp/failpoints && echo ${2:-stop} >/run/acp/failpoints/network.link.$1"; }
 has_stopped() { on "$host" test -e "/run/acp/failpoints/network.link.$1.fired"; }
 
 start_site --address=/site.example/$router --address=/example.org/$router --enable-ra --dhcp-range=2001:db8:8::,ra-only
@@ -147,6 +147,12 @@ eventually prints 'was edited' acpctl health
 run on "$host" sh -ec "$(acpctl health | sed -n '/was edited/{n;p;q}')"
 run ssh 198.18.8.51 true
 eventually not prints 'was edited' acpctl health
+
+step "The release of a card fails, and the deleted bridge returns"
+arm applied error
+run acpctl --yes network delete wire
+eventually prints 'link reset .* failed ' acpctl job list
+eventually is_on acph0
 
 step "The host stays connected without ACP"
 run on "$host" sh -ec '/usr/lib/acp/prerm remove; rm -r /usr/lib/acp; systemctl disable acp'

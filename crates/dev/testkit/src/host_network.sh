@@ -19,13 +19,17 @@ cat >/run/bin/systemctl <<'END'
 exec </dev/null >>/run/networkd.log 2>&1
 case $1 in
 stop) rm -f /run/timer ;;
+restart) kill "$(cat /run/networkd.pid)" && flock /run/networkd.pid true && exec "$0" start-networkd ;;
 start)
     [ ! -e /run/started ] || exit 0
     mkdir -p /run/dbus /run/systemd && rm -f /run/dbus/*
     # The bus stays root, because a unit lacks capabilities that it would keep.
     sed '/<user>/d; s|>system.d<|>/usr/share/dbus-1/system.d<|' /usr/share/dbus-1/system.conf >/run/dbus/conf
     setsid dbus-daemon --config-file /run/dbus/conf --fork --nopidfile
-    setsid /lib/systemd/systemd-networkd &
+    exec "$0" start-networkd ;;
+start-networkd)
+    setsid flock --no-fork /run/networkd.pid /lib/systemd/systemd-networkd &
+    echo $! >/run/networkd.pid
     timeout 15 sh -c 'until busctl --auto-start=no introspect org.freedesktop.network1 /; do sleep 0.05; done' >/dev/null 2>&1 && : >/run/started ;;
 esac
 END

@@ -241,6 +241,10 @@ pub(super) async fn roll_back() -> Result<(), String> {
         for (card, manager) in change.before.cards_without(&change.after) {
             release(card, manager).await?;
         }
+        if change.deletes_devices() {
+            // For the files that have not changed, networkd 252 keeps waiting for the deleted bridge or bond.
+            attempt("systemctl restart systemd-networkd.service").await;
+        }
         change.resolv_conf.as_ref().map_or(Ok(()), |[before, _after]| put(RESOLV_CONF, Some(before)))?;
         // Without networkd, nothing was applied.
         drop(switched.inspect_err(|reason| eprintln!("{reason}")));
@@ -281,7 +285,10 @@ async fn complete() -> Result<(), String> {
             attempt("nmcli general reload conf").await;
         }
         // Otherwise networkd keeps naming the file of the trial, and the next change would not find the card's own.
-        if change.before.cards_without(&change.after).any(|(_card, manager)| manager == Manager::Networkd) {
+        // And version 252 cannot create a device while it still has the files of a deleted one with that name.
+        if change.deletes_devices()
+            || change.before.cards_without(&change.after).any(|(_card, manager)| manager == Manager::Networkd)
+        {
             attempt("networkctl reload").await;
         }
         disarm().await?;

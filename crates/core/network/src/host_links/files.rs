@@ -116,6 +116,11 @@ impl Change {
         before.keys().chain(after.keys()).filter(|link| before.get(*link) != after.get(*link)).collect()
     }
 
+    /// Returns whether it deletes a bond, VLAN or bridge.
+    pub fn deletes_devices(&self) -> bool {
+        self.before.devices_without(&self.after).next().is_some()
+    }
+
     fn trial_files(&self, host: &Host) -> FileChanges {
         let (before, path) = (self.before.by_name(), |name: &str| format!("{TRIAL_DIRECTORY}/{TRIAL_PREFIX}{name}"));
         let changed = self.after.by_name().into_iter().filter(|(name, file)| before.get(name) != Some(file));
