@@ -124,6 +124,11 @@ fn for_the_host(exec: &dyn Fn(&str) -> Result<String>) -> Result<()> {
         "ip -n site link set partner mtu 9000 && ip -n site link add link partner name storage up type vlan id 41 && \
          ip -n site address add 10.43.0.1/24 dev storage",
     )?;
+    // Without a gateway, the removal of any address would need a confirmation.
+    exec(
+        "ip link add eth9 up type veth peer name port9 netns site && ip -n site link set port9 master switch up && \
+         ip address add 10.41.0.8/24 dev eth9 && ip route replace default via 10.41.0.1",
+    )?;
     exec("acpctl node link set n1 eth7+eth8 --bond lacp --address 10.42.0.9/24 --mtu 9000")?;
     eventually("ip netns exec site ping -c 1 -W 2 -M do -s 8972 10.42.0.9")?;
     exec("acpctl node link set n1 acpo0.41 --address 10.43.0.9/24")?;
