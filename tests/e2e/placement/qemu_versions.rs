@@ -43,7 +43,7 @@ fn story(cluster: &Cluster) -> Result<()> {
     ensure!(home(cluster, "old")? == "n2", "the guest is not on the only node that can take it");
 
     run("network create local --nodes n3")?;
-    run("system create alone --on n3 --memory 64MiB --nic local")?;
+    run("system create alone --on n3 --memory 64MiB --nic local --machine pc-q35-7.2")?;
     wait_for("the rule stuck", STUCK_LIMIT, || {
         says(cluster, "health", "no other node could take it: n1 has no network local")
             .map_err(|error| format!("{error:#}"))

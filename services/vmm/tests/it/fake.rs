@@ -63,13 +63,29 @@ impl Monitor {
         self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).await.expect("the vmm reads");
     }
 
-    /// Receives a command without answering it. Returns its ID.
-    pub(crate) async fn hear(&mut self, command: &str) -> Value {
+    async fn next_command(&mut self) -> Value {
         let mut line = String::new();
         self.0.read_line(&mut line).await.expect("the vmm writes");
-        let mut asked: Value = serde_json::from_str(&line).expect("JSON");
+        serde_json::from_str(&line).expect("JSON")
+    }
+
+    /// Receives a command without answering it. Returns its ID.
+    pub(crate) async fn hear(&mut self, command: &str) -> Value {
+        let mut asked = self.next_command().await;
         assert_eq!(asked["execute"], command);
         asked["id"].take()
+    }
+
+    /// Answers that the machine is paused. Until the vmm knows that, it repeats `stop` at intervals.
+    pub(crate) async fn stands_after_stops(&mut self) {
+        let mut asked = self.next_command().await;
+        while asked["execute"] == "stop" {
+            self.say(&format!("{{\"return\": {{}}, \"id\": {}}}", asked["id"])).await;
+            asked = self.next_command().await;
+        }
+        assert_eq!(asked["execute"], "query-status");
+        let status = r#"{"running": false, "status": "paused"}"#;
+        self.say(&format!("{{\"return\": {status}, \"id\": {}}}", asked["id"])).await;
     }
 
     pub(crate) async fn answer(&mut self, command: &str, value: &str) {

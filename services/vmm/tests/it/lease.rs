@@ -87,8 +87,8 @@ async fn machine_resumes_if_the_stop_event_arrives_after_the_renewal() {
     monitor.answer("stop", "{}").await;
     let status = machine.until("why it is paused", |status| !status.reason.is_empty()).await;
     assert_eq!(status.state, MachineState::Running, "nothing else was said");
-    extend(&vmm, 1, LONG, LONG).await.expect("a renewal");
-    monitor.stands(false, "paused").await;
+    let (renewed, ()) = tokio::join!(extend(&vmm, 1, LONG, LONG), monitor.stands_after_stops());
+    renewed.expect("a renewal");
     monitor.answer("cont", "{}").await;
     monitor.say("{\"event\": \"STOP\"}").await;
     monitor.stands(true, "running").await;
