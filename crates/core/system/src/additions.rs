@@ -44,6 +44,9 @@ pub struct Additions {
     pub cpu_flags: Vec<String>,
     /// See [`Runtime::disk_generation`](acp_wire_model::runtime::Runtime::disk_generation).
     pub disk_generation: u64,
+    /// Whether one thread emulates all processors. With several threads, an old QEMU can miss that one processor changes the code
+    /// that another one is about to run, and Linux then hangs in its boot.
+    pub has_one_thread: bool,
 }
 
 impl Additions {

@@ -78,6 +78,7 @@ pub(crate) async fn prepare(
             "its guest uses the CPU feature {missing:?}, which this node lacks"
         )));
     }
+    additions.has_one_thread = acp_core_system::migrate::misses_writes(&node.accelerator, &node.qemu);
     let is_plain = model == CpuModel::Host && !continues;
     additions.cpu_flags =
         if is_plain { Vec::new() } else { cpu::exact_flags(model, &cpu_features, &node.cpu_features) };

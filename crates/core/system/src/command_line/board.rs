@@ -24,7 +24,8 @@ impl Line {
         match machine.accelerator {
             Accelerator::Kvm => self.option("-accel", "kvm"),
             Accelerator::Tcg | Accelerator::Native => {
-                self.option("-accel", format!("tcg,thread=multi,tb-size={TRANSLATION_BUFFER_MIB}"));
+                let threads = if machine.additions.has_one_thread { "single" } else { "multi" };
+                self.option("-accel", format!("tcg,thread={threads},tb-size={TRANSLATION_BUFFER_MIB}"));
             }
         }
         if machine.spec.has_secure_boot() {
