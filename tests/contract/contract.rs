@@ -127,7 +127,7 @@ const WITHOUT_PLAN: [(&str, &str); 8] = [
     (
         "their checks are not separate from their effect yet",
         "agent.InitCluster agent.LeaveCluster agent.Rejoin orchestrator.DiscardUpload cluster.Arm cluster.Disarm \
-        cluster.PromoteReplica cluster.TakeOverSystem cluster.Vouch",
+        cluster.ConfirmNodeOff cluster.PromoteReplica cluster.TakeOverSystem cluster.Vouch",
     ),
 ];
 

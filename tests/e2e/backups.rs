@@ -2,6 +2,8 @@
 
 mod cluster;
 mod files;
+pub(crate) mod generation;
+mod identity;
 mod instant;
 mod takeover;
 

@@ -19,6 +19,7 @@ cases! {
     }
     slow {
         an_ova_and_a_proxmox_backup_boot_and_keep_their_addresses: machines;
+        settings_firmware_state_and_a_pulled_cable_are_carried_over: settings;
         debian_keeps_its_static_address: debian, needs packages::GUEST_FILES;
     }
 }
@@ -108,6 +109,78 @@ fn machines(world: &World) -> Result<()> {
         world.delete(name)?;
     }
     ensure!(state()? == before, "the volumes are not deleted with their systems");
+    Ok(fs::remove_dir_all(dir)?)
+}
+
+/// Creates a Windows machine of Proxmox VE whose TPM is made by swtpm, a machine of VMware without a cable, and a collection.
+const SETTINGS_SCRIPT: &str = r#"
+truncate -s 1M disk.raw && cp /usr/share/OVMF/OVMF_VARS_4M.ms.fd vars.raw
+swtpm socket --tpm2 --tpmstate "backend-uri=file://$PWD/tpm.raw" --server type=unixio,path=tpm.sock --flags not-need-init \
+    --daemon --pid "file=$PWD/pid"
+kill -KILL "$(cat pid)" && truncate -s 4M tpm.raw
+printf '%s\n' 'name: win11' 'bios: ovmf' 'ostype: win11' 'memory: 256' 'onboot: 1' 'startup: order=10' 'tags: prod' \
+    'efidisk0: local:vars.raw,efitype=4m,pre-enrolled-keys=1' 'tpmstate0: local:tpm.raw,version=v2.0' 'virtio0: local:disk.raw' \
+    'smbios1: uuid=11111111-2222-3333-4444-555555555555' >win11.conf
+qemu-img convert -O vmdk "$0" disk.vmdk
+printf '%s\n' config.version=8 displayName=offline memsize=256 scsi0:0.present=TRUE scsi0:0.fileName=disk.vmdk \
+    scsi0:0.mode=independent-nonpersistent ethernet0.present=TRUE ethernet0.networkName=default ethernet0.startConnected=FALSE >offline.vmx
+machine() { echo "<VirtualSystem id='$1'><Item><ResourceType>17</ResourceType><HostResource>$1</HostResource></Item></VirtualSystem>"; }
+echo "<Envelope><DiskSection><Disk diskId='front' capacity='1048576'/><Disk diskId='back' capacity='1048576'/></DiskSection>
+    <VirtualSystemCollection>$(machine front)$(machine back)</VirtualSystemCollection></Envelope>" >shop.ovf
+"#;
+
+fn settings(world: &World) -> Result<()> {
+    let dir = world.scratch("settings")?;
+    shell(&dir, SETTINGS_SCRIPT, world.image_text()?)?;
+    let import = |file: &str, options: &[&str]| {
+        world.node.run(&[&["system", "import", &dir.join(file).display().to_string(), "--untouched"], options].concat())
+    };
+    import("win11.conf", &[])?;
+    let spec = world.show("win11")?.spec;
+    let kept = json!([
+        spec["vm"]["os"],
+        spec["vm"]["secure_boot"],
+        spec["start_order"],
+        spec["notes"]["tags"],
+        spec["disks"]["root"]["bus"]
+    ]);
+    ensure!(kept == json!(["windows", true, 10, { "prod": "" }, "virtio"]) && spec["autostart"] == true, "{spec}");
+    let volumes = acp_dev_testkit::objects::pool_dir(world.node.layout(), "default")?.join("volumes");
+    let stored = |ending: &str| fs::read(volumes.join(format!("win11-root.{ending}"))).context("the firmware state");
+    ensure!(stored("secure-boot")? == fs::read(dir.join("vars.raw"))?, "the UEFI variables differ");
+    ensure!(
+        stored("tpm")?.len() > 1024 && fs::read(dir.join("tpm.raw"))?.starts_with(&stored("tpm")?),
+        "the TPM differs"
+    );
+    // QEMU does not start if swtpm rejects the state.
+    world.start_system("win11")?;
+    let twice = import("win11.conf", &["--as", "again"]);
+    ensure!(twice.is_err_and(|error| format!("{error:#}").contains("same UUID")), "two systems have one identity");
+
+    let refused = import("offline.vmx", &["--virtio"]);
+    ensure!(refused.is_err_and(|error| format!("{error:#}").contains("--accept scsi0:0.mode")), "a change was silent");
+    import("offline.vmx", &["--virtio", "--accept", "scsi0:0.mode"])?;
+    world.start_system("offline")?;
+    wait_for("the guest to boot", crate::fixtures::world::BOOT_LIMIT, || {
+        let console = world.console("offline").map_err(|error| format!("{error:#}"))?;
+        if console.contains("guest is up") { Ok(()) } else { Err(console) }
+    })?;
+    let mut inside = world.terminal("offline")?;
+    ensure!(world.console("offline")?.contains("without a network"), "the guest has reached the DHCP server");
+    for (connected, carrier) in [("yes", 1), ("no", 0)] {
+        let check = format!(
+            "\runtil grep -q {carrier} /sys/class/net/eth0/carrier; do usleep 50000; done; echo carrier-$(({carrier}))\r"
+        );
+        world.node.run(&["system", "set", "offline", "--nic", &format!("default,connected={connected}")])?;
+        inside.write(check.as_bytes())?;
+        inside.wait_for_text(&format!("carrier-{carrier}"), crate::fixtures::world::LIMIT)?;
+    }
+
+    import("shop.ovf", &[])?;
+    import("shop.ovf", &["--only", "back", "--as", "spare"])?;
+    world
+        .node
+        .run(&["--yes", "system", "delete", "--purge", "--force", "win11", "offline", "front", "back", "spare"])?;
     Ok(fs::remove_dir_all(dir)?)
 }
 

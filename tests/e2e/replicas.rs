@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use crate::{
+    backups::generation::generation_id,
     fixtures::{
         cluster::{Cluster, NodeId},
         failpoints::{Failpoints, Mode},
@@ -41,6 +42,7 @@ fn runs_from_its_replica(cluster: &Cluster) -> Result<()> {
     begin_to_count(cluster, "twin")?;
     let counted = last_tick(cluster, NodeId::N1, "twin")?;
     run(&["replica", "sync", "n2/twin"])?;
+    let before = generation_id(&cluster.json(NodeId::N1, &["system", "show", "twin"])?)?;
     let promote = ["--yes", "replica", "promote", "n2/twin", "--no-start"];
     let refused = cluster.acpctl(NodeId::N2, &promote)?;
     ensure!(refused.stderr.contains("acpctl system move twin n2"), "a system ran twice: {refused:?}");
@@ -50,8 +52,9 @@ fn runs_from_its_replica(cluster: &Cluster) -> Result<()> {
     let kept: u64 = first_line(&file(cluster, NodeId::N2, "twin-data")?)?.parse()?;
     ensure!(kept >= counted, "the disk has {kept}, and the guest had counted to {counted}");
     run(&["system", "start", "twin"])?;
-    let status = cluster.json(NodeId::N2, &["system", "show", "twin"])?["status"].take();
-    ensure!(status["state"] == "running" && status["node"] == "n2", "{status}");
+    let shown = cluster.json(NodeId::N2, &["system", "show", "twin"])?;
+    ensure!(shown["status"]["state"] == "running" && shown["status"]["node"] == "n2", "{shown}");
+    ensure!(generation_id(&shown)? != before, "the guest is not told that its disks are older");
     Ok(())
 }
 

@@ -15,13 +15,13 @@ use crate::Connection;
 /// Time limit for the storage service to check a volume that has arrived.
 const CHECK_MAX: Duration = Duration::from_secs(900);
 
-/// Writes one qcow2 file into the volume of each disk that is not empty. `system` is the ID of the future system. `progress`
-/// gets the step, and the bytes that are done and in all.
+/// Writes one qcow2 file into the volume of each disk that is not empty. `system` is the ID of the future system, and
+/// `firmware` the state for its boot disk. `progress` gets the step, and the bytes that are done and in all.
 pub async fn send_disks(
     acp: &Connection,
     plan: &ImportPlan,
     system: Uid,
-    files: Vec<File>,
+    (files, mut firmware): (Vec<File>, Vec<acp_wire_api::storage::FirmwareContent>),
     progress: impl Fn(&str, u64, u64),
 ) -> Result<(), Failure> {
     let mut files = files.into_iter();
@@ -31,7 +31,7 @@ pub async fn send_disks(
         let total = file.metadata().map_err(|error| Failure::internal(format!("{step}: {error}")))?.len();
         let request = WriteVolumeRequest {
             has_files: false,
-            firmware: Vec::new(),
+            firmware: std::mem::take(&mut firmware),
             pool: plan.pool.clone(),
             volume: disk.volume.clone(),
             file_bytes: ByteSize(total),

@@ -82,8 +82,8 @@ fn remedies(systems: &[Object], leases: &[Lease]) -> Vec<String> {
     });
     let pinned = (!pinned.is_empty()).then(|| {
         format!(
-            "the disks of {} are on {node}: switch the node on, or continue from a copy (`acpctl replica promote \
-             NODE/SYSTEM`, or `acpctl backup restore REPOSITORY/SYSTEM --on NODE`); if it is permanently lost, remove it \
+            "the disks of {} are on {node}: switch the node on, or continue from their replicas and backups: acpctl recover \
+             node {node}; if it is permanently lost, remove it \
              afterwards with its remaining systems: acpctl node remove {node}",
             names(&pinned)
         )

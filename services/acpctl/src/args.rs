@@ -38,8 +38,8 @@ pub use self::{
     aliases::command,
     apply::{ApplyArgs, Prune},
     backup::{
-        BackupName, BackupPattern, BackupVerb, FilesArgs, FilesSource, ReplicaVerb, RepositoryVerb, RestoreArgs,
-        TestArgs,
+        BackupName, BackupPattern, BackupVerb, FilesArgs, FilesSource, RecoverVerb, ReplicaVerb, RepositoryVerb,
+        RestoreArgs, TestArgs,
     },
     cluster::ClusterVerb,
     daily::{
@@ -252,6 +252,9 @@ pub enum Command {
     /// Manage replicas: recent copies of systems on other nodes, named NODE/SYSTEM
     #[command(subcommand)]
     Replica(ReplicaVerb),
+    /// Bring systems back after a disaster
+    #[command(subcommand)]
+    Recover(RecoverVerb),
     /// Manage virtual networks, with DHCP and NAT
     #[command(subcommand)]
     Network(NetworkVerb),

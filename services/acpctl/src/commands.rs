@@ -28,6 +28,7 @@ mod password;
 mod per_node;
 mod pipeline;
 mod procedure;
+mod recover;
 mod replica;
 mod run;
 mod service;
@@ -93,6 +94,7 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Backup(BackupVerb::Files(arguments)) => backup::files::run(session, arguments).await,
         Command::Backup(BackupVerb::Test(arguments)) => backup::boot_test::run(session, arguments).await,
         Command::Replica(ReplicaVerb::Promote { name, no_start }) => replica::promote(session, name, no_start).await,
+        Command::Recover(verb) => recover::run(session, verb).await,
         Command::System(verb) => system::run(session, verb).await,
         Command::Pipeline(verb) => pipeline::run(session, verb).await,
         Command::Source(verb) => source::run(session, verb).await,

@@ -19,6 +19,7 @@ pub(crate) const INCOMPLETE: &str = "new";
 
 const CLUSTER: &str = "cluster=";
 const SYSTEM: &str = "system=";
+const IDENTITY: &str = "identity=";
 const NAME: &str = "name=";
 const RESTORE_POINT: &str = "restore-point=";
 const SEQUENCE: &str = "sequence=";
@@ -33,6 +34,7 @@ pub(crate) fn create(node: &str, state: &BackedUpState, disks: &[(Name, u64)]) -
     let mut add = |key: &str, value: &dyn Display| tags.add(format!("{key}{value}"));
     add(CLUSTER, &state.cluster);
     add(SYSTEM, &state.system);
+    state.identity.iter().for_each(|identity| add(IDENTITY, identity));
     add(NAME, &state.system_name);
     add(RESTORE_POINT, &state.restore_point);
     add(SEQUENCE, &state.sequence);
@@ -84,12 +86,13 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
     let state = BackedUpState {
         cluster: uid(CLUSTER)?,
         system: system(snapshot)?,
+        identity: uid(IDENTITY),
         system_name: system_name(snapshot).parse().ok()?,
         restore_point: uid(RESTORE_POINT)?,
         sequence: tag(snapshot, SEQUENCE).and_then(|sequence| sequence.parse().ok()).unwrap_or_default(),
         taken_ms: u64::try_from(snapshot.time.timestamp().as_millisecond()).ok()?,
         until_ms: tag(snapshot, UNTIL).and_then(|until| until.parse().ok()),
-        schedule: uid(SCHEDULE),
+        schedule: tag(snapshot, SCHEDULE).and_then(|name| name.parse().ok()),
     };
     let statistics =
         snapshot.description.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
@@ -112,12 +115,13 @@ mod tests {
         let state = BackedUpState {
             cluster: Uid::from_u128(1),
             system: Uid::from_u128(2),
+            identity: Some(Uid::from_u128(4)),
             system_name: "web".parse().expect("a name"),
             restore_point: Uid::from_u128(3),
             sequence: 5,
             taken_ms: 1_766_448_000_123,
             until_ms: Some(1_766_448_000_124),
-            schedule: Some(Uid::from_u128(4)),
+            schedule: "nightly".parse().ok(),
         };
         let disks = [("root".parse().expect("a name"), 20 << 30), ("data".parse().expect("a name"), 512)];
         let new = create("n1", &state, &disks).expect("a valid time");

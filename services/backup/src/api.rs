@@ -139,14 +139,20 @@ impl Api {
         self.service("cluster").call::<GetStatus>(Empty {}).await.map(|status| status.cluster)
     }
 
-    /// Groups backups by their clusters and systems. Also returns the names of all systems of this cluster.
-    pub(crate) async fn series(&self, all: Vec<StoredBackup>) -> Result<(Vec<Series>, BTreeMap<Uid, Name>), Failure> {
+    /// Returns the ids and names of all systems of this cluster, by their identities.
+    pub(crate) async fn identities(&self) -> Result<BTreeMap<Uid, (Uid, Name)>, Failure> {
         let request =
             ListRequest { kind: Some(Kind::System), selectors: Vec::new(), min_index: None, local: Some(true) };
         let systems = self.service("cluster").list(request).await?.into_iter();
-        let systems: BTreeMap<Uid, Name> =
-            systems.filter_map(|system| Some((system.uid, system.name.parse().ok()?))).collect();
-        Ok((series::group(all, self.cluster().await?, |system| systems.contains_key(&system)), systems))
+        Ok(systems.filter_map(|system| Some((identity_of(&system), (system.uid, system.name.parse().ok()?)))).collect())
+    }
+
+    /// Groups backups by their clusters and systems. Also returns the names of all systems of this cluster, by their identities.
+    pub(crate) async fn series(&self, all: Vec<StoredBackup>) -> Result<(Vec<Series>, BTreeMap<Uid, Name>), Failure> {
+        let systems = self.identities().await?;
+        let ids: std::collections::BTreeSet<Uid> = systems.values().map(|(id, _name)| *id).collect();
+        let series = series::group(all, self.cluster().await?, |system| ids.contains(&system));
+        Ok((series, systems.into_iter().map(|(identity, (_id, name))| (identity, name)).collect()))
     }
 
     /// Returns the nodes that are known to be offline.
@@ -161,4 +167,9 @@ impl Api {
         let request = ListRequest { kind: Some(Kind::System), selectors, min_index: None, local: Some(true) };
         self.service("cluster").list(request).await
     }
+}
+
+/// Returns the identity of a system.
+pub(crate) fn identity_of(system: &Object) -> Uid {
+    system.spec["identity"].as_str().and_then(|identity| identity.parse().ok()).unwrap_or(system.uid)
 }

@@ -22,16 +22,11 @@ use acp_wire_api::{
         SetBaseRequest,
     },
 };
-use acp_wire_model::{
-    Kind, Object,
-    resource::{Resource as _, conceal},
-    schedule::ScheduleSpec,
-    system::SystemSpec,
-};
+use acp_wire_model::{Kind, Object, schedule::ScheduleSpec, system::SystemSpec};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    api::Api,
+    api::{Api, identity_of},
     files::to_file,
     firmware, freezing,
     maintenance::prune,
@@ -47,7 +42,7 @@ pub(crate) const GAVE_WAY: &str = "the backup has given way; it is repeated late
 /// File with the system as an object.
 pub(crate) const SYSTEM_FILE: &str = "system.json";
 /// File with the objects to which the system refers.
-const OBJECTS_FILE: &str = "objects.json";
+pub(crate) const OBJECTS_FILE: &str = "objects.json";
 
 /// Maximum duration of a backup. Data that was marked as unused is deleted after a week, so a backup must have ended by then.
 const BACKUP_LIMIT: Duration = Duration::from_secs(6 * 24 * 3600);
@@ -58,7 +53,7 @@ pub(crate) struct JobDetail {
     pub(crate) repository: Uid,
     pub(crate) system: Uid,
     /// The schedule that has requested it.
-    pub(crate) schedule: Option<Uid>,
+    pub(crate) schedule: Option<Name>,
     pub(crate) until_ms: Option<u64>,
 }
 
@@ -98,9 +93,10 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
     repository.end_occupied().await?;
     repository.open().await?;
     let system = System::find(api, order.system).await?;
-    let mut stored = repository.list(None).await?;
-    let sequence = next_sequence(&stored, api.cluster().await?, order.system);
-    stored.retain(|backup| backup.state.system == order.system);
+    let all = repository.list(None).await?;
+    let (sequence, identity) = (next_sequence(&all, api.cluster().await?, order.system), identity_of(&system.shown));
+    let series = api.series(all).await?.0.into_iter().find(|series| series.from.is_none() && series.system == identity);
+    let stored = series.map(|series| series.backups).unwrap_or_default();
     // As soon as there is a backup, another node can take the system over while this one is off.
     let note = RecordReplicaRequest { system: order.system, node: None, exists: true };
     api.service("hypervisor").call::<RecordReplica>(note).await?;
@@ -159,25 +155,12 @@ impl System {
         let mut shown = api.find(Kind::System, &uid.to_string()).await?.ok_or_else(gone)?;
         let unreadable = |error: &dyn std::fmt::Display| Failure::internal(format!("system {}: {error}", object.name));
         let name: Name = object.name.parse().map_err(|error| unreadable(&error))?;
-        let mut spec: SystemSpec = shown.spec_as().map_err(|error| unreadable(&error))?;
+        let spec: SystemSpec = shown.spec_as().map_err(|error| unreadable(&error))?;
         let is_copied = spec.copies_disks();
         shown.slots.clear();
-        let mut names = Vec::new();
-        spec.names(&mut |kind, name| names.push((kind, name.clone())));
-        names.sort();
-        names.dedup();
-        let mut references = Vec::new();
-        for (kind, name) in names {
-            references.extend(api.find(kind, name.as_str()).await?);
-        }
-        references.iter_mut().for_each(hide_secrets);
+        let references = crate::references::of_system(api, spec).await?;
         Ok(Self { name, is_copied, disks, shown, references })
     }
-}
-
-fn hide_secrets(object: &mut Object) {
-    conceal(object.kind, &mut object.spec);
-    object.slots.clear();
 }
 
 /// One backup.
@@ -237,12 +220,13 @@ impl Attempt<'_> {
         let state = BackedUpState {
             cluster: self.api.cluster().await?,
             system: self.order.system,
+            identity: Some(identity_of(&self.system.shown)).filter(|identity| *identity != self.order.system),
             system_name: self.system.name.clone(),
             restore_point: self.restore_point,
             sequence: self.sequence,
             taken_ms,
             until_ms: self.order.until_ms,
-            schedule: self.order.schedule,
+            schedule: self.order.schedule.clone(),
         };
         fds.push(to_file(SYSTEM_FILE, &self.system.shown)?);
         fds.push(to_file(OBJECTS_FILE, &self.system.references)?);
@@ -306,13 +290,15 @@ impl Attempt<'_> {
 
     /// Deletes the backups that exceed the retention of the schedule. A failure is repeated after the next backup.
     async fn remove_old(&self, new: Option<&StoredBackup>) {
-        let Some(schedule) = self.order.schedule.filter(|_schedule| !self.repository.spec.append_only) else { return };
+        let Some(schedule) = self.order.schedule.as_ref().filter(|_schedule| !self.repository.spec.append_only) else {
+            return;
+        };
         let removed = async {
-            let request = acp_wire_api::cluster::GetRequest::of(Kind::Schedule, schedule);
+            let request = acp_wire_api::cluster::GetRequest::named(Kind::Schedule, schedule);
             let object = self.api.service("cluster").call::<acp_wire_api::cluster::Get>(request).await?.object;
             let spec: ScheduleSpec =
                 object.spec_as().map_err(|error| Failure::internal(format!("schedule: {error}")))?;
-            let own = self.stored.iter().chain(new).filter(|backup| backup.state.schedule == Some(schedule));
+            let own = self.stored.iter().chain(new).filter(|backup| backup.state.schedule.as_ref() == Some(schedule));
             let own: Vec<&StoredBackup> = own.collect();
             let backups = self.repository.record().exceeding(&spec.keep, wall_now(), &own);
             if backups.is_empty() {

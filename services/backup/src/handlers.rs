@@ -105,15 +105,22 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
         return Err(Failure::invalid("uid: the cluster chooses the ID of a new system"));
     }
     let selection = Selection::find(&api, &request).await?;
-    if let Some(new) = selection.new.as_ref().filter(|_new| !is_admin) {
-        new_system::check_writer(&selection.repository, &selection.backup, new).await?;
+    let (mut notes, mut missing) = (notes(&api, &selection).await?, Vec::new());
+    if let Some(new) = &selection.new {
+        let (repository, backup) = (&selection.repository, &selection.backup);
+        if !is_admin {
+            new_system::check_writer(repository, backup, new).await?;
+        }
+        let draft = new_system::draft(&api, repository, new, backup).await?;
+        draft.check(&api, new, is_admin).await?;
+        notes.extend(draft.references.notes());
+        missing = draft.references.missing;
     }
-    let notes = notes(&api, &selection).await?;
     let mut plan = Plan { warnings: notes.clone(), ..Plan::default() };
     if call.context.is_plan {
         plan = plan::describe(&api, &request, &selection, plan).await?;
     }
-    let Selection { repository, backup, new, failed_node } = selection;
+    let Selection { repository, backup, system, new, failed_node } = selection;
     if let Some(node) = failed_node {
         let (name, here) = (&request.system, api.context.node());
         plan.obstacles.push(format!(
@@ -124,7 +131,8 @@ repository.name
     }
     let order = restore::JobDetail {
         repository: repository.uid,
-        system: backup.state.system,
+        system,
+        missing,
         backup: backup.id,
         disk: request.disk,
         restart: request.restart || request.start,
@@ -143,7 +151,8 @@ repository.name
 async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<PreparedCall<StartedJob>, Failure> {
     let (by, request) = (call.caller.actor(), call.request);
     let repository = api.repository(&request.repository).await?;
-    let (system, backups) = backups(&api, &repository, &request.system, None).await?;
+    let (_identity, backups) = backups(&api, &repository, &request.system, None).await?;
+    let system = api.system(request.system.as_str()).await?.uid;
     let backup = find(&backups, &request.backup, &request.system)?;
     if takeover::failed_node(&api, &repository, system).await?.is_none() {
         return Err(Failure::precondition(format!(
@@ -151,10 +160,11 @@ async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<PreparedCall<
             request.system
         )));
     }
-    takeover::check(&api, backup).await?;
+    takeover::check(&api, system, backup).await?;
     let order = restore::JobDetail {
         repository: repository.uid,
         system,
+        missing: Vec::new(),
         backup: backup.id.clone(),
         disk: None,
         restart: false,

@@ -18,6 +18,7 @@ mod monitor;
 mod new_system;
 mod parents;
 mod plan;
+mod references;
 mod replication;
 mod repository;
 mod restore;

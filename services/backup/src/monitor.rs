@@ -164,8 +164,9 @@ async fn listings<'a>(
     let own: BTreeMap<Uid, &Series> =
         all.iter().filter(|one| one.from.is_none()).map(|one| (one.system, one)).collect();
     for object in list(Kind::System).await? {
-        let (system, series) = (object.uid, own.get(&object.uid).copied());
-        let (Some(name), Some(node)) = (systems.get(&system), object.spec["node"].as_str()) else { continue };
+        let identity = crate::api::identity_of(&object);
+        let (system, series) = (object.uid, own.get(&identity).copied());
+        let (Some(name), Some(node)) = (systems.get(&identity), object.spec["node"].as_str()) else { continue };
         let is_reported = match node == here.as_str() {
             true => series.is_some() || !repository.failure(system).is_empty(),
             false => !nodes.iter().any(|one| one.as_str() == node) && series.is_some_and(is_reporter),

@@ -15,6 +15,7 @@ use acp_wire_api::{
         worker::{ReadFile, ReadFileRequest, StoredBackup},
     },
     cluster::{Create, CreateRequest, ListRequest},
+    hypervisor::{RecordReplica, RecordReplicaRequest},
     storage::{SetBase, SetBaseRequest},
 };
 use acp_wire_model::{
@@ -29,10 +30,11 @@ use acp_wire_model::{
 
 use crate::{
     api::Api,
-    create::SYSTEM_FILE,
+    create::{OBJECTS_FILE, SYSTEM_FILE},
     files::from_file,
     instant,
     parents::Disk,
+    references::{self, References},
     repository::Repository,
     restore::{JobDetail, fetch_all, name_snapshot},
     selection::NewSystem,
@@ -65,6 +67,11 @@ pub(crate) async fn create(
     job.step("creating the disks", None);
     let connection = Connection::over(api.client().clone(), api.context.node(), DISKS_LIMIT);
     connection.objects().settled(Kind::System, new.uid, version, DISKS_LIMIT).await?;
+    if new.identity.is_some() {
+        // It has the backups of the original, from which another node can take it over.
+        let note = RecordReplicaRequest { system: new.uid, node: None, exists: true };
+        api.service("hypervisor").call::<RecordReplica>(note).await?;
+    }
     // The first backup of the system is a full one, because it has another id.
     let request = SetBaseRequest { system: new.uid, base_for: repository.uid, restore_point: None };
     api.service("storage").call::<SetBase>(request).await.map(drop)
@@ -76,6 +83,7 @@ pub(crate) async fn discard(api: &Api, order: &JobDetail, new: &NewSystem) {
         if api.exists(&new.uid.to_string()).await? {
             return Ok(());
         }
+        references::add_rules(api, &order.missing, new.uid, &order.by).await?;
         let request = SetBaseRequest { system: new.uid, base_for: order.repository, restore_point: None };
         api.service("storage").call::<SetBase>(request).await.map(drop)
     };
@@ -84,22 +92,43 @@ pub(crate) async fn discard(api: &Api, order: &JobDetail, new: &NewSystem) {
     }
 }
 
-/// Fetches the disks, and declares the system. Returns the version of its spec.
-async fn declare(
+/// The spec of a new system as it fits this node, before its disks are fetched.
+pub(crate) struct Draft {
+    spec: SystemSpec,
+    notes: serde_json::Value,
+    disks: Vec<Disk>,
+    pub(crate) references: References,
+}
+
+impl Draft {
+    /// Checks that the cluster would accept the system and the objects that it needs, and that the caller may create these.
+    pub(crate) async fn check(&self, api: &Api, new: &NewSystem, is_admin: bool) -> Result<(), Failure> {
+        let mut steps = self
+            .references
+            .plan(is_admin)
+            .map_err(|failure| failure.context(format!("cannot restore {}", new.name)))?;
+        steps.push(references::creation(Kind::System, new.name.clone(), serde_json::json!(self.spec)));
+        api.service("cluster")
+            .call::<acp_wire_api::cluster::Plan>(acp_wire_api::cluster::PlanRequest { steps })
+            .await
+            .map(drop)
+    }
+}
+
+/// Adapts the spec in a backup to this node. Changes nothing.
+pub(crate) async fn draft(
     api: &Api,
-    job: &JobHandle,
     repository: &Repository,
-    order: &JobDetail,
     new: &NewSystem,
     backup: &StoredBackup,
-) -> Result<u64, Failure> {
+) -> Result<Draft, Failure> {
     let (object, mut spec) = backed_up(repository, backup).await?;
     if new.is_copy {
         spec = without_identity(&spec);
     } else {
         give_up_taken(api, &mut spec).await?;
     }
-    spec.node = api.context.node();
+    (spec.node, spec.identity) = (api.context.node(), new.identity);
     // The new pool may be unable to allocate space in advance.
     spec.disks.0.values_mut().for_each(|disk| disk.reserve = false);
     // A backup must also be restorable on older hardware. The system then gets its CPU model like a new one.
@@ -129,12 +158,29 @@ async fn declare(
             failure
         })?);
     }
-    check_references(api, new, &mut spec).await?;
+    give_up_missing_images(api, &mut spec).await?;
+    let stored = from_file(OBJECTS_FILE, read(repository, &backup.id, OBJECTS_FILE).await?)?;
+    let references = References::compare(api, &spec, stored).await?;
+    Ok(Draft { spec, notes: object.spec[NOTES].clone(), disks, references })
+}
+
+/// Fetches the disks, and declares the system. Returns the version of its spec.
+async fn declare(
+    api: &Api,
+    job: &JobHandle,
+    repository: &Repository,
+    order: &JobDetail,
+    new: &NewSystem,
+    backup: &StoredBackup,
+) -> Result<u64, Failure> {
+    references::create(api, &order.missing, new.uid, &order.by).await?;
+    let Draft { mut spec, notes, disks, .. } = draft(api, repository, new, backup).await?;
     if order.start && !spec.is_container() && !spec.floating {
         instant::prepare(api, repository, backup, &disks, &mut spec).await?;
     } else {
         fetch_all(api, job, repository, &disks, (new.uid, &new.name), backup, &[]).await?;
-        let snapshot = name_snapshot(api, repository, new.uid, backup, SNAPSHOT_MS).await?;
+        // The same backup may be restored in place later, with a snapshot that has the name of the repository.
+        let snapshot = name_snapshot(api, "restored", new.uid, backup, SNAPSHOT_MS).await?;
         for disk in &disks {
             if let Some(spec) = spec.disks.0.get_mut(&disk.name) {
                 spec.snapshot = Some(FrozenVolume { volume: disk.volume.clone(), snapshot: snapshot.clone() });
@@ -142,7 +188,7 @@ async fn declare(
         }
     }
     let mut spec = serde_json::to_value(spec).map_err(|error| Failure::internal(error.to_string()))?;
-    spec[NOTES] = object.spec[NOTES].clone();
+    spec[NOTES] = notes;
     point("backup.restore.declare")?;
     job.step("declaring the system", None);
     let request = CreateRequest::new(Kind::System, new.name.clone(), Some(new.uid), spec);
@@ -245,29 +291,21 @@ async fn give_up_taken(api: &Api, spec: &mut SystemSpec) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Checks that everything exists to which the system refers. A virtual machine no longer needs its images.
-async fn check_references(api: &Api, new: &NewSystem, spec: &mut SystemSpec) -> Result<(), Failure> {
-    let mut names = Vec::new();
-    spec.names(&mut |kind, name| names.push((kind, name.clone())));
-    let (mut missing, mut images) = (BTreeSet::new(), BTreeSet::new());
-    for (kind, name) in names {
-        if api.find(kind, name.as_str()).await?.is_none() {
-            if kind == Kind::Image && !spec.is_container() {
-                images.insert(name);
-            } else {
-                missing.insert(format!("{kind} {name}"));
-            }
-        }
-    }
-    let is_missing = |image: &mut Name| images.contains(image);
-    spec.disks.0.values_mut().for_each(|disk| drop(disk.image.take_if(is_missing)));
-    spec.vm.cd.retain_mut(|image| !is_missing(image));
-    if missing.is_empty() {
+/// Removes the images that this node lacks from a virtual machine, which no longer needs them.
+async fn give_up_missing_images(api: &Api, spec: &mut SystemSpec) -> Result<(), Failure> {
+    if spec.is_container() {
         return Ok(());
     }
-    Err(Failure::precondition(format!(
-        "system {} needs {}, which this cluster does not have: create that first; its settings are in objects.json of the backup",
-        new.name,
-        missing.into_iter().collect::<Vec<_>>().join(" and ")
-    )))
+    let (is_seeded, mut missing) = (spec.is_seeded(), BTreeSet::new());
+    for image in spec.disks.0.values().filter_map(|disk| disk.image.as_ref()).chain(&spec.vm.cd) {
+        missing.extend(api.find(Kind::Image, image.as_str()).await?.is_none().then(|| image.clone()));
+    }
+    spec.disks.0.values_mut().for_each(|disk| drop(disk.image.take_if(|image| missing.contains(image))));
+    spec.vm.cd.retain(|image| !missing.contains(image));
+    spec.forget_missing_boot_devices();
+    if is_seeded && !spec.is_seeded() {
+        // Without its cloud-init disk, the guest would not get the settings of its new network.
+        spec.vm.cloud_init = Some(Default::default());
+    }
+    Ok(())
 }

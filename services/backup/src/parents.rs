@@ -64,6 +64,7 @@ pub(crate) mod tests {
         let state = BackedUpState {
             cluster: Uid::from_u128(1),
             system: Uid::from_u128(7),
+            identity: None,
             system_name: name("web"),
             restore_point: Uid::from_u128(restore_point),
             sequence: u64::try_from(restore_point).expect("small"),

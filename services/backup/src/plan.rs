@@ -48,7 +48,7 @@ pub(crate) async fn describe(
     };
     let mut disks = Vec::new();
     let taken_over = match &selection.failed_node {
-        Some(_node) => Some(takeover::check(api, backup).await?.1),
+        Some(_node) => Some(takeover::check(api, selection.system, backup).await?.1),
         None => None,
     };
     if selection.new.is_some() || taken_over.is_some() {
@@ -62,10 +62,10 @@ pub(crate) async fn describe(
             disks.push(planned(disk, DiskAction::Create, reply.changed_bytes, "it is created from the backup"));
         }
     } else {
-        let stored = selection.repository.list(Some(backup.state.system)).await?;
-        let request_layers = ListLayersRequest { system: backup.state.system };
+        let stored = selection.repository.list(None).await?;
+        let request_layers = ListLayersRequest { system: selection.system };
         let layers = api.service("storage").call::<ListLayers>(request_layers).await?.layers;
-        let (system, present) = api.disks(backup.state.system).await?;
+        let (system, present) = api.disks(selection.system).await?;
         let repository = &selection.repository;
         let deleted = DeletedDisks::find(api, repository, backup, &request.system, &present).await?;
         for disk in present {

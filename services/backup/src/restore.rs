@@ -68,8 +68,11 @@ const DIGITS: usize = 14;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct JobDetail {
     pub(crate) repository: Uid,
-    /// The system that was backed up.
+    /// The existing system, or else the one that was backed up.
     pub(crate) system: Uid,
+    /// Objects that a new system needs, and that are created before it.
+    #[serde(default)]
+    pub(crate) missing: Vec<acp_wire_model::Object>,
     /// Id of the backup.
     pub(crate) backup: String,
     /// The only disk to restore.
@@ -150,7 +153,7 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
     let repository = api.repository_by_id(order.repository).await?;
     let list = || async {
         repository.open().await?;
-        repository.list(Some(order.system)).await
+        repository.list(None).await
     };
     let stored =
         while_passing(Instant::now() + RESTART_LIMIT, RETRY_PAUSE, "the worker of the repository", list).await?;
@@ -165,7 +168,7 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
         }
         created?;
     } else if order.is_takeover {
-        takeover::fetch(api, job, &repository, backup).await?;
+        takeover::fetch(api, job, &repository, order.system, backup).await?;
     } else {
         restore_in_place(api, job, &repository, order, backup, &stored).await?;
     }
@@ -217,7 +220,7 @@ async fn restore_in_place(
     fetch_all(api, job, repository, &all, (order.system, &backup.state.system_name), backup, stored).await?;
     // Afterwards, the hypervisor completes or undoes the change by itself.
     job.set_cancellable(false);
-    let snapshot = name_snapshot(api, repository, order.system, backup, SNAPSHOT_MS).await?;
+    let snapshot = name_snapshot(api, repository.name.as_str(), order.system, backup, SNAPSHOT_MS).await?;
     if !deleted.disks.is_empty() {
         job.step("creating the deleted disks", None);
         deleted.create(api, order.system, &snapshot, &order.by).await?;
@@ -280,14 +283,14 @@ pub(crate) async fn fetch_all(
 /// Makes the fetched backup a snapshot of this system. Returns its name.
 pub(crate) async fn name_snapshot(
     api: &Api,
-    repository: &Repository,
+    prefix: &str,
     system: Uid,
     backup: &StoredBackup,
     keep_ms: u64,
 ) -> Result<Name, Failure> {
     let digits: String =
         WallTime(backup.state.taken_ms).to_string().chars().filter(char::is_ascii_digit).take(DIGITS).collect();
-    let snapshot = format!("{}-{digits}", repository.name).parse();
+    let snapshot = format!("{prefix}-{digits}").parse();
     let request = NameSnapshotRequest {
         system,
         restore_point: backup.state.restore_point,

@@ -50,7 +50,7 @@ async fn statuses(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Resu
         let Ok(filter) = conditions(Kind::System, &schedule.spec.systems) else { continue };
         let (systems, stored) = (api.systems(filter).await?, repository.listed());
         let is_own = |backup: &&StoredBackup| {
-            backup.state.schedule == Some(schedule.uid)
+            backup.state.schedule.as_ref() == Some(&schedule.name)
                 && systems.iter().any(|system| system.uid == backup.state.system)
         };
         let taken_ms = stored.iter().flatten().rfind(is_own).map(|backup| backup.state.taken_ms);
@@ -82,7 +82,7 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
         for system in api.systems(filter).await? {
             let mut own = stored.iter().filter(|backup| backup.state.system == system.uid);
             // Only the backup that was made last counts. If its time is in the future, the next one is due.
-            let previous = own.rfind(|backup| backup.state.schedule == Some(schedule.uid));
+            let previous = own.rfind(|backup| backup.state.schedule.as_ref() == Some(&schedule.name));
             let now = wall_now();
             let newest = last(now, previous.iter().map(|backup| WallTime(backup.state.taken_ms)));
             // A disk can be added while the system is off.
@@ -97,7 +97,7 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
             let order = create::JobDetail {
                 repository: repository.uid,
                 system: system.uid,
-                schedule: Some(schedule.uid),
+                schedule: Some(schedule.name.clone()),
                 until_ms: None,
             };
             match create::start(api, repository, &system_name, order) {

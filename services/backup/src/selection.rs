@@ -19,6 +19,9 @@ pub(crate) struct NewSystem {
     pub(crate) pool: Option<Name>,
     /// Whether the original may still exist, so that the new system needs other MAC and IP addresses.
     pub(crate) is_copy: bool,
+    /// Identity of the original; absent: it gets a new one.
+    #[serde(default)]
+    pub(crate) identity: Option<Uid>,
     /// Whether it gets no network interfaces and shares.
     pub(crate) is_isolated: bool,
 }
@@ -28,6 +31,8 @@ pub(crate) struct NewSystem {
 pub(crate) struct Selection {
     pub(crate) repository: Arc<Repository>,
     pub(crate) backup: StoredBackup,
+    /// Id of the existing system, or else of the one that was backed up.
+    pub(crate) system: Uid,
     /// The system to create; absent: the existing one is restored in place.
     pub(crate) new: Option<NewSystem>,
     /// The node of the existing system, if it has failed and this node can take the system over.
@@ -37,9 +42,10 @@ pub(crate) struct Selection {
 impl Selection {
     pub(crate) async fn find(api: &Api, request: &RestoreBackupRequest) -> Result<Self, Failure> {
         let repository = api.repository(&request.repository).await?;
-        let (system, backups) = backups(api, &repository, &request.system, request.from.as_deref()).await?;
+        let (identity, backups) = backups(api, &repository, &request.system, request.from.as_deref()).await?;
         let backup = find(&backups, request.at.as_deref().unwrap_or_default(), &request.system)?.clone();
-        let exists = request.from.is_none() && api.exists(&system.to_string()).await?;
+        let holder = api.identities().await?.remove(&identity).map(|(id, _name)| id);
+        let (exists, system) = (request.from.is_none() && holder.is_some(), holder.unwrap_or(backup.state.system));
         let name = match &request.r#as {
             None if exists => None,
             None => backups.last().map(|last| last.state.system_name.clone()),
@@ -50,6 +56,7 @@ impl Selection {
             uid: request.uid.unwrap_or_else(new_uid),
             pool: request.pool.clone(),
             is_copy: request.r#as.is_some(),
+            identity: Some(identity).filter(|_| request.r#as.is_none() && holder.is_none()),
             is_isolated: request.isolated,
         });
         if request.isolated && request.r#as.is_none() {
@@ -71,11 +78,11 @@ impl Selection {
         if failed_node.is_some() && request.disk.is_some() {
             return Err(Failure::invalid("disk: a system whose node has failed needs all its disks; omit --disk"));
         }
-        Ok(Self { repository, backup, new, failed_node })
+        Ok(Self { repository, backup, system, new, failed_node })
     }
 }
 
-/// Returns the id of a system and its backups, in the order in which they were made. The system may have been deleted. With
+/// Returns the identity of a system and its backups, in the order in which they were made. The system may have been deleted. With
 /// `from`, it belongs to that other cluster.
 pub(crate) async fn backups(
     api: &Api,
@@ -85,6 +92,9 @@ pub(crate) async fn backups(
 ) -> Result<(Uid, Vec<StoredBackup>), Failure> {
     repository.open().await?;
     let (series, systems) = api.series(repository.list(None).await?).await?;
+    // The id of a restored system differs from its identity.
+    let by_id = api.identities().await?.into_values().find(|(id, _name)| id.to_string() == system.as_str());
+    let system = by_id.as_ref().filter(|_| from.is_none()).map_or(system, |(_id, name)| name);
     let (uid, mut backups) = select(&series, &systems, SeriesName { repository: &repository.name, system, from })?;
     mark_wrong_times(&mut backups, wall_now());
     Ok((uid, backups))

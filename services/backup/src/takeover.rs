@@ -52,8 +52,8 @@ pub(crate) async fn failed_node(api: &Api, repository: &Repository, system: Uid)
 }
 
 /// Returns the name of the system and the disks to fetch. Fails if the system could not run on this node from the backup.
-pub(crate) async fn check(api: &Api, backup: &StoredBackup) -> Result<(Name, Vec<Disk>), Failure> {
-    let (system, mut spec) = declared(api, backup.state.system).await?;
+pub(crate) async fn check(api: &Api, system: Uid, backup: &StoredBackup) -> Result<(Name, Vec<Disk>), Failure> {
+    let (system, mut spec) = declared(api, system).await?;
     let here = api.context.node();
     let refuse = |reason: String| Failure::precondition(format!("{here} cannot take over system {system}: {reason}"));
     let mut names = Vec::new();
@@ -111,9 +111,10 @@ pub(crate) async fn fetch(
     api: &Api,
     job: &JobHandle,
     repository: &Repository,
+    system: Uid,
     backup: &StoredBackup,
 ) -> Result<(), Failure> {
-    let ((name, disks), system) = (check(api, backup).await?, backup.state.system);
+    let (name, disks) = check(api, system, backup).await?;
     // The layers have a restore point of their own, because a replica on this node may contain that of the backup.
     let restore_point = Uid::from_u128(!backup.state.restore_point.as_u128());
     let backup = &StoredBackup { state: BackedUpState { restore_point, ..backup.state.clone() }, ..backup.clone() };

@@ -21,6 +21,7 @@ mod plan;
 mod promotion;
 mod provisioning;
 mod publish;
+mod recovery;
 mod runtime;
 pub(crate) mod secrets;
 mod shares;
@@ -152,6 +153,8 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::RankNodes, _>(placement::rank);
     routes.once::<api::WhatIf, _>(placement::ask_what_if);
     routes.once::<acp_wire_api::cluster::ListMisfits, _>(placement::list_misfits);
+    routes.once::<api::FindCopies, _>(recovery::find_copies);
+    routes.once::<api::ConfirmNodeOff, _>(recovery::confirm_off);
     routes.once::<api::FindMigrations, _>(balance::find);
     routes.once::<api::BalanceSystem, _>(balance::migrate);
     routes.planned::<api::DrainNode, _>(maintenance::drain);

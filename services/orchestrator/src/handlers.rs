@@ -8,6 +8,7 @@ use acp_io_daemon::{Call, PreparedCall, Router, new_uid};
 use acp_io_jobs::steps::Command;
 use acp_wire_api::{
     Access, Method, Scope,
+    cluster::{ConfirmNodeOff, ConfirmNodeOffRequest},
     hub::Delegate,
     jobs::{Cancel, JobReply, StartedJob},
     orchestrator::{
@@ -18,7 +19,7 @@ use acp_wire_api::{
 use acp_wire_model::job::JobState;
 
 use crate::{
-    procedures::{Procedure, backup_test, balance, copy, import, launch, rebuild, stack, update},
+    procedures::{Procedure, backup_test, balance, copy, import, launch, rebuild, recover, stack, update},
     service::Service,
     uploads,
 };
@@ -47,6 +48,7 @@ pub(crate) fn router(service: &Service) -> Router {
         let node = service.uploads.context.node();
         prepare_job(service, call, move |acp, request| import::archive::prepare(acp, node, request))
     });
+    routes.planned::<acp_wire_api::orchestrator::RecoverNode, _>(prepare_recovery);
     routes.upgrade::<UploadImportPart, _, _, _>(|service, call| ready(uploads::receive(service.uploads, call.request)));
     routes.once::<DiscardUpload, _>(|service, call| ready(uploads::remove(&service.uploads, &call.request.upload)));
     routes.once::<Cancel, _>(cancel);
@@ -81,6 +83,24 @@ async fn prepare_job<M: Method, F: Future<Output = Result<Procedure, Failure>>>(
             .await?;
     }
     Ok(PreparedCall::new(procedure.plan.clone(), service.start(acp, id, procedure, call.caller.actor())))
+}
+
+/// Unlike other procedures, a recovery may begin without a quorum. It gets its delegation after it has restored the quorum.
+async fn prepare_recovery(
+    service: Service,
+    call: Call<acp_wire_api::orchestrator::RecoverNode>,
+) -> Result<PreparedCall<StartedJob>, Failure> {
+    let acp = service.on_behalf(&call.caller)?.with_request_id(&call.context.id);
+    let (node, actor) = (call.request.name.clone(), call.caller.actor());
+    let procedure = recover::prepare(acp.planning(), call.request).await?;
+    if procedure.steps.is_empty() {
+        return Ok(PreparedCall::unchanged(StartedJob::default()).map_plan(|_empty| procedure.plan));
+    }
+    service.jobs.admit(procedure.object.0, &procedure.object.1)?;
+    Ok(PreparedCall::new(procedure.plan.clone(), async move {
+        acp.call::<ConfirmNodeOff>("cluster", ConfirmNodeOffRequest { node }).await?;
+        service.start(acp, new_uid(), procedure, actor).await
+    }))
 }
 
 async fn cancel(service: Service, call: Call<Cancel>) -> Result<JobReply, Failure> {

@@ -7,6 +7,7 @@ pub(crate) mod copy;
 pub(crate) mod import;
 pub(crate) mod launch;
 pub(crate) mod rebuild;
+pub(crate) mod recover;
 pub(crate) mod stack;
 pub(crate) mod update;
 

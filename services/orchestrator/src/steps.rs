@@ -16,6 +16,7 @@ use crate::{
         import::{Import, NewVolumes},
         launch::{Fetch, FirstStart, NewSystem},
         rebuild::Rebuild,
+        recover::{self, Recovery},
         stack::Stack,
         update::Update,
     },
@@ -45,6 +46,8 @@ pub(crate) enum Step {
     WaitForGuest(BackupTest),
     DeleteCopy(BackupTest),
     Migrate(Migration),
+    Recover(Recovery),
+    FinishRecovery(Name),
     ConvertDisks(Import, ImportMachineRequest),
     ReceiveDisks(NewVolumes),
     Protect(acp_base::Uid),
@@ -64,7 +67,8 @@ impl fmt::Display for Step {
             Self::CheckUpdate(_) => "check",
             Self::StopForUpdate(_) => "stop",
             Self::SetImage(_) => "set image",
-            Self::FinishUpdate(_) => "finish",
+            Self::FinishUpdate(_) | Self::FinishRecovery(_) => "finish",
+            Self::Recover(recovery) => return write!(f, "recover {}", recovery.row.name),
             Self::RestoreCopy(_) => "restore copy",
             Self::WaitForGuest(_) => "wait for guest",
             Self::DeleteCopy(_) => "delete copy",
@@ -99,6 +103,8 @@ impl Step {
             Self::WaitForGuest(test) => test.wait_for_guest(calls).await,
             Self::DeleteCopy(test) => test.delete_copy(calls).await,
             Self::Migrate(migration) => migration.run(calls).await,
+            Self::Recover(recovery) => recovery.run(calls).await,
+            Self::FinishRecovery(node) => recover::finish(calls, node),
             Self::ConvertDisks(import, request) => import.convert(calls, request).await,
             Self::ReceiveDisks(volumes) => volumes.receive(calls).await,
             Self::Protect(system) => crate::procedures::launch::protect(calls, *system).await,
@@ -132,6 +138,8 @@ impl Step {
             | Self::StartStack(_)
             | Self::WaitForGuest(_)
             | Self::DeleteUpload(_)
+            | Self::Recover(_)
+            | Self::FinishRecovery(_)
             | Self::Protect(_)
             | Self::DeleteCopy(_) => return Ok(false),
         }

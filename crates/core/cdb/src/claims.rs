@@ -89,6 +89,8 @@ pub(crate) fn claims_of(record: &Record) -> Vec<Claim> {
         if record.is_deleted() {
             let own = spec.disks.0.values().filter(|disk| disk.is_own()).flat_map(|disk| disk.places());
             claims = own.map(|(pool, volume)| Claim::Volume(pool.clone(), volume.clone())).collect();
+        } else {
+            claims.push(Claim::Identity(spec.identity(record.uid)));
         }
         claims.extend(
             record.runtime.stale_volumes(spec).map(|(pool, volume)| Claim::Volume(pool.clone(), volume.clone())),

@@ -202,6 +202,14 @@ pub(crate) fn park(node: &Name) -> Remedy {
     Request::of::<Park>(&NodeRequest { name: node.clone() }).remedy("Park", Risk::Disruptive)
 }
 
+/// Continues the systems of a node from their copies. Later changes are lost.
+pub(crate) fn recover_node(node: &Name) -> Remedy {
+    let request =
+        acp_wire_api::cluster::RecoverNodeRequest { name: node.clone(), systems: None, on: None, no_start: false };
+    let request = Request::of::<acp_wire_api::orchestrator::RecoverNode>(&request);
+    request.with_command(format!("recover node {node}")).remedy("Recover", Risk::Destructive)
+}
+
 pub(crate) fn undrain(node: &Name) -> Remedy {
     let request = Request::of::<UndrainNode>(&UndrainNodeRequest { node: node.clone() });
     request.with_command(format!("node undrain {node}")).remedy("Undrain", Risk::Safe)

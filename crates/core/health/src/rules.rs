@@ -191,7 +191,7 @@ pub(crate) struct Finding {
 
 /// Returns all problems at this instant.
 pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
-    let mut found: Vec<Finding> = known.nodes.iter().filter_map(|node| away(known, node)).collect();
+    let mut found: Vec<Finding> = known.nodes.iter().filter_map(|node| away(wall, known, node)).collect();
     found.extend(majority(known));
     found.extend(known.subjects.values().flat_map(|subject| complaints(known, subject)));
     match unanswered(now, known) {
@@ -239,7 +239,7 @@ pub(crate) fn is_online(node: &NodePresence) -> bool {
     }
 }
 
-fn away(known: &RuleInput<'_>, node: &NodePresence) -> Option<Finding> {
+fn away(wall: WallTime, known: &RuleInput<'_>, node: &NodePresence) -> Option<Finding> {
     if node.node.parked || is_online(node) {
         return None;
     }
@@ -254,7 +254,12 @@ fn away(known: &RuleInput<'_>, node: &NodePresence) -> Option<Finding> {
     let mut agents = known.subjects.values().filter(|one| one.kind == Kind::Service && one.name == "agent");
     let agent = agents.find(|agent| agent.home.as_ref() == Some(&node.node.name));
     let said = agent.and_then(|agent| agent.complaints.first());
-    let (hint, remedy) = recovery(known, node, said);
+    let (mut hint, mut remedy) = recovery(known, node, said);
+    let is_down = judged.is_none_or(|judged| judged.state == MemberLiveness::Down);
+    if let Some(copies) = replicas::copies_of(wall, known, &node.node.name).filter(|_| is_down) {
+        hint += &format!("; if it is lost, recover {copies}");
+        remedy.insert(0, remedy::recover_node(&node.node.name));
+    }
     let said = said.map(|said| format!("; its agent {}", said.text)).unwrap_or_default();
     let rule = if judged.is_some() { AWAY } else { UNJUDGED };
     let found = of_node(rule, Strength::Raises, (node.node.uid, &node.node.name), text + &said + &hint);

@@ -24,6 +24,9 @@ pub const RULE_PATH: &str = "/etc/udev/rules.d/70-acp-import.rules";
 /// Number in the name of the first interface on Proxmox VE: `net0` is `ens18` or `enp6s18`.
 const PROXMOX_FIRST: usize = 18;
 
+/// Slot of the first PCI Express card of VMware.
+const VMWARE_FIRST: usize = 160;
+
 /// An interface that the guest configures.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuestInterface {
@@ -33,11 +36,16 @@ pub struct GuestInterface {
     pub address: Option<Ipv4Addr>,
 }
 
-/// Assigns the interfaces in these files, given with their paths, to the positions of `count` network cards.
+/// Assigns the interfaces in these files, given with their paths, to the positions of the network cards. `by_slot` has
+/// for each card the name that follows from its old slot, if that is known.
 ///
 /// # Errors
-/// If the files name more interfaces than there are cards. The text is for the user.
-pub fn assign(files: &[(String, Vec<String>)], count: usize) -> Result<BTreeMap<usize, GuestInterface>, String> {
+/// If the files name more interfaces than there are cards, or one in another slot. The text is for the user.
+pub fn assign(
+    files: &[(String, Vec<String>)],
+    by_slot: &[Option<String>],
+) -> Result<BTreeMap<usize, GuestInterface>, String> {
+    let count = by_slot.len();
     let mut found: Vec<GuestInterface> = Vec::new();
     for interface in files.iter().flat_map(|(path, lines)| read(path, lines)) {
         match found.iter_mut().find(|known| known.name == interface.name) {
@@ -49,10 +57,23 @@ pub fn assign(files: &[(String, Vec<String>)], count: usize) -> Result<BTreeMap<
     if found.len() > count && found.iter().any(|interface| !interface.name.starts_with("eth")) {
         found.retain(|interface| !interface.name.starts_with("eth"));
     }
-    found.sort_by_key(|interface| numbers(&interface.name));
+    // VMware fills the first function of each bridge before the second one: ens192, ens224, ens256, ens161.
+    let function = |name: &str| {
+        name.strip_prefix("ens")?.parse::<usize>().ok().filter(|slot| *slot >= VMWARE_FIRST).map(|slot| slot % 32)
+    };
+    found.sort_by_key(|interface| (function(&interface.name), numbers(&interface.name)));
     if found.len() > count {
         let names: Vec<&str> = found.iter().map(|interface| interface.name.as_str()).collect();
         return Err(format!("it configures more interfaces than the machine has ({})", names.join(", ")));
+    }
+    let is_known = by_slot.iter().all(|name| name.as_ref().is_some_and(|name| !name.is_empty()));
+    if is_known && found.iter().any(|interface| interface.name.starts_with("ens")) {
+        let place =
+            |interface: GuestInterface| match by_slot.iter().position(|name| name.as_ref() == Some(&interface.name)) {
+                Some(position) => Ok((position, interface)),
+                None => Err(format!("it configures {}, but the machine has no card in that slot", interface.name)),
+            };
+        return found.into_iter().map(place).collect();
     }
     let position =
         |interface: &GuestInterface| match (interface.name.strip_prefix("eth"), numbers(&interface.name).last()) {
@@ -125,12 +146,16 @@ mod tests {
     use super::*;
 
     fn assigned(files: &[(&str, &str)], count: usize) -> String {
+        in_slots(files, &vec![None; count])
+    }
+
+    fn in_slots(files: &[(&str, &str)], by_slot: &[Option<String>]) -> String {
         let own = |(path, text): &(&str, &str)| ((*path).to_owned(), text.lines().map(str::to_owned).collect());
         let show = |(position, GuestInterface { name, address })| match address {
             Some(address) => format!("{position} {name} {address}"),
             None => format!("{position} {name}"),
         };
-        let found = assign(&files.iter().map(own).collect::<Vec<_>>(), count);
+        let found = assign(&files.iter().map(own).collect::<Vec<_>>(), by_slot);
         found.map_or_else(|reason| reason, |found| found.into_iter().map(show).collect::<Vec<_>>().join(", "))
     }
 
@@ -148,6 +173,15 @@ mod tests {
         let manager = "id=ens33\ninterface-name=enp1s0\n[ipv4]\naddress1=10.0.0.8/24,10.0.0.1";
         assert_eq!(assigned(&[("/etc/NetworkManager/system-connections/a", manager)], 1), "0 enp1s0 10.0.0.8");
         assert_eq!(assigned(&[("/etc/systemd/network/a.network", "Name=en*\nAddress=10.0.0.9/24")], 1), "");
+    }
+
+    #[test]
+    fn names_follow_the_slots_of_vmware() {
+        let file = |text| [("/etc/network/interfaces", text)];
+        let slots = ["1184", "192", "224", "256"].map(crate::vmx::interface_name);
+        assert_eq!(in_slots(&file("auto ens161 ens192 ens256"), &slots), "0 ens161, 1 ens192, 3 ens256");
+        assert!(in_slots(&file("auto ens160"), &slots).contains("no card in that slot"));
+        assert_eq!(assigned(&file("auto ens161 ens192 ens224 ens256"), 4), "0 ens192, 1 ens224, 2 ens256, 3 ens161");
     }
 
     #[test]

@@ -1,56 +1,90 @@
 //! Domains of libvirt, as `virsh dumpxml` prints them.
 
-use acp_wire_model::system::{Clock, DiskBus, Firmware};
-use roxmltree::Node;
-
-use crate::{
-    Disk, DiskSource, FileReference, ImportError, Machine,
-    machine::{CD, SECURE_BOOT, TPM},
-    text::{bytes, exponent, first_of, number},
-    xml::{all, attribute, child, child_attribute, text},
+use acp_base::ByteSize;
+use acp_wire_api::orchestrator::import::DiskLimits;
+use acp_wire_model::{
+    cpu_model::CpuModel,
+    system::{Clock, DiskBus, Firmware},
 };
 
-pub(crate) fn read(domain: Node<'_, '_>) -> Result<Machine, ImportError> {
-    let os = child(domain, "os").unwrap_or(domain);
-    let architecture = child_attribute(os, "type", "arch");
-    if !matches!(architecture, "" | "x86_64" | "i686") || text(os, "type") == "exe" {
+use crate::{
+    Disk, DiskSource, FileReference, ImportError, Machine, Nic,
+    machine::{CD, DEVICE, SHARE, TPM},
+    text::{bounded, exponent, first_of},
+    tree::Key,
+};
+
+pub(crate) fn read(domain: &Key) -> Result<Machine, ImportError> {
+    if !matches!(domain.peek("os/type/arch"), "" | "x86_64" | "i686") || domain.peek("os/type") == "exe" {
         return Err(ImportError::Unsupported("only virtual machines with x86 processors can be imported".to_owned()));
     }
-    let is_efi = attribute(os, "firmware") == "efi" || child_attribute(os, "loader", "type") == "pflash";
-    let cpus = first_of([child_attribute(domain, "vcpu", "current"), text(domain, "vcpu"), "1"]);
-    let unit = unit_bytes(first_of([child_attribute(domain, "memory", "unit"), "KiB"]));
+    let is_efi = [domain.take("os/firmware") == "efi", domain.take("os/loader/type") == "pflash"].contains(&true);
+    let unit = unit_bytes(first_of([domain.take("memory/unit"), "KiB"]));
     let mut machine = Machine {
-        name: text(domain, "name").to_owned(),
-        cpus: Some(number("vcpu", cpus)?),
-        memory_bytes: Some(bytes("memory", text(domain, "memory"), unit)?),
+        name: domain.take("name").to_owned(),
+        cpus: domain.parse("vcpu/current").or(domain.parse("vcpu")),
+        memory_bytes: domain.read("memory", |text| text.parse::<u64>().ok()?.checked_mul(unit?)),
         firmware: Some(if is_efi { Firmware::Uefi } else { Firmware::Bios }),
-        clock: if child_attribute(domain, "clock", "offset") == "localtime" { Clock::Local } else { Clock::Utc },
         ..Machine::default()
     };
-    if child_attribute(os, "loader", "secure") == "yes" {
-        machine.omit(SECURE_BOOT);
-    }
-    if child(os, "kernel").is_some() {
-        machine.omit("kernel file on the host: the disk needs a boot loader");
-    }
-    let mut boot_order = Vec::new();
-    for device in child(domain, "devices").iter().flat_map(Node::children) {
-        match device.tag_name().name() {
+    read_settings(domain, &mut machine);
+    let (devices, mut boot_order) = (domain.find("devices").map_or(&[][..], |devices| &devices.children), Vec::new());
+    let has_virtio_scsi = devices.iter().any(|device| device.peek("model") == "virtio-scsi");
+    for device in devices {
+        match device.name.as_str() {
             "disk" => {
-                add_drive(&mut machine, device)?;
-                let order = child_attribute(device, "boot", "order").parse::<u32>().ok();
-                boot_order.extend(order.map(|order| (order, child_attribute(device, "target", "dev"))));
+                add_drive(&mut machine, device, has_virtio_scsi)?;
+                boot_order.extend(device.parse::<u32>("boot/order").map(|order| (order, device.peek("target/dev"))));
             }
-            "interface" => add_nic(&mut machine, device),
-            "tpm" => machine.omit(TPM),
-            "hostdev" => machine.omit(format!("{} device of the host", attribute(device, "type").to_uppercase())),
-            "filesystem" => machine.omit(format!("shared directory {}", child_attribute(device, "target", "dir"))),
+            "interface" => machine.nics.push(nic(device)),
+            "tpm" => machine.settings.vm.tpm = Some(device.change("", TPM)),
+            "hostdev" => drop(device.change("", DEVICE)),
+            "serial" if !matches!(device.peek("type"), "pty" | "null") => drop(device.change("", DEVICE)),
+            "filesystem" => drop(device.change("", SHARE)),
+            "watchdog" if matches!(device.peek("action"), "" | "reset") => {
+                // The other model is a part of the chipset.
+                machine.settings.vm.watchdog |= device.peek("model") != "itco";
+                device.skip();
+            }
             _ => {}
         }
     }
     boot_order.sort_unstable();
     machine.boot_from(boot_order.into_iter().map(|(_order, id)| id));
+    machine.account(domain.differences("libvirt"), |_key| false)?;
     Ok(machine)
+}
+
+fn read_settings(domain: &Key, machine: &mut Machine) {
+    if domain.find("features/hyperv").is_some() || domain.peek("metadata/libosinfo/os/id").contains("microsoft.com/win")
+    {
+        machine.set_windows();
+    }
+    machine.clock =
+        domain.one_of("clock/offset", &[("localtime|timezone", Clock::Local), ("utc", Clock::Utc)]).unwrap_or_default();
+    machine.describe(&[domain.take("title"), domain.take("description")].join(" "));
+    machine.settings.identity = domain.parse("uuid");
+    let vm = &mut machine.settings.vm;
+    vm.time_zone = domain.parse("clock/timezone");
+    vm.cpu_model = domain.one_of("cpu/mode", &[("host-passthrough", CpuModel::Host)]);
+    vm.hugepages = domain.read("memoryBacking/hugepages", Some).is_some();
+
+    let states: Vec<Option<bool>> = features_of(domain).map(|feature| feature.flag("enabled")).collect();
+    for feature in features_of(domain) {
+        feature.one_of("name", &[("secure-boot|enrolled-keys", ())]);
+    }
+    // The attribute `secure` only says that the firmware can do it. It does if its variables have keys.
+    let has_keys = [".ms.", ".secboot."].iter().any(|mark| domain.peek("os/nvram/template").contains(mark));
+    let is_enrolled =
+        features_of(domain).any(|feature| feature.peek("name") == "enrolled-keys" && feature.peek("enabled") == "yes");
+    let is_able = domain.flag("os/loader/secure") != Some(false) && !states.contains(&Some(false));
+    vm.secure_boot = (is_able && (has_keys || is_enrolled)).then_some(true);
+    domain.change("os/kernel", "the kernel is no longer loaded from the host, so the disk needs a boot loader");
+}
+
+/// Lists the features that the firmware must have. Their element has the name of the attribute that selects UEFI.
+fn features_of(domain: &Key) -> impl Iterator<Item = &Key> {
+    domain.all("os").flat_map(|os| os.below("feature"))
 }
 
 /// Reads a unit: `KB` is 1,000 bytes, `K` and `KiB` are 1,024.
@@ -59,47 +93,47 @@ fn unit_bytes(unit: &str) -> Option<u64> {
     base.checked_pow(exponent(unit)?)
 }
 
-fn add_drive(machine: &mut Machine, drive: Node<'_, '_>) -> Result<(), ImportError> {
-    let id = child_attribute(drive, "target", "dev");
-    let path = first_of(["file", "dev", "volume", "name"].map(|key| child_attribute(drive, "source", key)));
-    match attribute(drive, "device") {
-        "cdrom" | "floppy" if path.is_empty() => {}
-        "cdrom" => machine.omit(CD),
-        "floppy" => machine.omit("floppy disk"),
-        _ if all(drive, "encryption").next().is_some() => {
-            return Err(ImportError::Unsupported(format!(
-                "disk {id} is encrypted by the host; decrypt it with qemu-img convert, and correct the description"
-            )));
+fn add_drive(machine: &mut Machine, drive: &Key, has_virtio_scsi: bool) -> Result<(), ImportError> {
+    let id = drive.take("target/dev");
+    let path = first_of(["source/file", "source/dev", "source/volume", "source/name"].map(|key| drive.take(key)));
+    if drive.one_of("device", &[("cdrom|floppy", true), ("disk", false)]) == Some(true) {
+        if path.is_empty() {
+            drive.skip();
+        } else {
+            drive.change("", CD);
         }
-        _ => {
-            let is_raw = matches!(child_attribute(drive, "driver", "type"), "" | "raw");
-            let source = DiskSource::File(FileReference { path: path.to_owned(), is_raw, ..FileReference::default() });
-            let has_virtio_scsi = || {
-                drive
-                    .parent()
-                    .into_iter()
-                    .flat_map(|devices| devices.children())
-                    .any(|device| attribute(device, "model") == "virtio-scsi")
-            };
-            let bus = match child_attribute(drive, "target", "bus") {
-                "scsi" => has_virtio_scsi().then_some(DiskBus::Scsi),
-                bus => (bus == "virtio" || id.starts_with("vd")).then_some(DiskBus::Virtio),
-            };
-            machine.disks.push(Disk { id: id.to_owned(), source, bus });
-            if child(drive, "shareable").is_some() {
-                machine.omit(format!("sharing of disk {id}: the system gets its own copy"));
-            }
-        }
+        return Ok(());
+    } else if !drive.below("encryption").is_empty() {
+        return Err(ImportError::Unsupported(format!(
+            "disk {id} is encrypted by the host; decrypt it with qemu-img convert, and correct the description"
+        )));
     }
+    let is_raw = matches!(drive.take("driver/type"), "" | "raw");
+    let bus = match drive.take("target/bus") {
+        "scsi" => has_virtio_scsi.then_some(DiskBus::Scsi),
+        bus => (bus == "virtio" || id.starts_with("vd")).then_some(DiskBus::Virtio),
+    };
+    let limits = DiskLimits {
+        iops: drive.read("iotune/total_iops_sec", bounded),
+        rate_bytes: drive.parse("iotune/total_bytes_sec").map(ByteSize),
+    };
+    drive.change("shareable", "the system gets its own copy of the disk");
+    let source = DiskSource::File(FileReference { path: path.to_owned(), is_raw, ..FileReference::default() });
+    machine.disks.push(Disk { bus, limits, ..Disk::new(id, source) });
     Ok(())
 }
 
-fn add_nic(machine: &mut Machine, interface: Node<'_, '_>) {
-    let sources = ["network", "bridge", "dev"].map(|key| child_attribute(interface, "source", key));
-    let mut network = first_of(sources.into_iter().chain([attribute(interface, "type")])).to_owned();
-    if let Some(tag) = all(interface, "tag").next() {
-        network = format!("{network}.{}", attribute(tag, "id"));
+fn nic(interface: &Key) -> Nic {
+    let mut network =
+        first_of(["source/network", "source/bridge", "source/dev", "type"].map(|key| interface.take(key))).to_owned();
+    if interface.find("vlan/tag").is_some() {
+        network = format!("{network}.{}", interface.take("vlan/tag/id"));
     }
-    let is_virtio = child_attribute(interface, "model", "type").starts_with("virtio");
-    machine.add_nic(&network, child_attribute(interface, "mac", "address"), is_virtio);
+    Nic {
+        network,
+        mac: interface.read("mac/address", Nic::mac),
+        is_virtio: interface.take("model/type").starts_with("virtio"),
+        is_disconnected: interface.one_of("link/state", &[("down", true), ("up", false)]) == Some(true),
+        ..Nic::default()
+    }
 }

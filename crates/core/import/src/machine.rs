@@ -1,16 +1,30 @@
 //! A virtual machine of another platform, independent of the format of its description.
 
 use acp_base::Name;
-use acp_wire_model::{
-    mac::Mac,
-    system::{Clock, DiskBus, Firmware},
+use acp_wire_api::{
+    orchestrator::import::{DiskLimits, ImportDifference, ImportedSettings},
+    storage::FirmwareFile,
 };
+use acp_wire_model::{
+    bit_rate::BitRate,
+    mac::Mac,
+    system::{Clock, DiskBus, Firmware, Os},
+};
+
+use crate::ImportError;
+
+/// Maximum number of differences of a machine, and of the free-form keys that its plan names.
+const DIFFERENCES_MAX: usize = 200;
+const FREE_KEYS_MAX: usize = 60;
+
+/// Maximum length of the old description in bytes. It leaves room for the remarks of the import.
+const DESCRIPTION_BYTES_MAX: usize = 700;
 
 /// Maximum length of a name that is derived from a description. It leaves room for the disk in `SYSTEM-DISK`.
 const NAME_BYTES_MAX: usize = 40;
 
 /// A virtual machine as its description presents it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Machine {
     /// Name on the old platform; empty if it has none.
     pub name: String,
@@ -26,12 +40,16 @@ pub struct Machine {
     pub disks: Vec<Disk>,
     /// Network interfaces, in the order in which the guest sees them.
     pub nics: Vec<Nic>,
-    /// Features that are not imported, one phrase each.
+    /// Further settings that are carried over.
+    pub settings: ImportedSettings,
+    /// Keys that are changed or unknown.
+    pub differences: Vec<ImportDifference>,
+    /// Parts without an effect on the guest that are not imported, one phrase each.
     pub omitted: Vec<String>,
 }
 
 /// A disk of a [`Machine`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Disk {
     /// Identifier in the description, for example `scsi0`.
     pub id: String,
@@ -39,6 +57,17 @@ pub struct Disk {
     pub source: DiskSource,
     /// Its bus, if ACP has the same controller, so that the guest is known to have the driver.
     pub bus: Option<DiskBus>,
+    /// Its limits.
+    pub limits: DiskLimits,
+    /// The file of the firmware state that it contains; absent: the guest sees it as a disk.
+    pub firmware: Option<FirmwareFile>,
+}
+
+impl Disk {
+    /// Returns a disk without further settings.
+    pub fn new(id: &str, source: DiskSource) -> Self {
+        Self { id: id.to_owned(), source, bus: None, limits: DiskLimits::default(), firmware: None }
+    }
 }
 
 /// Location of the content of a [`Disk`].
@@ -62,7 +91,7 @@ pub struct FileReference {
 }
 
 /// A network interface of a [`Machine`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Nic {
     /// Name of its network or bridge on the old platform, with `.TAG` for a VLAN.
     pub network: String,
@@ -70,13 +99,33 @@ pub struct Nic {
     pub mac: Option<Mac>,
     /// Whether it is a virtio device, so that the guest is known to have the driver.
     pub is_virtio: bool,
+    /// Whether its cable is pulled.
+    pub is_disconnected: bool,
+    /// Name that Linux gives it by its slot, like `ens192`.
+    pub guest_name: Option<String>,
+    /// Limit for its traffic.
+    pub rate: Option<BitRate>,
 }
 
-/// Phrases for [`Machine::omitted`] that several formats need.
-pub(crate) const SECURE_BOOT: &str = "Secure Boot: the guest boots without it; to enable it: system set --secure-boot";
-pub(crate) const TPM: &str = "TPM: keys in it are lost; suspend BitLocker first, or have the recovery key ready; for a new one: system set --tpm";
-pub(crate) const CD: &str = "disc in the CD drive: import it as an image, and insert it with --cd";
-pub(crate) const SUSPENDED: &str = "memory of the suspended guest: it boots as after a power failure";
+impl Nic {
+    /// Reads the MAC address of a card, with colons, dashes or no separators.
+    pub(crate) fn mac(text: &str) -> Option<Mac> {
+        let bytes = acp_base::from_hex(&text.replace([':', '-'], "").to_ascii_lowercase())?;
+        Some(Mac(bytes.try_into().ok()?)).filter(|mac| mac.is_unicast())
+    }
+}
+
+/// Changes that several formats have.
+pub(crate) const TPM: &str =
+    "the guest gets a new TPM without its keys; suspend BitLocker first, or have the recovery key ready";
+pub(crate) const CD: &str = "the drive is empty; import the disc as an image, and insert it with system set --cd";
+pub(crate) const SUSPENDED: &str = "the memory of the suspended guest is lost, so it boots as after a power failure";
+pub(crate) const NONPERSISTENT: &str = "the disk keeps its changes when the guest is powered off";
+pub(crate) const DEVICE: &str =
+    "the guest does not get this device of the old host; to give it one: system set --device";
+pub(crate) const SHARE: &str =
+    "the guest does not get this directory of the old host; to give it one: system set --share";
+pub(crate) const NESTED: &str = "the guest cannot run virtual machines; to allow that: system set --cpu-model host";
 
 impl Machine {
     /// Records a feature that is not imported, once.
@@ -87,16 +136,37 @@ impl Machine {
         }
     }
 
-    /// Adds a network interface. `mac` may be empty, and may have colons, dashes or no separators.
-    pub(crate) fn add_nic(&mut self, network: &str, mac: &str, is_virtio: bool) {
-        let digits: String = mac.chars().filter(|c| !matches!(c, ':' | '-')).collect();
-        let number = u64::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 12);
-        let parsed = number.and_then(|number| number.to_be_bytes().last_chunk().copied()).map(Mac);
-        let parsed = parsed.filter(|mac| mac.is_unicast());
-        if parsed.is_none() && !mac.is_empty() {
-            self.omit(format!("MAC address {mac:?}, which is not valid: the interface gets a new one"));
+    /// Makes it a Windows machine, whose hardware clock shows the local time.
+    pub(crate) fn set_windows(&mut self) {
+        (self.settings.vm.os, self.clock) = (Some(Os::Windows), Clock::Local);
+    }
+
+    /// Keeps the beginning of the old description, as one line.
+    pub(crate) fn describe(&mut self, text: &str) {
+        let mut line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        line.truncate(line.floor_char_boundary(DESCRIPTION_BYTES_MAX));
+        self.settings.notes.description = line;
+    }
+
+    /// Records the keys that no reader has taken. Unknown keys for which `is_free` holds are only listed.
+    pub(crate) fn account(
+        &mut self,
+        all: Vec<ImportDifference>,
+        is_free: impl Fn(&str) -> bool,
+    ) -> Result<(), ImportError> {
+        let is_listed = |one: &ImportDifference| one.text.starts_with(crate::tree::UNKNOWN) && is_free(&one.key);
+        let (free, differences): (Vec<_>, Vec<_>) = all.into_iter().partition(is_listed);
+        if differences.len() > DIFFERENCES_MAX {
+            return Err(ImportError::Unsupported(format!(
+                "it has more than {DIFFERENCES_MAX} unknown settings; import its disk files"
+            )));
         }
-        self.nics.push(Nic { network: network.to_owned(), mac: parsed, is_virtio });
+        let free: Vec<String> = free.into_iter().map(|one| one.key).collect();
+        if !free.is_empty() {
+            self.omit(format!("the settings {}", acp_base::listed(&free, FREE_KEYS_MAX)));
+        }
+        self.differences = differences;
+        Ok(())
     }
 
     /// Moves the first of these disks that exists to the front. The others keep their order.

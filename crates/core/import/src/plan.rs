@@ -1,11 +1,12 @@
 //! The plan of an import, and the spec of the new system.
 
 use acp_base::{ByteSize, Failure, Name, Uid};
-use acp_wire_api::orchestrator::import::{ImportOptions, ImportPlan, ImportedDisk, ImportedNic};
+use acp_wire_api::orchestrator::import::{ImportOptions, ImportPlan, ImportedDisk, ImportedNic, ImportedSettings};
+use acp_wire_api::storage::FirmwareFile;
 use acp_wire_model::{
     mac::Mac,
     resource::BoundedU32,
-    system::{Clock, DiskBus, DiskSpec, Firmware, NicModel, NicSpec, SlotNumber, SystemSpec, VmSpec},
+    system::{Clock, DiskBus, DiskSpec, Firmware, NicModel, NicSpec, Os, SlotNumber, SystemSpec, VmSpec},
 };
 
 use crate::{
@@ -15,6 +16,9 @@ use crate::{
 
 /// Memory of a machine whose description has none: enough for Windows and for any Linux distribution to boot.
 const MEMORY: ByteSize = ByteSize::mib(2048);
+
+/// Length of the name of a device. It is short, because it is part of the volume's name.
+const DEVICE_CHARS_MAX: usize = 18;
 
 const UEFI_VARIABLES: &str = "UEFI variables: the guest must boot from the default path, EFI/BOOT/BOOTX64.EFI";
 
@@ -32,10 +36,13 @@ pub fn plan(survey: &Survey, options: &ImportOptions, node: Name) -> Result<Impo
         pool: options.pool.clone().unwrap_or_else(|| "default".parse().expect("a valid name")),
         cpus: options.cpus.or(survey.cpus).unwrap_or(1),
         memory_bytes: options.memory_bytes.or(described).unwrap_or(MEMORY),
-        firmware: options.firmware.or(survey.firmware),
+        firmware: options.firmware.or(survey.firmware).or(survey.settings.vm.secure_boot.map(|_| Firmware::Uefi)),
         clock: options.clock.unwrap_or(survey.clock),
         disks: Vec::new(),
         nics: Vec::new(),
+        settings: (*survey.settings).clone(),
+        machines: survey.machines.clone(),
+        differences: survey.differences.clone(),
         omitted: survey.omitted.clone(),
         problems: Vec::new(),
         is_complete: survey.is_complete,
@@ -43,6 +50,8 @@ pub fn plan(survey: &Survey, options: &ImportOptions, node: Name) -> Result<Impo
     if !(1..=255).contains(&plan.cpus) {
         plan.problems.push(format!("it has {} processors; give 1 to 255 with --cpus", plan.cpus));
     }
+    account(&mut plan, options)?;
+    fit_settings(&mut plan, options);
     for disk in &survey.disks {
         if options.without_disks.contains(&disk.id) {
             plan.omitted.push(format!("disk {}", disk.id));
@@ -53,7 +62,10 @@ pub fn plan(survey: &Survey, options: &ImportOptions, node: Name) -> Result<Impo
     if plan.disks.is_empty() && plan.problems.is_empty() {
         plan.problems.push("the machine has no disks; import a disk file instead".to_owned());
     }
-    if plan.firmware == Some(Firmware::Uefi) {
+    let is_kept = |disk: &&SurveyedDisk| !options.without_disks.contains(&disk.id);
+    let has_variables =
+        survey.disks.iter().filter(is_kept).any(|disk| disk.firmware.is_some_and(|file| file != FirmwareFile::Tpm));
+    if plan.firmware == Some(Firmware::Uefi) && !has_variables {
         plan.omitted.push(UEFI_VARIABLES.to_owned());
     }
     nics.iter().for_each(|nic| add_nic(&mut plan, nic, options));
@@ -64,6 +76,39 @@ pub fn plan(survey: &Survey, options: &ImportOptions, node: Name) -> Result<Impo
         );
     }
     Ok(plan)
+}
+
+/// Adds a problem for each difference that is not accepted, and for a choice of the machine that is missing.
+fn account(plan: &mut ImportPlan, options: &ImportOptions) -> Result<(), Failure> {
+    if let Some(key) = options.accept.iter().find(|key| !plan.differences.iter().any(|one| one.is_covered_by(key))) {
+        let keys: Vec<&String> = plan.differences.iter().map(|one| &one.key).collect();
+        return Err(Failure::invalid(format!("--accept: the plan has no key {key:?}; its keys are {keys:?}")));
+    } else if plan.machines.len() > 1 && options.machine.is_none() {
+        plan.problems
+            .push(format!("it describes the machines {}; choose one with --only NAME", plan.machines.join(", ")));
+    }
+    let open = plan.differences.iter().filter(|one| !options.accept.iter().any(|key| one.is_covered_by(key)));
+    plan.problems.extend(open.map(|one| format!("{0}: {1}; to import it anyway, add --accept {0}", one.key, one.text)));
+    Ok(())
+}
+
+/// Gives up the settings that contradict the options or each other.
+fn fit_settings(plan: &mut ImportPlan, options: &ImportOptions) {
+    let vm = &mut plan.settings.vm;
+    // The reader is not trusted, and only the operator chooses objects of the cluster.
+    (vm.cd, vm.boot) = Default::default();
+    let nodes = vm.numa_nodes.map_or(1, BoundedU32::get);
+    let is_even = plan.cpus.is_multiple_of(nodes)
+        && plan.memory_bytes.0.is_multiple_of(SystemSpec::HUGE_PAGE.0 * u64::from(nodes));
+    let old_addresses = vm.cloud_init.as_mut().and_then(|cloud| cloud.network_config.take_if(|_| options.new_macs));
+    let lost = [
+        vm.numa_nodes.take_if(|_| vm.hotplug || !is_even).map(|_| "its NUMA nodes, which must have one fixed size"),
+        vm.secure_boot.take_if(|_| plan.firmware == Some(Firmware::Bios)).map(|_| "Secure Boot, which needs UEFI"),
+        vm.time_zone.take_if(|_| plan.clock == Clock::Utc).map(|_| "the time zone of its clock"),
+        old_addresses.map(|_| "its static addresses in cloud-init, because it is a copy"),
+    ];
+    plan.omitted.extend(lost.into_iter().flatten().map(str::to_owned));
+    plan.settings.identity.take_if(|_| options.new_macs);
 }
 
 /// Returns whether the import looks into the guest. Only Windows has a local clock.
@@ -95,11 +140,13 @@ fn nics_with(survey: &Survey, options: &ImportOptions) -> Result<Vec<SurveyedNic
 fn add_disk(plan: &mut ImportPlan, disk: &SurveyedDisk, options: &ImportOptions) -> Result<(), String> {
     if let Some(problem) = &disk.problem {
         return Err(problem.clone());
+    } else if disk.firmware.is_some() {
+        return Ok(());
     }
     slot(plan.disks.len()).ok_or("a system has at most 16 disks")?;
     // A system boots from the disk `root`.
     let wanted = if plan.disks.is_empty() { "root" } else { &disk.id };
-    let name = unique(wanted, |name| plan.disks.iter().any(|other| other.name == *name));
+    let name = unique(wanted, DEVICE_CHARS_MAX, |name| plan.disks.iter().any(|other| other.name == *name));
     let too_long = |_error| "the name of its volume is too long; give a shorter name with --as";
     plan.disks.push(ImportedDisk {
         id: disk.id.clone(),
@@ -107,6 +154,7 @@ fn add_disk(plan: &mut ImportPlan, disk: &SurveyedDisk, options: &ImportOptions)
         name,
         size_bytes: disk.size_bytes.map(ByteSize),
         bus: disk.bus.unwrap_or(if options.virtio { DiskBus::Virtio } else { DiskBus::Sata }),
+        limits: disk.limits,
         is_empty: disk.is_empty,
         files: disk.files.clone(),
     });
@@ -128,9 +176,10 @@ fn add_nic(plan: &mut ImportPlan, nic: &SurveyedNic, options: &ImportOptions) {
         _ => {}
     }
     let is_taken = |name: &Name| plan.nics.iter().any(|other| other.name.as_ref() == Some(name));
-    let name = network.as_ref().map(|network| unique(network.as_str(), is_taken));
+    let name = network.as_ref().map(|network| unique(network.as_str(), DEVICE_CHARS_MAX, is_taken));
     let (mac, is_virtio) = (nic.mac.clone().filter(|_| !options.new_macs), nic.is_virtio || options.virtio);
-    plan.nics.push(ImportedNic { from: old.clone(), name, network, mac, is_virtio });
+    let (is_disconnected, rate) = (nic.is_disconnected, nic.rate);
+    plan.nics.push(ImportedNic { from: old.clone(), name, network, mac, is_virtio, is_disconnected, rate });
 }
 
 /// Returns the MAC address of each interface for the udev rule, or nothing if the guest is not touched. Interfaces without an
@@ -150,12 +199,23 @@ pub fn macs_for_guest(plan: &mut ImportPlan, options: &ImportOptions, system: Ui
 
 /// Returns the spec of the system. The conversion adds sizes, the firmware, and the static addresses of the guest.
 pub fn spec(plan: &ImportPlan, conversion: &Conversion) -> SystemSpec {
+    let ImportedSettings { identity, autostart, start_order, stop_timeout_s, cpu_max_percent, vm, notes: _ } =
+        plan.settings.clone();
+    // A new Windows system would get other defaults for all hardware that its spec does not name.
+    let is_explicit = vm.os == Some(Os::Windows);
     let mut spec = SystemSpec {
         memory_bytes: plan.memory_bytes,
+        identity,
+        autostart,
+        start_order,
+        stop_timeout_s,
+        cpu_max_percent,
         vm: VmSpec {
             firmware: plan.firmware.or(conversion.firmware),
-            clock: Some(plan.clock).filter(|clock| *clock != Clock::Utc),
-            ..VmSpec::default()
+            clock: Some(plan.clock).filter(|clock| is_explicit || *clock != Clock::Utc),
+            secure_boot: vm.secure_boot.or(is_explicit.then_some(false)),
+            tpm: vm.tpm.or(is_explicit.then_some(false)),
+            ..vm
         },
         ..SystemSpec::on(plan.node.clone())
     };
@@ -166,7 +226,9 @@ pub fn spec(plan: &ImportPlan, conversion: &Conversion) -> SystemSpec {
             pool: Some(plan.pool.clone()),
             volume: Some(disk.volume.clone()),
             size_bytes: conversion.sizes_bytes.get(&disk.id).copied().map(ByteSize).or(disk.size_bytes),
-            bus: Some(disk.bus).filter(|bus| *bus != DiskBus::Virtio),
+            bus: Some(disk.bus).filter(|bus| is_explicit || *bus != DiskBus::Virtio),
+            iops: disk.limits.iops,
+            rate_bytes: disk.limits.rate_bytes,
             ..DiskSpec::default()
         };
         spec.disks.0.insert(disk.name.clone(), disk_spec);
@@ -178,7 +240,9 @@ pub fn spec(plan: &ImportPlan, conversion: &Conversion) -> SystemSpec {
             network: nic.network.clone(),
             mac: nic.mac.clone(),
             address: conversion.interfaces.get(&index).and_then(|found| found.address).map(|found| found.to_string()),
-            model: (!nic.is_virtio).then_some(NicModel::E1000e),
+            model: if nic.is_virtio { is_explicit.then_some(NicModel::Virtio) } else { Some(NicModel::E1000e) },
+            connected: nic.is_disconnected.then_some(false),
+            rate: nic.rate,
             ..NicSpec::default()
         };
         spec.nics.0.insert(name.clone(), nic_spec);
@@ -203,9 +267,11 @@ fn slot(index: usize) -> Option<SlotNumber> {
     SlotNumber::new(u32::try_from(index + 1).ok()?)
 }
 
-/// Derives a name for a device that is not taken yet. It is short, because it is part of the volume's name.
-fn unique(text: &str, is_taken: impl Fn(&Name) -> bool) -> Name {
-    let stem: String = to_name(text).map_or_else(|| "part".to_owned(), |name| name.as_str().chars().take(18).collect());
+/// Derives a name that is not taken yet from the first characters of a text.
+pub(crate) fn unique(text: &str, chars: usize, is_taken: impl Fn(&Name) -> bool) -> Name {
+    let stem: String =
+        to_name(text).map_or_else(|| "part".to_owned(), |name| name.as_str().chars().take(chars).collect());
+    let stem = stem.trim_end_matches('-').to_owned();
     let names = std::iter::once(stem.clone()).chain((2_u32..).map(|number| format!("{stem}-{number}")));
     names
         .filter_map(|name| name.parse().ok())

@@ -4,7 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use acp_wire_api::{
+    orchestrator::import::{DiskLimits, ImportDifference, ImportedSettings},
+    storage::{FirmwareContent, FirmwareFile},
+};
 use acp_wire_model::{
+    bit_rate::BitRate,
     job::JobError,
     system::{Clock, DiskBus, Firmware},
 };
@@ -13,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::guest_network::GuestInterface;
 
 /// A machine according to its description and the headers of its disks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Survey {
     /// Name on the old platform, or the name of the file.
     pub name: String,
@@ -29,6 +34,12 @@ pub struct Survey {
     pub disks: Vec<SurveyedDisk>,
     /// Network interfaces, in the order in which the guest sees them.
     pub nics: Vec<SurveyedNic>,
+    /// Further settings that are carried over.
+    pub settings: Box<ImportedSettings>,
+    /// Names of all machines in the file, if it describes several.
+    pub machines: Vec<String>,
+    /// Keys that are changed or unknown.
+    pub differences: Vec<ImportDifference>,
     /// Features that are not imported, one phrase each.
     pub omitted: Vec<String>,
     /// Whether the whole file was available.
@@ -38,12 +49,16 @@ pub struct Survey {
 }
 
 /// Part of a [`Survey`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SurveyedDisk {
     /// Identifier in the description.
     pub id: String,
     /// See [`Disk::bus`](crate::Disk::bus).
     pub bus: Option<DiskBus>,
+    /// Its limits.
+    pub limits: DiskLimits,
+    /// See [`Disk::firmware`](crate::Disk::firmware).
+    pub firmware: Option<FirmwareFile>,
     /// Whether it has no content.
     pub is_empty: bool,
     /// Size, if known.
@@ -63,6 +78,12 @@ pub struct SurveyedNic {
     pub mac: Option<String>,
     /// Whether it is a virtio device.
     pub is_virtio: bool,
+    /// Whether its cable is pulled.
+    pub is_disconnected: bool,
+    /// See [`Nic::guest_name`](crate::Nic::guest_name).
+    pub guest_name: Option<String>,
+    /// Limit for its traffic.
+    pub rate: Option<BitRate>,
 }
 
 /// Facts that are known when the disks have been converted.
@@ -72,6 +93,9 @@ pub struct Conversion {
     pub sizes_bytes: BTreeMap<String, u64>,
     /// Firmware according to the boot disk.
     pub firmware: Option<Firmware>,
+    /// UEFI variables and the state of the TPM. They are secret, and go only to the boot disk.
+    #[serde(default)]
+    pub firmware_state: Vec<FirmwareContent>,
     /// Interfaces that keep their names, by their positions in the plan.
     pub interfaces: BTreeMap<usize, GuestInterface>,
     /// Reason why the names of the interfaces may change.
@@ -94,6 +118,8 @@ pub struct ReaderOrder {
     pub file_name: String,
     /// Whether the file is complete. Otherwise, only its beginning has data.
     pub is_complete: bool,
+    /// The machine to read, if the file describes several.
+    pub only: Option<String>,
     /// Identifiers of the disks that are left out.
     pub without_disks: Vec<String>,
     /// Absent: the unit only surveys the file. Otherwise, it converts the disks.
@@ -111,4 +137,41 @@ pub enum ReaderMessage {
     Converted(Conversion),
     /// Last message after a failure.
     Failed(JobError),
+}
+
+impl From<&crate::Machine> for Survey {
+    /// Returns what the description alone says.
+    fn from(machine: &crate::Machine) -> Self {
+        let disk = |disk: &crate::Disk| {
+            let size_bytes =
+                if let crate::DiskSource::Empty(size_bytes) = disk.source { Some(size_bytes) } else { None };
+            let crate::Disk { id, bus, limits, firmware, .. } = disk.clone();
+            SurveyedDisk {
+                id,
+                bus,
+                limits,
+                firmware,
+                is_empty: size_bytes.is_some(),
+                size_bytes,
+                ..SurveyedDisk::default()
+            }
+        };
+        let nic = |nic: &crate::Nic| {
+            let crate::Nic { network, mac, is_virtio, is_disconnected, guest_name, rate } = nic.clone();
+            SurveyedNic { network, mac: mac.map(|mac| mac.to_string()), is_virtio, is_disconnected, guest_name, rate }
+        };
+        Self {
+            name: machine.name.clone(),
+            cpus: machine.cpus,
+            memory_bytes: machine.memory_bytes,
+            firmware: machine.firmware,
+            clock: machine.clock,
+            disks: machine.disks.iter().map(disk).collect(),
+            nics: machine.nics.iter().map(nic).collect(),
+            settings: Box::new(machine.settings.clone()),
+            differences: machine.differences.clone(),
+            omitted: machine.omitted.clone(),
+            ..Self::default()
+        }
+    }
 }

@@ -1,8 +1,6 @@
 //! Text encodings, file names, numbers and units in descriptions.
 
-use std::str::FromStr;
-
-use crate::ImportError;
+use acp_wire_model::resource::BoundedU32;
 
 pub(crate) fn is_utf16(bytes: &[u8]) -> bool {
     bytes.starts_with(&[0xff, 0xfe])
@@ -43,15 +41,14 @@ pub(crate) fn unescape(text: &str, marker: char) -> String {
     decode(&bytes)
 }
 
-pub(crate) fn number<T: FromStr>(what: &str, text: &str) -> Result<T, ImportError> {
-    text.trim().parse().map_err(|_invalid| ImportError::setting(what, text))
+/// Reads a number that a field of a spec can hold.
+pub(crate) fn bounded<const MIN: u32, const MAX: u32>(text: &str) -> Option<BoundedU32<MIN, MAX>> {
+    BoundedU32::new(text.parse().ok()?)
 }
 
-/// Returns a quantity in bytes. `unit_bytes` is absent if the unit is unknown.
-pub(crate) fn bytes(what: &str, quantity: &str, unit_bytes: Option<u64>) -> Result<u64, ImportError> {
-    let unknown = || ImportError::Unsupported(format!("the unit of {what} is unknown; correct the description"));
-    let unit_bytes = unit_bytes.ok_or_else(unknown)?;
-    number::<u64>(what, quantity)?.checked_mul(unit_bytes).ok_or_else(|| ImportError::setting(what, quantity))
+/// Reads a number of MiB, and returns bytes.
+pub(crate) fn mebibytes(text: &str) -> Option<u64> {
+    text.parse::<u64>().ok()?.checked_mul(1 << 20)
 }
 
 /// Returns the power of 1,024 for a unit that begins with `b`, `k`, `m`, `g` or `t`.

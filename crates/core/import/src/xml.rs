@@ -1,18 +1,25 @@
-//! Access to XML by local names. Exporters disagree about namespaces, so these are ignored.
+//! Reads XML as a tree of keys with local names. Exporters disagree about namespaces, so these are ignored.
 
 use roxmltree::{Document, Node};
 
-use crate::ImportError;
+use crate::{ImportError, tree::Key};
 
 /// Maximum nesting of elements. Descriptions need about ten levels, and the parser uses the stack for each.
 const DEPTH_MAX: usize = 64;
 
+/// Maximum number of elements and texts. A hundred machines need a third of it.
+const NODES_MAX: u32 = 100_000;
+
 /// Parses a document. Document type definitions are rejected, and with them all entities.
-pub(crate) fn parse(text: &str) -> Result<Document<'_>, ImportError> {
+pub(crate) fn parse(text: &str) -> Result<Key, ImportError> {
     if is_too_deep(text) {
         return Err(ImportError::Damaged(format!("its XML has more than {DEPTH_MAX} levels")));
     }
-    Document::parse(text).map_err(|error| ImportError::Damaged(format!("its XML is not valid ({error})")))
+    let options = roxmltree::ParsingOptions { nodes_limit: NODES_MAX, ..Default::default() };
+    let document = Document::parse_with_options(text, options);
+    Ok(to_key(
+        document.map_err(|error| ImportError::Damaged(format!("its XML is not valid ({error})")))?.root_element(),
+    ))
 }
 
 fn is_too_deep(mut text: &str) -> bool {
@@ -46,26 +53,10 @@ fn is_too_deep(mut text: &str) -> bool {
     false
 }
 
-/// Lists the elements with this name at any depth below a node.
-pub(crate) fn all<'a>(node: Node<'a, 'a>, name: &'static str) -> impl Iterator<Item = Node<'a, 'a>> {
-    node.descendants().filter(move |node| node.tag_name().name() == name)
-}
-
-pub(crate) fn child<'a>(node: Node<'a, 'a>, name: &str) -> Option<Node<'a, 'a>> {
-    node.children().find(|node| node.tag_name().name() == name)
-}
-
-/// Returns the text of a child; empty if there is none.
-pub(crate) fn text<'a>(node: Node<'a, 'a>, name: &str) -> &'a str {
-    child(node, name).and_then(|child| child.text()).unwrap_or_default().trim()
-}
-
-/// Returns the value of an attribute; empty if there is none.
-pub(crate) fn attribute<'a>(node: Node<'a, 'a>, name: &str) -> &'a str {
-    node.attributes().find(|attribute| attribute.name() == name).map_or("", |attribute| attribute.value())
-}
-
-/// Returns the value of a child's attribute; empty if there is none.
-pub(crate) fn child_attribute<'a>(node: Node<'a, 'a>, element: &str, name: &str) -> &'a str {
-    child(node, element).map_or("", |child| attribute(child, name))
+fn to_key(element: Node<'_, '_>) -> Key {
+    let clean = |text: &str| crate::text::decode(text.as_bytes());
+    let attributes = element.attributes().map(|attribute| Key::new(attribute.name(), &clean(attribute.value())));
+    let children = attributes.chain(element.children().filter(Node::is_element).map(to_key)).collect();
+    let text: String = element.children().filter(Node::is_text).filter_map(|node| node.text()).collect();
+    Key::new(element.tag_name().name(), &clean(&text)).with(children)
 }

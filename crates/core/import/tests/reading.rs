@@ -3,12 +3,14 @@
 use std::fmt::Write as _;
 
 use acp_core_import::{
-    Algorithm, DiskFile, ImportError, Machine, VmdkExtent, check_extent_file, firmware_of, read_description,
+    Algorithm, DiskFile, ImportError, Machine, VmdkExtent, check_extent_file, firmware_of, plan, read_description,
     read_manifest, recognise_disk, to_name, vma,
 };
-use acp_wire_model::system::Firmware;
+use acp_wire_model::system::{DiskSpec, Firmware, NicSpec, SystemSpec, VmSpec};
 use md5::{Digest as _, Md5};
 use proptest::{collection::vec, prelude::*};
+use serde_json::{Value, json};
+use zlink::introspect::Type as _;
 
 const DESCRIPTIONS: [&str; 5] = [
     include_str!("descriptions/vsphere.ovf"),
@@ -22,23 +24,26 @@ const DESCRIPTIONS: [&str; 5] = [
 fn descriptions_are_read_as_recorded() -> Result<(), Box<dyn std::error::Error>> {
     let mut text = String::new();
     for description in DESCRIPTIONS {
-        let Machine { name, cpus, memory_bytes, firmware, clock, disks, nics, omitted } =
-            read_description(description.as_bytes())?;
-        let name = to_name(&name).ok_or("no name")?;
-        writeln!(text, "{name}: cpus {cpus:?}, memory {memory_bytes:?}, firmware {firmware:?}, clock {clock:?}")?;
-        for disk in disks {
-            writeln!(text, "  disk {}, bus {:?}: {:?}", disk.id, disk.bus, disk.source)?;
+        for machine in read_description(description.as_bytes())? {
+            let Machine { name, cpus, memory_bytes, firmware, clock, disks, nics, settings, differences, omitted } =
+                machine;
+            let name = to_name(&name).ok_or("no name")?;
+            writeln!(text, "{name}: cpus {cpus:?}, memory {memory_bytes:?}, firmware {firmware:?}, clock {clock:?}")?;
+            writeln!(text, "  {}", serde_json::json!(settings))?;
+            for disk in disks {
+                writeln!(text, "  disk {}, bus {:?}, state {:?}: {:?}", disk.id, disk.bus, disk.firmware, disk.source)?;
+            }
+            for nic in nics {
+                let mac = nic.mac.map(|mac| mac.to_string());
+                writeln!(
+                    text,
+                    "  nic {}, virtio {}, disconnected {}: {mac:?}",
+                    nic.network, nic.is_virtio, nic.is_disconnected
+                )?;
+            }
+            differences.iter().try_for_each(|one| writeln!(text, "  {}: {}", one.key, one.text))?;
+            omitted.iter().try_for_each(|feature| writeln!(text, "  omitted: {feature}"))?;
         }
-        for nic in nics {
-            writeln!(
-                text,
-                "  nic {}, virtio {}: {:?}",
-                nic.network,
-                nic.is_virtio,
-                nic.mac.map(|mac| mac.to_string())
-            )?;
-        }
-        omitted.iter().try_for_each(|feature| writeln!(text, "  omitted: {feature}"))?;
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/descriptions/expected.txt");
     if std::env::var_os("ACP_BLESS").is_some() {
@@ -63,13 +68,101 @@ fn hostile_and_unsupported_descriptions_are_rejected() {
     for (text, reason) in [
         ("<a b='/>'><!-- </a> -->".repeat(100_000).as_str(), "levels"),
         ("<!DOCTYPE d [<!ENTITY e SYSTEM 'file:///etc/passwd'>]><domain>&e;</domain>", "DTD"),
-        ("<Envelope><VirtualSystem/><VirtualSystem/></Envelope>", "2 virtual machines"),
+        ("<Envelope/>", "no virtual machine"),
         ("rootfs: local:subvol\n", "LXC"),
-        ("scsi0: a:b\nmemory: 99999999999999999\n", "memory"),
+        ("scsi0: a:b\narch: aarch64\n", "x86"),
         ("dear reader", "not the description"),
     ] {
         let error = read_description(text.as_bytes()).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
+    }
+}
+
+/// Returns the problems and the spec of each machine in a description.
+fn planned(description: &str, options: &Value) -> Vec<(Vec<String>, Value)> {
+    let options = serde_json::from_value(options.clone()).expect("options");
+    let of_machine = |machine: &Machine| {
+        let plan = plan::plan(&machine.into(), &options, "n1".parse().expect("a name")).expect("a plan");
+        (plan.problems.clone(), json!(plan::spec(&plan, &Default::default())))
+    };
+    read_description(description.as_bytes()).expect("a description").iter().map(of_machine).collect()
+}
+
+#[test]
+fn a_changed_or_unknown_key_of_a_device_blocks_the_import_until_it_is_accepted() {
+    let vmx = "config.version = 8\ndisplayName = lab\nsched.x = 1\nscsi0:0.present = TRUE\nscsi0:0.fileName = a.vmdk\n\
+               scsi0:0.mode = independent-nonpersistent\nethernet0.present = TRUE\nethernet0.startConnected = FALSE\nethernet0.new = 1";
+    let (problems, spec) = planned(vmx, &json!({ "memory_bytes": 1 << 30 })).remove(0);
+    assert!(
+        problems.len() == 2
+            && problems[0].ends_with("--accept ethernet0.new")
+            && problems[1].contains("keeps its changes")
+    );
+    assert_eq!((&spec["nics"]["bridged"]["connected"], &spec["memory_bytes"]), (&json!(false), &json!(1 << 30)));
+    assert_eq!(planned(vmx, &json!({ "accept": ["scsi0:0.mode", "ethernet0"] }))[0].0, [""; 0]);
+    for (description, key) in [
+        ("name: a\nscsi0: a:b,ro=1", "scsi0.ro"),
+        (
+            "<domain><name>a</name><devices><disk><target dev='vda'/></disk><serial type='dev'/></devices></domain>",
+            "devices.serial",
+        ),
+        ("name: a\nscsi0: a:b\nmemory: 99999999999999999", "memory"),
+        ("name: a\nscsi0: a:b\nnet0: virtio=01:00:00:00:00:01,bridge=b", "net0.virtio"),
+        (
+            "<domain><name>a</name><devices><disk><readonly/><target dev='vda'/></disk></devices></domain>",
+            "devices.disk.readonly",
+        ),
+    ] {
+        let problems = planned(description, &json!({})).remove(0).0;
+        assert!(problems.len() == 1 && problems[0].ends_with(&format!("--accept {key}")), "{problems:?}");
+    }
+}
+
+#[test]
+fn each_machine_of_a_collection_is_read_with_its_own_disks_and_processors() {
+    let machine = |name: &str, cpus: &str| {
+        let disk = format!("<Item><ResourceType>17</ResourceType><HostResource>ovf:/disk/{name}</HostResource></Item>");
+        format!("<VirtualSystem id='{name}'>{disk}<Item><ResourceType>3</ResourceType>{cpus}</Item></VirtualSystem>")
+    };
+    let ovf = format!(
+        "<Envelope><DiskSection><Disk diskId='web' capacity='512'/><Disk diskId='db' capacity='1024'/></DiskSection>\
+         <VirtualSystemCollection>{}{}</VirtualSystemCollection></Envelope>",
+        machine("web", "<VirtualQuantity>1</VirtualQuantity>"),
+        machine("db", "<num_of_sockets>2</num_of_sockets><cpu_per_socket>2</cpu_per_socket>"),
+    );
+    let found = planned(&ovf, &json!({}))
+        .into_iter()
+        .map(|(problems, spec)| json!([problems, spec["cpus"], spec["disks"]["root"]["size_bytes"]]));
+    assert_eq!(found.collect::<Value>(), json!([[[], 1, 512], [[], 4, 1024]]));
+}
+
+/// Fields that no description fills, by their reasons.
+const UNMAPPED: [&str; 4] = [
+    // They name objects or processors of this cluster.
+    "shares devices placement floating cpu_set cd boot firewall forwards aliases image snapshot",
+    // They need the scope admin, or the guest decides.
+    "trusted management default_route address address6",
+    // ACP chooses them, or they are only for containers and jobs.
+    "type container mount restoring moving_to hardware machine cache ssd reserve",
+    // Other platforms give them in units that depend on the old host, or do not have them.
+    "cpu_reserve_percent priority pause_max_ms",
+];
+
+#[test]
+fn each_field_of_a_spec_is_mapped_or_has_a_reason() {
+    let proxmox = "name: a\nostype: win11\nbios: ovmf\nsmbios1: uuid=11111111-2222-3333-4444-555555555555\nonboot: 1\n\
+        startup: order=3,down=60\ncpulimit: 1.5\ncpu: host,flags=+aes\nsockets: 2\nnuma: 1\nhugepages: 2\nwatchdog: i6300esb\n\
+        ide2: a:cloudinit,media=cdrom\nscsi0: a:b,iops=100,mbps=10\nnet0: virtio=02:00:00:00:00:01,bridge=b,rate=1,link_down=1,queues=2";
+    let libvirt = "<domain><name>a</name><clock offset='timezone' timezone='Europe/Oslo'/></domain>";
+    let ovf = "<Envelope><DiskSection><Disk diskId='d' capacity='512'/></DiskSection><VirtualSystem id='a'>\
+        <Item><ResourceType>17</ResourceType><HostResource>d</HostResource></Item><Config key='cpuHotAddEnabled' value='true'/></VirtualSystem></Envelope>";
+    let specs =
+        [proxmox, libvirt, ovf].map(|description| planned(description, &json!({})).remove(0).1.to_string()).concat();
+    for shape in [SystemSpec::TYPE, VmSpec::TYPE, DiskSpec::TYPE, NicSpec::TYPE] {
+        for field in shape.as_object().expect("a struct").iter().map(|field| field.name().trim_start_matches("r#")) {
+            let has_reason = UNMAPPED.iter().any(|fields| fields.split(' ').any(|name| name == field));
+            assert!(has_reason || specs.contains(&format!("\"{field}\":")), "map {field}, or give a reason");
+        }
     }
 }
 

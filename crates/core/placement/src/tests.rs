@@ -249,8 +249,8 @@ fn what_if_reports_the_outcome_for_every_system() {
 fn what_if_drain_reports_systems_that_cannot_move() {
     let mut view = view(&[("n1", 8), ("n2", 8)]);
     let others = || acp_wire_model::system::DiskSpec { pool: Some(name("fast")), ..Default::default() };
-    view.put(with(system("db", "n1", 1), |spec| drop(spec.disks.0.insert(name("data"), others()))));
-    view.put(system("web", "n1", 1));
+    view.put(with(system("db", "n1", 1), |spec| drop(spec.shares.0.insert(name("media"), Default::default()))));
+    view.put(with(system("web", "n1", 1), |spec| drop(spec.disks.0.insert(name("attached"), others()))));
     let drained = what_if(&view, &Change::Drain(name("n1"))).expect("it is there").remove(0);
     assert_eq!(drained.migrations, [(name("web"), name("n2"))]);
     let stays: Vec<_> = drained.unmovable.iter().map(|stay| (stay.system.as_str(), stay.may_wait)).collect();

@@ -161,18 +161,16 @@ fn drain(mut view: View, name: &Name) -> Result<Outcome, String> {
 /// a real drain includes them.
 pub(crate) fn tied(view: &View, system: &System) -> Option<&'static str> {
     let spec = &system.spec;
-    let has_others_volume = || !spec.floating && spec.disks.0.values().any(|disk| disk.size_bytes.is_none());
+
     if spec.is_container() && !spec.floating {
         Some("it is a pinned container, and only floating containers can be moved")
     } else if spec.is_container() && system.is_on {
         Some("it is a container, and a container can only be moved while it is off")
     } else if system.is_on && view.has_local_devices(system) {
         Some("it has PCI or USB devices, and can only be moved while it is off")
-    } else if system.is_on && !spec.shares.0.is_empty() {
-        Some("it has shares, and a running system with shares cannot be moved")
     } else {
-        has_others_volume()
-            .then_some("it has a disk on a volume that was not created for it, and such a volume cannot be moved")
+        (system.is_on && !spec.shares.0.is_empty())
+            .then_some("it has shares, and a running system with shares cannot be moved")
     }
 }
 

@@ -233,6 +233,16 @@ pub fn limit_disks(spec: &SystemSpec, has: &Hardware, writes: Option<WriteLimit>
     spec.disks.0.values().filter_map(limit).collect()
 }
 
+/// Plugs the virtual cable of each network interface in, or pulls it.
+pub fn set_links(spec: &SystemSpec, has: &Hardware) -> Vec<Step> {
+    let slots = spec.nics.0.values().filter_map(|nic| Some((nic.slot?.get(), nic.is_connected())));
+    slots.filter(|(slot, _is_up)| has.has_device(&nic_id(*slot))).map(|(slot, is_up)| set_link(slot, is_up)).collect()
+}
+
+fn set_link(slot: u32, is_up: bool) -> Step {
+    plain("set_link", json!({ "name": nic_id(slot), "up": is_up }))
+}
+
 /// Removes the network interface in this slot.
 pub fn take_nic(slot: u32, has: &Hardware) -> Vec<Step> {
     let id = nic_id(slot);
@@ -262,7 +272,8 @@ pub fn plug_nic(nic: &Nic, spec: &SystemSpec) -> Vec<Step> {
     let give =
         |tap| Step { takes_fd: true, ..undone("getfd", json!({ "fdname": tap }), "closefd", json!({ "fdname": tap })) };
     let add = [undone("netdev_add", netdev, "netdev_del", json!({ "id": back })), plain("device_add", device)];
-    taps.into_iter().map(give).chain(add).collect()
+    let is_pulled = spec.nics.0.values().any(|nic| nic.slot.map(BoundedU32::get) == Some(*slot) && !nic.is_connected());
+    taps.into_iter().map(give).chain(add).chain(is_pulled.then(|| set_link(*slot, false))).collect()
 }
 
 /// Like [`forget_tap`], for a tap with several queues.

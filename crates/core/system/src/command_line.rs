@@ -306,7 +306,7 @@ impl Line {
 
     fn identity(&mut self, machine: &Machine<'_>) {
         self.option("-name", machine.name.as_str());
-        self.option("-uuid", machine.uid.to_string());
+        self.option("-uuid", machine.spec.identity(machine.uid).to_string());
     }
 
     fn monitor(&mut self) {

@@ -3,7 +3,7 @@
 //!
 //! The hypervisor creates this disk again for each start.
 //!
-//! **Invariant**: the instance ID is the UID of the system. So after a rename, a migration or a restore, cloud-init
+//! **Invariant**: the instance ID is the identity of the system. So after a rename, a migration or a restore, cloud-init
 //! sees the same instance and keeps the host keys, but a clone gets its own.
 
 use std::collections::BTreeMap;
@@ -39,7 +39,8 @@ pub fn files(
     networks: &BTreeMap<u32, GuestNetwork>,
 ) -> [(&'static str, String); 4] {
     let cloud = spec.vm.cloud_init.clone().unwrap_or_default();
-    let about = json!({ "instance-id": uid, "local-hostname": name.host_name(), "public-keys": cloud.keys });
+    let about =
+        json!({ "instance-id": spec.identity(uid), "local-hostname": name.host_name(), "public-keys": cloud.keys });
     let mut ours = json!({
         "bootcmd": [["cloud-init-per", "instance", "acp-machine-id", "sh", "-c", NEW_MACHINE_ID]],
         // This makes the guest's own name resolvable without a DNS server. Otherwise `sudo` and others would wait for

@@ -17,7 +17,7 @@ const CLUSTER_CHARS_MIN: usize = 4;
 pub struct Series {
     /// Id of the other cluster that has made them; absent: they belong to this cluster.
     pub from: Option<Uid>,
-    /// Id of the system.
+    /// Identity of the system.
     pub system: Uid,
     /// Name of the system in the last backup.
     pub name: Name,
@@ -38,10 +38,11 @@ pub fn next_sequence(all: &[StoredBackup], cluster: Uid, system: Uid) -> u64 {
 }
 
 /// Groups the backups of a repository, the series with the last backup at the end. `exists` says whether this cluster has
-/// a system.
+/// a system with an id.
 ///
 /// A node that joins or leaves a cluster keeps the ids of its systems. The backups that such a system had before its first
-/// one in this cluster belong to this cluster, too.
+/// one in this cluster belong to this cluster, too. A system that was restored from another cluster has only the same
+/// identity, so the backups of that cluster stay foreign.
 pub fn group(mut all: Vec<StoredBackup>, cluster: Uid, exists: impl Fn(Uid) -> bool) -> Vec<Series> {
     all.sort_by_key(order);
     let mut first_own = BTreeMap::new();
@@ -53,7 +54,7 @@ pub fn group(mut all: Vec<StoredBackup>, cluster: Uid, exists: impl Fn(Uid) -> b
         let system = backup.state.system;
         let is_adopted = first_own.get(&system).map_or_else(|| exists(system), |first| order(&backup) < *first);
         let from = Some(backup.state.cluster).filter(|from| *from != cluster && !is_adopted);
-        groups.entry((from, system)).or_default().push(backup);
+        groups.entry((from, backup.state.identity())).or_default().push(backup);
     }
     let series = groups.into_iter().filter_map(|((from, system), backups)| {
         Some(Series { from, system, name: backups.last()?.state.system_name.clone(), backups })
@@ -94,7 +95,8 @@ pub struct SeriesName<'a> {
     pub from: Option<&'a str>,
 }
 
-/// Returns the id of the system that a name means, and its backups. `systems` has the names of this cluster's systems.
+/// Returns the identity of the system that a name means, and its backups. `systems` has the names of this cluster's systems
+/// by their identities.
 ///
 /// # Errors
 /// `NotFound` if the name means no backups, although the user may expect some. The message says where they are.
@@ -209,6 +211,16 @@ mod tests {
         let all = [backup(OTHER, 1, 1, 1), backup(OWN, 1, 2, 2), backup(OTHER, 1, 3, 3)];
         assert_eq!(meant(&all[..1], &[(1, "db")], None).as_deref(), Ok("1.1"));
         assert_eq!(meant(&all, &[(1, "db")], None).as_deref(), Ok("1.1 1.2"), "it has left again for the third");
+    }
+
+    #[test]
+    fn a_restored_system_continues_its_own_series_and_adopts_no_foreign_one() {
+        let mut restored = backup(OWN, 2, 2, 2);
+        restored.state.identity = Some(Uid::from_u128(1));
+        for (cluster, lengths) in [(OWN, vec![(None, 2)]), (OTHER, vec![(Some(OTHER), 1), (None, 1)])] {
+            let series = group(vec![backup(cluster, 1, 1, 1), restored.clone()], OWN, |id| id == Uid::from_u128(2));
+            assert_eq!(series.iter().map(|one| (one.from, one.backups.len())).collect::<Vec<_>>(), lengths);
+        }
     }
 
     #[test]

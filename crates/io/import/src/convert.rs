@@ -113,8 +113,13 @@ impl Image {
 
     /// Detects the firmware that the disk needs.
     pub(crate) async fn firmware(&self, scratch: &Scratch) -> Result<Firmware, Failure> {
+        self.beginning(TABLE_BYTES, scratch).await.map(|head| firmware_of(&head))
+    }
+
+    /// Reads the first bytes of the disk.
+    pub(crate) async fn beginning(&self, bytes: usize, scratch: &Scratch) -> Result<Vec<u8>, Failure> {
         let (mut command, node) = self.command(scratch)?;
-        let (file, size) = (scratch.file()?, self.size_bytes.min(TABLE_BYTES as u64));
+        let (file, size) = (scratch.file()?, self.size_bytes.min(bytes as u64));
         let target = inherit(&mut command, &file)?;
         let beginning = format!("json:{}", json!({ "driver": "raw", "size": size, "file": node }));
         command
@@ -122,7 +127,7 @@ impl Image {
             .run_ok()
             .await
             .map_err(|error| self.failure(&error))?;
-        Ok(firmware_of(&Part::whole(&self.part.name, file, size).head()?))
+        Part::whole(&self.part.name, file, size).text()
     }
 
     /// Checks that the tables of the disk file are consistent, and that all data lies within the file.

@@ -44,7 +44,12 @@ pub(crate) fn has_guestfish() -> bool {
 }
 
 /// Writes the udev rule to the guest on these qcow2 files.
-pub(crate) async fn keep_names(files: &[File], order: &GuestOrder, scratch: &Scratch) -> Result<Outcome, Failure> {
+pub(crate) async fn keep_names(
+    files: &[File],
+    order: &GuestOrder,
+    by_slot: &[Option<String>],
+    scratch: &Scratch,
+) -> Result<Outcome, Failure> {
     let (progress, directory, mut messages) = (&scratch.progress, scratch.directory()?, scratch.file()?);
     progress.say(STEP);
     let work = async {
@@ -59,7 +64,7 @@ pub(crate) async fn keep_names(files: &[File], order: &GuestOrder, scratch: &Scr
         commands.push_str(if order.has_kvm { "run" } else { "set-backend-settings force_tcg\nrun" });
         let mut fish = Guestfish::start(&messages)?;
         fish.run(&commands)?;
-        let outcome = adjust(&mut fish, &order.macs)?;
+        let outcome = adjust(&mut fish, &order.macs, by_slot)?;
         fish.run("shutdown")?;
         for Process(server) in &mut servers {
             wait_until(|| Ok(server.try_wait()?.is_some())).await?;
@@ -80,7 +85,7 @@ pub(crate) async fn keep_names(files: &[File], order: &GuestOrder, scratch: &Scr
     })
 }
 
-fn adjust(fish: &mut Guestfish, macs: &[Option<String>]) -> io::Result<Outcome> {
+fn adjust(fish: &mut Guestfish, macs: &[Option<String>], by_slot: &[Option<String>]) -> io::Result<Outcome> {
     if fish.run("-list-filesystems")?.iter().any(|line| line.ends_with(": swsuspend")) {
         return Ok(Err("it is hibernated".to_owned()));
     }
@@ -100,7 +105,7 @@ fn adjust(fish: &mut Guestfish, macs: &[Option<String>]) -> io::Result<Outcome> 
             files.push((path, lines));
         }
     }
-    let mut interfaces = match assign(&files, macs.len()) {
+    let mut interfaces = match assign(&files, by_slot) {
         Ok(interfaces) => interfaces,
         Err(reason) => return Ok(Err(reason)),
     };

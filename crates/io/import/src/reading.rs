@@ -1,11 +1,12 @@
 //! The two passes over the files of a machine: the survey reads descriptions and headers, and the conversion reads everything.
 
+use acp_wire_api::storage::FIRMWARE_FILE_BYTES_MAX;
 use std::{fs::File, path::PathBuf};
 
 use acp_base::Failure;
 use acp_core_import::{
-    Disk, DiskSource, FileReference, Nic,
-    reader::{Conversion, GuestOrder, Survey, SurveyedDisk, SurveyedNic},
+    Disk, DiskSource, FileReference, read_firmware,
+    reader::{Conversion, GuestOrder, Survey},
 };
 
 use crate::{
@@ -25,28 +26,12 @@ pub struct OpenMachine {
 
 /// Returns what the description alone says.
 pub(crate) fn describe(source: &Source) -> Survey {
-    let machine = &source.machine;
-    let disk = |disk: &Disk| {
-        let (size_bytes, is_empty) = (source.described_size(disk), matches!(disk.source, DiskSource::Empty(_)));
-        SurveyedDisk { id: disk.id.clone(), bus: disk.bus, is_empty, size_bytes, ..SurveyedDisk::default() }
-    };
-    let nic = |nic: &Nic| SurveyedNic {
-        network: nic.network.clone(),
-        mac: nic.mac.map(|mac| mac.to_string()),
-        is_virtio: nic.is_virtio,
-    };
-    Survey {
-        name: machine.name.clone(),
-        cpus: machine.cpus,
-        memory_bytes: machine.memory_bytes,
-        firmware: machine.firmware,
-        clock: machine.clock,
-        disks: machine.disks.iter().map(disk).collect(),
-        nics: machine.nics.iter().map(nic).collect(),
-        omitted: machine.omitted.clone(),
-        is_complete: false,
-        has_guestfish: guest::has_guestfish(),
+    let mut survey = Survey { has_guestfish: guest::has_guestfish(), ..Survey::from(&source.machine) };
+    survey.machines = source.machines.iter().map(|machine| machine.name.clone()).collect();
+    for (surveyed, disk) in survey.disks.iter_mut().zip(&source.machine.disks) {
+        surveyed.size_bytes = source.described_size(disk);
     }
+    survey
 }
 
 impl std::fmt::Debug for OpenMachine {
@@ -57,13 +42,15 @@ impl std::fmt::Debug for OpenMachine {
 
 impl OpenMachine {
     /// Opens a description, an archive or a disk file, with the files next to it. `given` has other files for disks, or none for
-    /// those that are left out.
+    /// those that are left out. `only` selects one of several machines.
     pub async fn open(
         path: &std::path::Path,
+        only: Option<&str>,
         given: &[(String, Option<PathBuf>)],
         scratch: &Scratch,
     ) -> Result<Self, Failure> {
-        Self::survey(Source::open(Part::open(path)?, Location::next_to(path), scratch)?, given, scratch).await
+        Self::survey(Source::open(Part::open(path)?, Location::next_to(path), scratch)?.select(only)?, given, scratch)
+            .await
     }
     /// Opens and checks the disks. `given` has other files for disks, or none for those that are left out.
     pub(crate) async fn survey(
@@ -79,7 +66,7 @@ impl OpenMachine {
             if source.bare_disk.is_none() {
                 return Err(Failure::invalid(format!("--disk: the machine has no disk {id}; its disks are {known:?}")));
             }
-            let disk = Disk { id: id.clone(), source: DiskSource::File(FileReference::default()), bus: None };
+            let disk = Disk::new(id, DiskSource::File(FileReference::default()));
             source.machine.disks.push(disk);
         }
         let (mut survey, mut contents) = (Survey { is_complete: true, ..describe(&source) }, Vec::new());
@@ -116,13 +103,15 @@ impl OpenMachine {
         on_step: impl Fn(&str),
     ) -> Result<Conversion, Failure> {
         self.contents.retain(|(_id, content)| !matches!(content, Content::Empty(_)));
-        if self.contents.len() != files.len() {
+        let state_in = |id: &str| self.survey.disks.iter().find(|disk| disk.id == id).and_then(|disk| disk.firmware);
+        if self.contents.iter().filter(|(id, _content)| state_in(id).is_none()).count() != files.len() {
             return Err(Failure::internal("the disks differ from the plan"));
         }
         on_step("verifying the file");
         let all: Vec<&Content> = self.contents.iter().map(|(_id, content)| content).collect();
         let (mut extracted, mut conversion) = (self.source.read_all(&all, scratch)?, Conversion::default());
-        for ((id, content), file) in self.contents.into_iter().zip(files) {
+        let mut targets = files.iter();
+        for (id, content) in self.contents {
             on_step(&format!("converting disk {id}"));
             let context = |failure: Failure| failure.context(format!("disk {id}"));
             let image = match content {
@@ -133,6 +122,14 @@ impl OpenMachine {
                     extracted.remove(&number).ok_or_else(|| Failure::internal("a disk was not extracted"))?
                 }
             };
+            if let Some(file) = state_in(&id) {
+                let head = image.beginning(FIRMWARE_FILE_BYTES_MAX, scratch).await.map_err(context)?;
+                let refused =
+                    |error| Failure::invalid(format!("disk {id}: {error}; for a new state, add --disk {id}=none"));
+                conversion.firmware_state.extend(read_firmware(file, &head).map_err(refused)?);
+                continue;
+            }
+            let Some(file) = targets.next() else { break };
             if self.survey.firmware.or(conversion.firmware).is_none() {
                 conversion.firmware = Some(image.firmware(scratch).await.map_err(context)?);
             }
@@ -141,7 +138,8 @@ impl OpenMachine {
         }
         if self.survey.has_guestfish && !order.macs.is_empty() && !files.is_empty() {
             on_step(guest::STEP);
-            match guest::keep_names(files, order, scratch).await? {
+            let by_slot = (0..order.macs.len()).map(|at| self.survey.nics.get(at)?.guest_name.clone());
+            match guest::keep_names(files, order, &by_slot.collect::<Vec<_>>(), scratch).await? {
                 Ok(interfaces) => conversion.interfaces = interfaces,
                 Err(reason) => {
                     conversion.remark = Some(format!("the guest's interfaces may get other names: {reason}"))

@@ -93,6 +93,8 @@ impl Content {
 /// An open file that is imported.
 pub(crate) struct Source {
     pub(crate) machine: Machine,
+    /// All machines, if the file describes several.
+    pub(crate) machines: Vec<Machine>,
     location: Location,
     /// The file itself, if it is a disk without a description.
     pub(crate) bare_disk: Option<Part>,
@@ -172,15 +174,28 @@ impl Source {
         }
     }
 
-    fn new(machine: Machine, location: Location) -> Self {
-        Self { machine, location, bare_disk: None, backup: None, manifest: Vec::new(), used: BTreeMap::new() }
+    /// Selects one of several machines. Without a name, the first one stays selected.
+    pub(crate) fn select(mut self, only: Option<&str>) -> Result<Self, Failure> {
+        let Some(only) = only else { return Ok(self) };
+        let all = if self.machines.is_empty() { std::slice::from_ref(&self.machine) } else { &self.machines };
+        let found = all.iter().find(|machine| to_name(&machine.name) == to_name(only)).cloned();
+        let names = all.iter().map(|machine| machine.name.as_str()).collect::<Vec<_>>().join(", ");
+        self.machine = found
+            .ok_or_else(|| Failure::invalid(format!("--only: there is no machine {only:?}; the file has {names}")))?;
+        Ok(self)
+    }
+
+    fn new(machines: Vec<Machine>, location: Location) -> Self {
+        let machine = machines.first().cloned().unwrap_or_default();
+        let machines = if machines.len() > 1 { machines } else { Vec::new() };
+        Self { machine, machines, location, bare_disk: None, backup: None, manifest: Vec::new(), used: BTreeMap::new() }
     }
 
     fn of_disk(part: Part, location: Location) -> Self {
-        let disk = Disk { id: BARE_DISK.to_owned(), source: DiskSource::File(FileReference::default()), bus: None };
+        let disk = Disk::new(BARE_DISK, DiskSource::File(FileReference::default()));
         let name = part.name.split('.').next().unwrap_or_default().to_owned();
         let machine = Machine { name, disks: vec![disk], ..Machine::default() };
-        Self { bare_disk: Some(part), ..Self::new(machine, location) }
+        Self { bare_disk: Some(part), ..Self::new(vec![machine], location) }
     }
 
     fn of_backup(backup: Backup) -> Result<Self, Failure> {

@@ -60,7 +60,7 @@ async fn work(file: &Path, disks: &[PathBuf]) -> Result<ReaderMessage, Failure> 
         serde_json::from_str(&order).map_err(|error| Failure::internal(format!("the order: {error}")))?;
     let part = Part { name: base_name(&order.file_name).to_owned(), ..Part::open(file)? };
     let scratch = Scratch::open(&std::env::temp_dir(), Box::new(NoProgress))?;
-    let source = Source::open_upload(part, order.is_complete, &scratch)?;
+    let source = Source::open_upload(part, order.is_complete, &scratch)?.select(order.only.as_deref())?;
     if !order.is_complete {
         return Ok(ReaderMessage::Surveyed(describe(&source)));
     }

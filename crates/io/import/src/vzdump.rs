@@ -37,8 +37,11 @@ impl Backup {
 
     /// Returns the number and the size of the device with a disk, like `scsi0`.
     pub(crate) fn device(&self, disk: &str) -> Option<(u8, u64)> {
-        let found =
-            self.archive.devices.iter().find(|(_number, device)| device.name.strip_prefix("drive-") == Some(disk));
+        let found = self
+            .archive
+            .devices
+            .iter()
+            .find(|(_number, device)| device.name.trim_end_matches("-backup").strip_prefix("drive-") == Some(disk));
         found.map(|(number, device)| (*number, device.size_bytes))
     }
 

@@ -304,6 +304,9 @@ pub struct BackedUpState {
     pub cluster: Uid,
     /// Id of the system.
     pub system: Uid,
+    /// Identity of the system, if it differs from its id. A system that is restored after its deletion has a new id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Uid>,
     /// Name of the system at that time. It is also its directory in the repository.
     pub system_name: Name,
     /// Restore point: identifies the content of the disks on every node and repository.
@@ -317,7 +320,14 @@ pub struct BackedUpState {
     /// it is kept until somebody deletes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
-    /// The schedule that created it; absent: a person did.
+    /// Name of the schedule that created it; absent: a person did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub schedule: Option<Uid>,
+    pub schedule: Option<Name>,
+}
+
+impl BackedUpState {
+    /// Returns the identity of the system, by which its backups belong together.
+    pub fn identity(&self) -> Uid {
+        self.identity.unwrap_or(self.system)
+    }
 }

@@ -8,6 +8,7 @@ mod log;
 mod maintenance;
 mod placement;
 mod plan;
+mod recovery;
 mod replica;
 mod runtime;
 mod status;
@@ -36,6 +37,9 @@ pub use placement::{
     RankedNode, UnplaceableSystems, WhatIfReply, WhatIfRequest,
 };
 pub use plan::{ObjectPlan, PlanAction, PlanReply, PlanRequest, PlanStep, PlannedChange, ReplaceRequest};
+pub use recovery::{
+    ConfirmNodeOffRequest, FindCopiesRequest, RecoverNodeRequest, RecoveredSystem, RecoveryPlan, RecoverySource,
+};
 pub use replica::{
     Checkpoint, ControllerKey, FollowReply, FollowRequest, JoinLogReply, JoinLogRequest, Lease, ListLeasesReply,
     SnapshotPiece,
@@ -67,7 +71,7 @@ interface! {
     /// Replaces an object's spec. Omitted fields return to their defaults, except for those that the cluster has set.
     Once Replace(ReplaceRequest) -> WriteReply | Empty, Write, [], object uid;
     /// Returns the results that changes would have, or the error of the first one that would fail. Changes nothing.
-    Once Plan(PlanRequest) -> PlanReply, Write, [], cluster;
+    Once Plan(PlanRequest) -> PlanReply, Write, ["backup"], cluster;
     /// Renames a declared object and updates all references to it.
     Once Rename(RenameRequest) -> WriteReply | Empty, Write, [], object uid;
     /// Deletes a declared object.
@@ -208,6 +212,10 @@ interface! {
     /// lost. The caller confirms that the failed node is off; otherwise the system runs twice. Start the system afterwards.
     Once TakeOverSystem(TakeOverSystemRequest) -> Empty, Admin, [], cluster
         => POST takeOverSystem "/systems/{name}/take-over";
+    /// Selects a replica or a backup, and a new node, for each system of a lost node.
+    Once FindCopies(FindCopiesRequest) -> RecoveryPlan, Read, [], cluster;
+    /// Records that a node is down. If the quorum was lost with that node alone, the node that is called becomes the only voter.
+    Once ConfirmNodeOff(ConfirmNodeOffRequest) -> Empty, Admin, [], cluster;
     /// Returns the identity of the node, its log position and statistics.
     Once GetStatus(Empty) -> Status, Read, [], node => GET getDatabase "/database";
 }

@@ -12,13 +12,19 @@ pub const LIFETIME_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Methods that the orchestrator may call with the rights of a caller.
 pub const DELEGABLE_METHODS: &[&str] = &[
+    backup::FetchBackup::NAME,
+    backup::ListBackups::NAME,
     backup::RestoreBackup::NAME,
+    cluster::ConfirmNodeOff::NAME,
     cluster::Create::NAME,
+    cluster::FindCopies::NAME,
     cluster::FindMigrations::NAME,
     cluster::Get::NAME,
     cluster::GetStatus::NAME,
     cluster::List::NAME,
+    cluster::PromoteReplica::NAME,
     cluster::Protect::NAME,
+    cluster::TakeOverSystem::NAME,
     cluster::Update::NAME,
     cluster::Watch::NAME,
     hub::Delegate::NAME,

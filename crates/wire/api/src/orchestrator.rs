@@ -10,7 +10,7 @@ use zlink::introspect::Type;
 
 use crate::{
     Empty,
-    cluster::BalancePlan,
+    cluster::{BalancePlan, RecoverNodeRequest, RecoveryPlan},
     jobs::{JobReply, JobRequest, StartedJob},
 };
 
@@ -42,6 +42,9 @@ interface! {
         => POST testBackup "/backups/{repository}/{system}/test";
     /// Migrates systems to satisfy placement rules or to relieve busy nodes. After a failure, finished migrations stay.
     Once Balance(BalanceRequest) -> StartedJob | BalancePlan, Write, [], cluster => POST balance "/balance";
+    /// Continues the systems of a lost node on other nodes, each from its newest replica or backup. Later changes are lost. The
+    /// caller confirms that the node is off; otherwise its systems run twice. A recovery is never undone; repeat it after a failure.
+    Once RecoverNode(RecoverNodeRequest) -> StartedJob | RecoveryPlan, Admin, [], node name => POST recoverNode "/nodes/{node}/recover";
     /// Stores a part of a file to import, whose bytes follow. The last message is an `ImportPartEnd` in JSON.
     Upgrade UploadImportPart(ImportPartRequest) -> Empty, Write, [], node;
     /// Creates a system from an uploaded virtual machine: an OVA, a backup of Proxmox VE, or a disk file. The upload is deleted

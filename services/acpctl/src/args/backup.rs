@@ -224,3 +224,28 @@ impl fmt::Display for BackupName {
 fn part(what: &str, name: &str) -> Result<Name, String> {
     name.parse().map_err(|error| format!("the {what}'s name {name:?}: {error}"))
 }
+
+/// Commands for disasters.
+#[derive(Clone, Debug, Subcommand)]
+pub enum RecoverVerb {
+    /// Continue the systems of a lost node on other nodes, each from its newest replica or backup
+    Node {
+        /// The node, which must be powered off
+        name: Name,
+        /// Recover only matching systems, like 'db-*'
+        #[arg(long, value_name = "FILTER")]
+        systems: Option<String>,
+        /// Node for all systems [default: the best one for each]
+        #[arg(long, value_name = "NODE")]
+        on: Option<Name>,
+        /// Leave the systems off [default: start those that ran, or that have autostart]
+        #[arg(long)]
+        no_start: bool,
+        /// Show the source, its age and the new node of each system, and change nothing
+        #[arg(long)]
+        plan: bool,
+        /// Whether to wait.
+        #[command(flatten)]
+        wait: Wait,
+    },
+}

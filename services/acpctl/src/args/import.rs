@@ -27,6 +27,12 @@ pub struct ImportArgs {
     /// Show what would be imported and what would prevent it, and change nothing
     #[arg(long)]
     pub plan: bool,
+    /// Import only this machine of a file that describes several [default: all]
+    #[arg(long, value_name = "NAME")]
+    pub only: Option<String>,
+    /// Accept that a setting changes or is unknown; the plan names the keys
+    #[arg(long, value_name = "KEY", value_delimiter = ',')]
+    pub accept: Vec<String>,
     /// Pool for the disks
     #[arg(long, default_value = "default")]
     pub pool: Name,
@@ -51,7 +57,7 @@ pub struct ImportArgs {
     /// Use virtio for all disks and network interfaces; the guest must have the drivers
     #[arg(long)]
     pub virtio: bool,
-    /// Assign new MAC addresses, for a copy that runs next to the original
+    /// Assign new MAC addresses and a new identity, for a copy that runs next to the original
     #[arg(long)]
     pub new_macs: bool,
     /// Do not change the disks [default: a Linux guest gets a udev rule that keeps the names of its interfaces]
@@ -70,6 +76,8 @@ impl ImportArgs {
         };
         ImportOptions {
             r#as: self.name.clone().or_else(|| self.named.clone()),
+            machine: self.only.clone(),
+            accept: self.accept.clone(),
             pool: Some(self.pool.clone()),
             networks: self.networks.clone(),
             without_disks: self.disks.iter().map(|(id, _file)| id).filter(is_left_out).cloned().collect(),

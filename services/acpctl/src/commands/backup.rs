@@ -152,6 +152,8 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
         }
     }
     if plan {
+        let how = if planned.is_new { "created" } else { "restored" };
+        say(&format!("system {} is {how} from its backup of {}", planned.system, WallTime(planned.taken_ms)));
         let rows = planned.disks.iter().map(to_value).collect::<Result<Vec<_>, _>>()?;
         session.out.list(&rows, &columns::of_list("backup restore"))?;
         return Ok(crate::DONE);

@@ -30,14 +30,57 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::procedure;
 use crate::{args::ImportArgs, output::to_value, progress::Progress, session::Session};
 
+const INTERRUPTED: &str = "interrupted";
+
 pub(super) async fn run(session: &mut Session, args: ImportArgs) -> Result<u8, Failure> {
     import(session, &args).await.map_err(|failure| failure.context(format!("cannot import {}", args.file.display())))
+}
+
+/// Imports each machine of a file. One that fails does not stop the others.
+async fn import_all(session: &mut Session, args: &ImportArgs, names: &[String]) -> Result<u8, Failure> {
+    if args.options().r#as.is_some() || !args.disks.is_empty() {
+        return Err(Failure::invalid(format!(
+            "a name and --disk apply to one machine; add --only with one of {}",
+            names.join(", ")
+        )));
+    }
+    let mut each = Vec::new();
+    for name in names {
+        let scratch = Scratch::open(&args.scratch, Box::new(Progress::new()))?;
+        let (survey, mut own) = (OpenMachine::open(&args.file, Some(name), &[], &scratch).await?.survey, args.clone());
+        own.only = Some(name.clone());
+        own.accept.retain(|key| survey.differences.iter().any(|one| one.is_covered_by(key)));
+        own.networks
+            .retain(|choice| choice.from.as_ref().is_none_or(|old| survey.nics.iter().any(|nic| nic.network == *old)));
+        each.push(own);
+    }
+    if let Some(key) = args.accept.iter().find(|key| !each.iter().any(|own| own.accept.contains(key))) {
+        return Err(Failure::invalid(format!("--accept: the plan of no machine has the key {key:?}")));
+    } else if let Some(choice) =
+        args.networks.iter().find(|choice| !each.iter().any(|own| own.networks.contains(choice)))
+    {
+        return Err(Failure::invalid(format!(
+            "--network: no machine is in {:?}",
+            choice.from.as_deref().unwrap_or_default()
+        )));
+    }
+    let mut failed = Vec::new();
+    for (name, own) in names.iter().zip(&each) {
+        match Box::pin(import(session, own)).await {
+            Err(failure) if failure.message.contains(INTERRUPTED) => return Err(failure),
+            result => failed.extend(result.err().map(|failure| format!("machine {name}: {}", failure.message))),
+        }
+    }
+    if failed.is_empty() { Ok(crate::DONE) } else { Err(Failure::precondition(failed.join("\n"))) }
 }
 
 async fn import(session: &mut Session, args: &ImportArgs) -> Result<u8, Failure> {
     // Each one clears its line of progress when it is dropped.
     let (scratch, acp) = (|| Scratch::open(&args.scratch, Box::new(Progress::new())), session.acp().clone());
-    let machine = OpenMachine::open(&args.file, &args.disks, &scratch()?).await?;
+    let machine = OpenMachine::open(&args.file, args.only.as_deref(), &args.disks, &scratch()?).await?;
+    if args.only.is_none() && !machine.survey.machines.is_empty() {
+        return import_all(session, args, &machine.survey.machines).await;
+    }
     let mut request = ImportConvertedRequest {
         uid: Uid::from(uuid::Uuid::now_v7()),
         file_name: args.file.file_name().unwrap_or_default().to_string_lossy().into_owned(),
@@ -63,8 +106,9 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<u8, Failure>
     let scratch = scratch()?;
     let files =
         plan.disks.iter().filter(|disk| !disk.is_empty).map(|_disk| scratch.file()).collect::<Result<Vec<_>, _>>()?;
-    request.conversion = Some(to_value(&machine.convert(&files, &guest, &scratch, |_step| {}).await?)?);
-
+    let mut conversion = machine.convert(&files, &guest, &scratch, |_step| {}).await?;
+    let files = (files, std::mem::take(&mut conversion.firmware_state));
+    request.conversion = Some(to_value(&conversion)?);
     drop(scratch);
 
     let (name, uid) = (&plan.name, request.uid);
@@ -80,7 +124,13 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<u8, Failure>
 }
 
 /// Sends the disks for which the job waits. After a failure, cancels the job instead of leaving that to its time limit.
-async fn send(session: &Session, job: Uid, plan: &ImportPlan, uid: Uid, files: Vec<File>) -> Result<(), Failure> {
+async fn send(
+    session: &Session,
+    job: Uid,
+    plan: &ImportPlan,
+    uid: Uid,
+    files: (Vec<File>, Vec<acp_wire_api::storage::FirmwareContent>),
+) -> Result<(), Failure> {
     let (acp, progress) = (session.acp(), Progress::new());
     let ended = async {
         let ended = until_end(&acp.service(ORCHESTRATOR)?, job, |_news| {}).await?;
@@ -125,11 +175,35 @@ fn text(plan: &ImportPlan) -> String {
     let nics = plan.nics.iter().filter_map(|nic| {
         let (card, mac) =
             (if nic.is_virtio { "virtio" } else { "e1000e" }, nic.mac.as_deref().unwrap_or("new MAC address"));
+        let card = format!("{card}{}", if nic.is_disconnected { ", disconnected" } else { "" });
         let origin = if nic.from.is_empty() { String::new() } else { format!(", from {:?}", nic.from) };
         Some(format!("  nic {}: {mac}, {card}, network {}{origin}", nic.name.as_ref()?, nic.network.as_ref()?))
     });
     let omitted = plan.omitted.iter().map(|feature| format!("  not imported: {feature}"));
-    std::iter::once(title).chain(disks).chain(nics).chain(omitted).collect::<Vec<_>>().join("\n")
+    let changed = plan.differences.iter().map(|one| format!("  {}: {}", one.key, one.text));
+    std::iter::once(title)
+        .chain(disks)
+        .chain(nics)
+        .chain(settings(plan))
+        .chain(changed)
+        .chain(omitted)
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+/// Returns a line with the further settings that are carried over, as in the spec.
+fn settings(plan: &ImportPlan) -> Option<String> {
+    let mut all = json!(plan.settings).as_object().cloned().unwrap_or_default();
+    for section in ["vm", "notes"] {
+        let fields = all.remove(section).and_then(|fields| fields.as_object().cloned());
+        all.extend(fields.unwrap_or_default());
+    }
+    let word = |(key, value): (&String, &serde_json::Value)| match value {
+        serde_json::Value::String(text) if key != "description" => format!("{key} {text}"),
+        serde_json::Value::Number(number) => format!("{key} {number}"),
+        _ => key.clone(),
+    };
+    (!all.is_empty()).then(|| format!("  also kept: {}", all.iter().map(word).collect::<Vec<_>>().join(", ")))
 }
 
 /// Returns when the program is asked to end.
@@ -140,7 +214,7 @@ pub(super) async fn interruption() -> Failure {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
-            Failure::unavailable("the command was interrupted")
+            Failure::unavailable(format!("the command was {INTERRUPTED}"))
         }
         _ => Failure::internal("cannot install the signal handlers"),
     }

@@ -47,7 +47,7 @@ const MULTILINE: [&str; 8] = [
 const TIMES: [&str; 7] = ["until_ms", "since_ms", "expires_ms", "renew_ms", "started_ms", "ended_ms", "taken_ms"];
 
 /// References that neither `Resource::names` nor the name of the field shows.
-const REFERENCES: [(&str, Kind); 12] = [
+const REFERENCES: [(&str, Kind); 13] = [
     ("dependent_nodes", Kind::Node),
     ("from_replica", Kind::Node),
     ("powered_off", Kind::Node),
@@ -59,6 +59,7 @@ const REFERENCES: [(&str, Kind); 12] = [
     ("MoveSystemRequest.to", Kind::Node),
     ("SkipUpgradeNodeRequest.name", Kind::Node),
     ("TakeOverSystemRequest.target", Kind::Node),
+    ("RecoverNodeRequest.on", Kind::Node),
     ("TransferRequest.to", Kind::Node),
 ];
 

@@ -287,6 +287,7 @@ impl Rig {
             fds.extend([socket, list.into()]);
         }
         let state = BackedUpState {
+            identity: None,
             cluster: Uid::from_u128(self.cluster),
             system: Uid::from_u128(2),
             system_name: "web".parse().expect("a name"),

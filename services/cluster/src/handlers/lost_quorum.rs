@@ -105,7 +105,7 @@ pub(super) async fn take_over(
 }
 
 /// Fails if the agent of a node answers.
-async fn check_silent(client: &Client, node: &Name) -> Result<(), Failure> {
+pub(super) async fn check_silent(client: &Client, node: &Name) -> Result<(), Failure> {
     match client.on(Some(node)).service("agent").deadline(ANSWER_MAX).call::<GetHealth>(Empty {}).await {
         Ok(_health) => Err(Failure::precondition(format!(
             "node {node} still answers, so its systems may be running: power it off first, or restore the quorum; see: \

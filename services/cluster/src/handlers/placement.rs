@@ -153,8 +153,25 @@ pub(super) async fn ask_what_if(app: Arc<App>, call: Call<WhatIf>) -> Result<Wha
     let view = app.placer.view().await?;
     let thought = tokio::task::spawn_blocking(move || what_if(&view, &change)).await;
     let outcomes = thought.map_err(|error| Failure::internal(format!("the simulation failed: {error}")))?;
-    let outcomes = outcomes.map_err(Failure::not_found)?;
+    let mut outcomes = outcomes.map_err(Failure::not_found)?;
+    for thought in &mut outcomes {
+        add_recovery(&app, thought).await?;
+    }
     Ok(WhatIfReply { outcomes: outcomes.into_iter().map(outcome).collect() })
+}
+
+/// Tells for each pinned system of a lost node from which copy it could continue.
+async fn add_recovery(app: &App, thought: &mut place::Outcome) -> Result<(), Failure> {
+    let Change::Lose(node) = &thought.change else { return Ok(()) };
+    let systems = thought.unmovable.iter().map(|stay| stay.system.clone()).collect();
+    let request = acp_wire_api::cluster::FindCopiesRequest { node: node.clone(), systems, on: None };
+    for row in app.plan_recovery(&request).await?.systems {
+        let stay = thought.unmovable.iter_mut().find(|stay| stay.system == row.name);
+        let Some((stay, target)) = stay.zip(row.target) else { continue };
+        let source = row.source.map(|source| format!(" from {}", source.describe(wall_now().0))).unwrap_or_default();
+        stay.reason = format!("pinned to {node}; it can continue on {target}{source}: acpctl recover node {node}");
+    }
+    Ok(())
 }
 
 fn outcome(thought: place::Outcome) -> Outcome {

@@ -78,9 +78,12 @@ pub(crate) fn check_declares(caller: &Caller, kind: Kind) -> Result<(), Failure>
         let access = Access { scope: if kind.is_admins() { Scope::Admin } else { Scope::Write }, callers: &[] };
         return caller.check(&format!("for a change of {kind} objects"), access);
     };
-    // The backup service restores and imports systems. An ingress changes how all nodes resolve its host.
+    // The backup service restores systems with what they need. An ingress changes how all nodes resolve its host.
     if (kind.owner() == Some(daemon) && kind != Kind::Ingress)
-        || matches!((daemon, kind), ("backup", Kind::System) | ("storage", Kind::Volume))
+        || matches!(
+            (daemon, kind),
+            ("backup", Kind::System | Kind::Firewall | Kind::Network) | ("storage", Kind::Volume)
+        )
     {
         return Ok(());
     }

@@ -29,13 +29,32 @@ pub(super) async fn take_over(app: Arc<App>, call: Call<TakeOverSystem>) -> Resu
 /// Checks the request against this node's state. Returns the system's present node, and the log entry.
 async fn prepare(app: &App, request: &TakeOverSystemRequest) -> Result<(Name, Action), Failure> {
     let TakeOverSystemRequest { name, target, backup } = request.clone();
-    let snapshot = fetched_snapshot(&backup)?;
+    let snapshot = backup.as_deref().map(fetched_snapshot).transpose()?;
     let found = app.database.get_as(Kind::System, key(Some(name.to_string()), None, None)?, true).await?;
     let system = found.view.to_object(boot_now());
     let spec: SystemSpec = system.spec_as().map_err(|error| Failure::internal(format!("system {name}: {error}")))?;
     let node = target.clone();
     let to = app.database.look(move |state| state.find(Kind::Node, node.as_str()).map(|node| node.uid)).await?;
     let to = to.ok_or_else(|| Failure::not_found(format!("there is no node {target}")))?;
+    let from = found.node.ok_or_else(|| Failure::internal(format!("system {name} has no node")))?;
+    let entry = |replica, reason| Action::Move {
+        system: system.uid,
+        from,
+        to,
+        version: system.version,
+        term: None,
+        replica: Some(replica),
+        is_migration: false,
+        reason,
+    };
+    let Some(snapshot) = snapshot else {
+        // Its old node starts it without asking the cluster, so for a moment it may run twice.
+        if spec.has_volumes() || !spec.shares.is_empty() {
+            return Err(Failure::invalid(format!("backup: system {name} has data; give the backup to use")));
+        }
+        // No disk refers to this restore point.
+        return Ok((spec.node, entry(system.uid, "its node has failed; it has no data".to_owned())));
+    };
     // The pools are asked, because their reports may not have arrived yet.
     let storage = app.maintainer.client.on(Some(&target).filter(|target| **target != app.here())).service("storage");
     let mut layers = storage.call::<ListLayers>(ListLayersRequest { system: system.uid }).await?.layers;
@@ -56,11 +75,6 @@ async fn prepare(app: &App, request: &TakeOverSystemRequest) -> Result<(Name, Ac
         }
     }
     check_volumes(app, &name, &target).await?;
-    let from = found.node.ok_or_else(|| Failure::internal(format!("system {name} has no node")))?;
     let reason = format!("its node has failed; it continues from the backup of {}", WallTime(label.taken_ms));
-    let (version, replica) = (system.version, Some(label.restore_point));
-    Ok((
-        spec.node,
-        Action::Move { system: system.uid, from, to, version, term: None, replica, is_migration: false, reason },
-    ))
+    Ok((spec.node, entry(label.restore_point, reason)))
 }

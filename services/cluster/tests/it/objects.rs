@@ -107,7 +107,7 @@ async fn invalid_input_is_reported_and_creates_no_entry() {
     let failure = node.create(Kind::System, "a", misspelt).await.expect_err("no such field");
     assert!(
         failure.code == Code::InvalidArgument
-            && failure.message.contains("no field \"cpu\"; the fields are node, type, cpus"),
+            && failure.message.contains("no field \"cpu\"; the fields are node, type, identity, cpus"),
         "{failure}"
     );
     let mut huge = system();

@@ -47,10 +47,7 @@ pub(super) async fn remove(app: Arc<App>, call: Call<api::RemoveNode>) -> Result
             .map(|(kind, name)| format!("{kind} {name} is removed from the cluster too; running guests continue")),
     );
     if own.iter().any(|(kind, _name)| *kind == Kind::System) {
-        effects.push(
-            "to keep a system, move it first, or restore it: acpctl backup restore REPOSITORY/SYSTEM --on NODE"
-                .to_owned(),
-        );
+        effects.push(format!("to keep a system, move it first, or recover it: acpctl recover node {name}"));
     }
     if app.snapshot().state.members().values().any(|member| member.name == name && member.controller && !member.learner)
     {

@@ -227,7 +227,19 @@ impl StepContext {
         }
         disks::limit(&self.client.instance(VMM, &self.system.uid.simple()), &self.system.spec).await?;
         memory::load(&self.client, &self.system).await?;
+        self.pull_cables().await?;
         self.press::<vmm::Resume>("hypervisor.start.resumed").await
+    }
+
+    /// Disconnects interfaces before the guest runs. A saved memory has brought the state of its own time.
+    async fn pull_cables(&self) -> Result<(), Failure> {
+        let (spec, machine) = (&self.system.spec, self.client.instance(VMM, &self.system.uid.simple()));
+        if spec.nics.0.values().all(|nic| nic.is_connected()) {
+            return Ok(());
+        }
+        let has = machine.call::<vmm::Inspect>(Empty {}).await?;
+        let steps = acp_core_system::change::set_links(spec, &has);
+        machine.call::<vmm::Apply>(vmm::ApplyRequest { steps }).await.map(drop)
     }
 
     async fn accelerator(&mut self) -> Result<Outcome, Failure> {

@@ -142,7 +142,8 @@ impl Plug {
             left = change::changes(&self.spec, &self.inspect().await?);
         }
         let now = if wanted.is_empty() { has.clone() } else { self.inspect().await? };
-        self.apply(change::limit_disks(&self.spec, &now, None), Vec::new()).await?;
+        let policies = [change::limit_disks(&self.spec, &now, None), change::set_links(&self.spec, &now)];
+        self.apply(policies.concat(), Vec::new()).await?;
         let (mut additions, mut failure) = (Additions::of(&has), failure.filter(|_failure| !left.is_empty()));
         if let Some(growth) = &self.growth {
             failure = failure.or(self.grow(growth, &additions).await.err());

@@ -156,11 +156,13 @@ impl Import {
     ) -> Result<(Value, Vec<String>), Failure> {
         let (mut spec, mut remarks) = (spec(&self.plan, conversion), remarks(&self.plan, conversion));
         remarks.extend(conflicts::reserve_addresses(acp, &mut spec).await?);
-        let parts = std::iter::once(format!("Imported from {file_name}")).chain(remarks.iter().cloned());
+        let notes = &self.plan.settings.notes;
+        let old = Some(notes.description.clone()).filter(|text| !text.is_empty());
+        let parts = old.into_iter().chain([format!("Imported from {file_name}")]).chain(remarks.iter().cloned());
         let mut description = parts.collect::<Vec<_>>().join("; ").replace(char::is_control, "");
         description.truncate(description.floor_char_boundary(DESCRIPTION_BYTES_MAX));
         let mut spec = json!(spec);
-        spec[NOTES] = json!({ "description": description });
+        spec[NOTES] = json!({ "description": description, "tags": notes.tags });
         Ok((spec, remarks))
     }
 
@@ -184,9 +186,18 @@ impl Import {
         let converted =
             calls.run.wait(reader::convert(uploads, job, request, &upload, guest, self.volumes().names.len())).await;
         // A file that ends the reader would do so again.
-        let (conversion, files) = converted.map_err(|failure| Failure { retry: Retry::Never, ..failure })?;
+        let (mut conversion, files) = converted.map_err(|failure| Failure { retry: Retry::Never, ..failure })?;
         let show = |step: &str, done: u64, all: u64| job.step(step, u32::try_from(done * 100 / all.max(1)).ok());
-        calls.run.wait(send_disks(&calls.acp, &self.plan, self.uid, files, show)).await?;
+        calls
+            .run
+            .wait(send_disks(
+                &calls.acp,
+                &self.plan,
+                self.uid,
+                (files, std::mem::take(&mut conversion.firmware_state)),
+                show,
+            ))
+            .await?;
         let (spec, remarks) = self.spec(&calls.acp, &request.file_name, &conversion).await?;
         calls.run.set_output("notes", remarks);
         calls.run.set_output("spec", spec);

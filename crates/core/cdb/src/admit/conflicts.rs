@@ -21,6 +21,10 @@ pub(crate) fn resolve(state: &State, system: Uid, spec: &mut SystemSpec) -> Vec<
         Some(format!("{} belongs to {}", describe_claim(&claim, &spec.node), state.describe(holder)))
     };
     let mut keeps = |conflict: Option<String>| conflict.map(|conflict| conflicts.push(conflict)).is_none();
+    if !keeps(taken(Claim::Identity(spec.identity(system)))) {
+        // It continues as a copy. Every node must compute the same identity.
+        spec.identity = Some(Uid::from_u128(spec.identity(system).as_u128() ^ u128::from(state.index())));
+    }
     spec.nics.0.retain(|name, nic| {
         let network = nic.network.get_or_insert_with(|| name.clone()).clone();
         if !keeps(is_gone(Kind::Network, &network).then(|| format!("network {network} is gone"))) {
@@ -72,6 +76,9 @@ impl State {
         let crate::Spec::System(mut spec) = self.read(Kind::System, asked)? else { return Ok(Vec::new()) };
         let conflicts = resolve(self, Uid::from_u128(0), &mut spec);
         let resolved = serde_json::json!(spec);
+        if let Some(identity) = resolved.get("identity") {
+            asked["identity"] = identity.clone();
+        }
         for part in ["nics", "disks", "shares", "devices"] {
             asked[part] = resolved.get(part).cloned().unwrap_or_else(|| serde_json::json!({}));
         }

@@ -255,6 +255,7 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
                 ("iops", disks().any(|disk| disk.iops.is_some())),
                 ("rate_bytes", disks().any(|disk| disk.rate_bytes.is_some())),
                 ("model", spec.nics.0.values().any(|nic| nic.model.is_some())),
+                ("connected", spec.nics.0.values().any(|nic| !nic.is_connected())),
             ];
             ("vm", json!(spec.vm), parts, "containers do not support this field")
         }

@@ -69,3 +69,26 @@ fn of_system(
     };
     nodes.into_iter().filter_map(on_node).collect()
 }
+
+/// Maximum number of systems that the text about a lost node names.
+const NAMED_MAX: usize = 5;
+
+/// Lists the systems of a node that have a replica or a backup, with the age of the newest one.
+pub(super) fn copies_of(now: WallTime, known: &RuleInput<'_>, node: &acp_base::Name) -> Option<String> {
+    let backups = &known.measured.backups;
+    let describe = |system: &Subject| {
+        let replicas = backups.replicas.iter().filter_map(|(name, replica)| {
+            let holder =
+                name.strip_suffix(&system.name)?.strip_suffix('/').filter(|holder| *holder != node.as_str())?;
+            Some((replica.taken_ms?, format!("replica on {holder}")))
+        });
+        let stored = backups.newest.iter().filter(|((_repository, uid), _newest)| *uid == system.uid);
+        let stored = stored
+            .filter_map(|((repository, _uid), newest)| Some((newest.taken_ms?, format!("backup in {repository}"))));
+        let (taken_ms, copy) = replicas.chain(stored).max()?;
+        Some(format!("{} ({copy}, {} old)", system.name, age(now.0.saturating_sub(taken_ms))))
+    };
+    let systems = known.subjects.values().filter(|one| one.kind == Kind::System && one.home.as_ref() == Some(node));
+    let copies: Vec<String> = systems.filter_map(describe).collect();
+    (!copies.is_empty()).then(|| acp_base::listed(&copies, NAMED_MAX))
+}

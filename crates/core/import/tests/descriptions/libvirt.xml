@@ -2,7 +2,7 @@
   <name>db.example.org</name>
   <memory unit='KiB'>1048576</memory>
   <vcpu current='2'>8</vcpu>
-  <os><type arch='x86_64'>hvm</type><loader type='pflash' secure='yes'>/code.fd</loader></os>
+  <os><type arch='x86_64'>hvm</type><loader type='pflash' secure='yes'>/code.fd</loader><nvram template='/OVMF_VARS_4M.ms.fd'/></os>
   <clock offset='localtime'/>
   <devices>
     <disk type='block' device='disk'><driver type='raw'/><source dev='/dev/vg/db'/><target dev='sda' bus='scsi'/></disk>

@@ -50,8 +50,9 @@ pub struct TakeOverSystemRequest {
     pub name: Name,
     /// The node that has fetched the backup.
     pub target: Name,
-    /// Id of the backup.
-    pub backup: String,
+    /// Id of the backup; absent: the system has no volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
 }
 
 /// See [`GetFailover`](super::GetFailover).

@@ -2,8 +2,12 @@
 
 use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{
+    bit_rate::BitRate,
+    container::Seconds,
     job::JobError,
-    system::{Clock, DiskBus, Firmware},
+    notes::Notes,
+    resource::BoundedU32,
+    system::{Clock, DiskBus, Firmware, StartOrder, VmSpec},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -87,6 +91,12 @@ pub struct ImportOptions {
     /// Name of the system; absent: derived from its old name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub r#as: Option<Name>,
+    /// The machine to import, if the file describes several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<String>,
+    /// Keys of the differences that are accepted. A key also covers those that continue it after a dot.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accept: Vec<String>,
     /// Pool for the disks; absent: `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
@@ -111,7 +121,7 @@ pub struct ImportOptions {
     /// Whether all disks and network interfaces use virtio. The guest must have the drivers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtio: bool,
-    /// Whether the interfaces get new MAC addresses, for a copy that runs next to the original.
+    /// Whether it gets new MAC addresses and a new identity, for a copy that runs next to the original.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub new_macs: bool,
     /// Whether the content of the disks stays unchanged. Otherwise, a Linux guest gets a udev rule that keeps the names of
@@ -156,6 +166,12 @@ pub struct ImportPlan {
     pub disks: Vec<ImportedDisk>,
     /// All network interfaces of the machine, in the order in which the guest sees them.
     pub nics: Vec<ImportedNic>,
+    /// Further settings that are carried over.
+    pub settings: ImportedSettings,
+    /// Names of all machines in the file, if it describes several.
+    pub machines: Vec<String>,
+    /// Settings whose meaning changes, or that ACP does not know. Each one prevents the import until it is accepted.
+    pub differences: Vec<ImportDifference>,
     /// Features that are not imported, one phrase each.
     pub omitted: Vec<String>,
     /// Reasons why the import is not possible, each with its remedy.
@@ -179,6 +195,9 @@ pub struct ImportedDisk {
     pub size_bytes: Option<ByteSize>,
     /// Bus to which it is attached.
     pub bus: DiskBus,
+    /// Its limits.
+    #[serde(default)]
+    pub limits: DiskLimits,
     /// Whether it has no content.
     pub is_empty: bool,
     /// Names of the files with its content. A backup of Proxmox VE has none.
@@ -202,4 +221,67 @@ pub struct ImportedNic {
     pub mac: Option<String>,
     /// Whether it is a virtio device. Otherwise, it is an e1000e card.
     pub is_virtio: bool,
+    /// Whether its cable is pulled.
+    #[serde(default)]
+    pub is_disconnected: bool,
+    /// Limit for its traffic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<BitRate>,
+}
+
+/// Limits of an imported disk, as in its spec.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct DiskLimits {
+    /// Reads and writes per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub iops: Option<BoundedU32<1, 10_000_000>>,
+    /// Data per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate_bytes: Option<ByteSize>,
+}
+
+/// Settings of an imported machine, as in the spec of a system.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ImportedSettings {
+    /// Its SMBIOS UUID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Uid>,
+    /// Whether it starts with its node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub autostart: bool,
+    /// Its start order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_order: Option<StartOrder>,
+    /// Time to shut down, in seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_timeout_s: Option<Seconds>,
+    /// Limit for its processor time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_max_percent: Option<BoundedU32<10, 25_500>>,
+    /// Its virtual hardware, without firmware and clock.
+    #[serde(default)]
+    pub vm: VmSpec,
+    /// Its description and its tags.
+    #[serde(default)]
+    pub notes: Notes,
+}
+
+/// A setting that is not carried over as it is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ImportDifference {
+    /// Its key, like `scsi0:0.mode`.
+    pub key: String,
+    /// Its effect, as a phrase.
+    pub text: String,
+}
+
+impl ImportDifference {
+    /// Returns whether an accepted key covers it.
+    pub fn is_covered_by(&self, accepted: &str) -> bool {
+        let (key, accepted) = (self.key.to_lowercase(), accepted.to_lowercase());
+        key.strip_prefix(&accepted).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    }
 }

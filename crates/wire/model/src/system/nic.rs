@@ -86,12 +86,20 @@ pub struct NicSpec {
     /// Limit for its traffic in each direction, like `100Mbit`. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<BitRate>,
+    /// Whether its virtual cable is plugged in. Only for virtual machines. Default: yes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connected: Option<bool>,
 }
 
 impl NicSpec {
     /// Returns its assigned IPv4 address.
     pub fn assigned_address(&self) -> Option<&String> {
         self.address.as_ref().filter(|_| !self.is_bare())
+    }
+
+    /// Returns whether its virtual cable is plugged in.
+    pub fn is_connected(&self) -> bool {
+        self.connected != Some(false)
     }
 
     /// Returns whether the guest gets no address on it.

@@ -68,7 +68,7 @@ fn invalid_flag_errors_list_the_valid_values() {
         ("system set web --unset disk", "say which one, like disk.NAME"),
         ("system set web --unset tag", "say which one, like tag.NAME"),
         ("system set web --tag =x", "a tag is like prod or rack=12"),
-        ("system set web --unset colour", "a system has no \"colour\"; it has on, type, cpus, cpu-max"),
+        ("system set web --unset colour", "a system has no \"colour\"; it has on, type, identity, cpus, cpu-max"),
         ("system set web", "nothing to change"),
         ("system set web --cpus 300", "this is not between 1 and 255"),
         ("network set lan --nat=perhaps", "use yes or no"),

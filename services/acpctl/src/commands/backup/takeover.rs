@@ -39,7 +39,7 @@ pub(super) async fn run(
     if let Some(job) = acp.call::<FetchBackup>(BACKUP, request).await?.job {
         wait::follow_there(session, &acp, BACKUP, job).await?;
     }
-    let request = TakeOverSystemRequest { name: system.clone(), target: target.clone(), backup: backup.clone() };
+    let request = TakeOverSystemRequest { name: system.clone(), target: target.clone(), backup: Some(backup.clone()) };
     acp.on(None).service("cluster")?.of_controller().call::<TakeOverSystem>(request).await?;
     let moved = acp.objects().get_consistent(Kind::System, system.as_str()).await?;
     acp.objects().settled(Kind::System, moved.uid, moved.version, DISKS_LIMIT).await?;

@@ -95,7 +95,7 @@ impl Devices {
             "migrate-continue" => "completed".clone_into(&mut self.progress.migration),
             "getfd" | "closefd" | "netdev_add" | "netdev_del" | "query-jobs" => {}
             "migrate_cancel" | "migrate-set-capabilities" | "migrate-set-parameters" => {}
-            "job-cancel" | "blockdev-reopen" | "block_set_io_throttle" => {}
+            "job-cancel" | "blockdev-reopen" | "block_set_io_throttle" | "set_link" => {}
             "blockdev-open-tray" | "blockdev-remove-medium" | "blockdev-insert-medium" | "blockdev-close-tray" => {}
             other => panic!("{other} is not expected"),
         }

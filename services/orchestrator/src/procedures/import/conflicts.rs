@@ -5,14 +5,14 @@ use std::net::Ipv4Addr;
 use acp_base::Failure;
 use acp_client::Connection;
 use acp_wire_api::orchestrator::import::ImportPlan;
-use acp_wire_model::{Kind, Object, system::SystemSpec};
+use acp_wire_model::{Kind, Object, repository::BackupStatus, system::SystemSpec};
 use serde_json::{Value, json};
 
 use crate::calls::optional;
 
 /// Adds conflicts with objects of the cluster to the problems of a plan. The cluster checks again when the system is declared.
 pub(super) async fn check(acp: &Connection, plan: &mut ImportPlan) -> Result<(), Failure> {
-    let ImportPlan { name, node, pool, disks, nics, problems, .. } = plan;
+    let ImportPlan { name, node, pool, disks, nics, problems, settings, .. } = plan;
     if find(acp, Kind::System, name.as_str()).await?.is_some() {
         problems.push(format!("system {name} already exists; choose another name with --as NAME"));
     } else {
@@ -33,6 +33,28 @@ pub(super) async fn check(acp: &Connection, plan: &mut ImportPlan) -> Result<(),
         problems.push(format!("there is no pool {pool} on {node}; choose one with --pool POOL"));
     }
     let systems = acp.objects().list(Kind::System, Vec::new()).await?;
+    let is_same = |system: &&Object| {
+        settings.identity.is_some_and(|identity| system.uid == identity || system.spec["identity"] == json!(identity))
+    };
+    problems.extend(
+        systems
+            .iter()
+            .find(is_same)
+            .map(|other| format!("system {} has the same UUID; for a copy, use --new-macs", other.name)),
+    );
+    // The new system would continue them, and its schedule would delete them in time.
+    let backups = acp.objects().list(Kind::Backup, Vec::new()).await?;
+    let is_inherited = |series: &&Object| {
+        series
+            .status_as::<BackupStatus>()
+            .is_some_and(|status| status.from.is_none() && Some(status.system_uid) == settings.identity)
+    };
+    problems.extend(backups.iter().find(is_inherited).map(|series| {
+        format!(
+            "the backups {} belong to an earlier system with the same UUID; delete them, or for a copy, use --new-macs",
+            series.name
+        )
+    }));
     for nic in &*nics {
         let Some(network) = &nic.network else { continue };
         if !is_on_node(find(acp, Kind::Network, network.as_str()).await?) {

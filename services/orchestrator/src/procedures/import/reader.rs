@@ -74,7 +74,13 @@ pub(crate) async fn stop_conversion(uploads: Uploads) {
 
 fn order(request: &ImportMachineRequest, upload: &Upload, convert: Option<GuestOrder>) -> ReaderOrder {
     let (file_name, without_disks) = (request.file_name.clone(), request.options.without_disks.clone());
-    ReaderOrder { file_name, is_complete: upload.is_complete(), without_disks, convert }
+    ReaderOrder {
+        file_name,
+        is_complete: upload.is_complete(),
+        only: request.options.machine.clone(),
+        without_disks,
+        convert,
+    }
 }
 
 /// Returns the failure for any other result than the expected one. `None` means that the time limit has passed.

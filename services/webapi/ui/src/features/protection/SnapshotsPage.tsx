@@ -214,7 +214,7 @@ function RestorePoints({
           ) : isPending ? (
             <Waiting rows={3} />
           ) : (
-            backups.length > 0 && <BackupTable name={name} backups={backups} by={by} />
+            backups.length > 0 && <BackupTable name={name} backups={backups} />
           )}
         </section>
       )}
@@ -224,15 +224,7 @@ function RestorePoints({
 
 const BACKUPS_LISTED = 60;
 
-function BackupTable({
-  name,
-  backups,
-  by,
-}: {
-  name: string;
-  backups: Backup[];
-  by: (schedule: string | null | undefined) => string;
-}) {
+function BackupTable({ name, backups }: { name: string; backups: Backup[] }) {
   return (
     <div className="scroll">
       <table className="snapshots restores">
@@ -256,7 +248,7 @@ function BackupTable({
                 </b>
               </td>
               <td className="optional s2">{repository}</td>
-              <td className="optional s2">{by(state.schedule)}</td>
+              <td className="optional s2">{state.schedule ? `schedule ${state.schedule}` : "a user"}</td>
               <td className="r optional num s2">{size(statistics.read_bytes)}</td>
               <td className="r num s2">{size(statistics.stored_bytes)}</td>
               <td className="r num s2">{span(statistics.duration_ms)}</td>

@@ -23,8 +23,16 @@ import { nameFault, readSize, size, some, upper } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
 import { usageOf } from "../../lib/poolUsage";
 import { memberStyle } from "../../lib/states";
-import { type Changes, Devices, Effects, FileBox, Option, Status, Warnings } from "./ImportParts";
-import { defaultOptions, importCommand, macOwner, needsGuestfish, oldDisks, withoutOptions } from "./machineImport";
+import { type Changes, Devices, Differences, Effects, FileBox, Option, Status, Warnings } from "./ImportParts";
+import {
+  defaultOptions,
+  importCommand,
+  inDialog,
+  macOwner,
+  needsGuestfish,
+  oldDisks,
+  withoutOptions,
+} from "./machineImport";
 import { fileOf, isResumed, planOf, useImport, useUpload } from "./useImport";
 
 /** Pause after the last keystroke before the plan is requested again. */
@@ -50,7 +58,17 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
   const [changes, setChanges] = useState<Changes>({});
   const [start, setStart] = useState(false);
   const change = (more: Changes) => setChanges((now) => ({ ...now, ...more }));
-  const found = upload?.found;
+  // The defaults depend on the machine, if the file has several.
+  const machine = changes.machine ?? upload?.found.machines[0];
+  const isFirst = machine === upload?.found.machines[0];
+  const other = useQuery({
+    queryKey: ["import-machine", node, upload?.name, machine],
+    queryFn: () => planOf(upload!, upload!.file, { machine }),
+    enabled: !!upload && !isFirst,
+    staleTime: Number.POSITIVE_INFINITY,
+    gcTime: 0,
+  });
+  const found = isFirst ? upload?.found : other.data;
 
   const [pools, networks] = [offered(allPools, node), offered(allNetworks, node)];
   const { cpus, memory, ...chosen } = changes;
@@ -66,6 +84,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
   const options: ImportOptions = {
     ...(found && defaultOptions(found, systems, pools, networks)),
     ...chosen,
+    machine,
     cpus: Number(cpus) || undefined,
     memory_bytes: memory ? readSize(memory) : undefined,
   };
@@ -167,6 +186,14 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
           ) : (
             file && !found && <Waiting rows={6} />
           )}
+          {upload && machine && (
+            <NativeSelect
+              label="Machine"
+              value={machine}
+              onChange={(event) => setChanges({ machine: event.target.value })}
+              data={upload.found.machines}
+            />
+          )}
           {found && (
             <div className="pair import-size">
               <TextInput
@@ -212,6 +239,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
                 networks={networks}
                 change={change}
               />
+              <Differences plan={plan} options={options} change={change} />
               {omitted.length > 0 && <p className="s2 small wrapped">Not imported: {omitted.join("; ")}.</p>}
               <details>
                 <summary>More: firmware, clock, drivers, MAC addresses</summary>
@@ -281,7 +309,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
                 {[
                   ...new Set([
                     refused,
-                    ...(running ? [] : [obstacle, ...problems, planned.error && inWords(planned.error)]),
+                    ...(running ? [] : [obstacle, ...problems.map(inDialog), planned.error && inWords(planned.error)]),
                   ]),
                 ].map(
                   (text) =>

@@ -19,7 +19,7 @@ import { Bar, Checkbox } from "../../components/basics";
 import { Effect } from "../../components/Effect";
 import type { Choice } from "../../forms/choices";
 import { listed, size, sizeOf, some, span, upper } from "../../lib/format";
-import { keepsMacs, needsGuestfish, oldDisks, oldNetworks } from "./machineImport";
+import { keepsMacs, needsGuestfish, oldDisks, oldNetworks, withoutOptions } from "./machineImport";
 import { isResumed, type Running, type Upload } from "./useImport";
 
 /** Value of a list that leaves an interface out. */
@@ -153,6 +153,24 @@ export function Devices({ found, plan, options, pools, networks, change }: Devic
         })}
       </div>
     </>
+  );
+}
+
+/** The settings that change or are unknown. The import waits until each one is accepted. */
+export function Differences({ plan, options, change }: Pick<DevicesProps, "plan" | "options" | "change">) {
+  const accepted = options.accept ?? [];
+  const toggle = (key: string) => (isOn: boolean) =>
+    change({ accept: isOn ? [...accepted, key] : accepted.filter((one) => one !== key) });
+  if (!plan.differences.length) return null;
+  return (
+    <div>
+      <h2 className="label">Changes to accept</h2>
+      {plan.differences.map(({ key, text }) => (
+        <Option key={key} checked={accepted.includes(key)} change={toggle(key)}>
+          {`${key}: ${withoutOptions(text)}`}
+        </Option>
+      ))}
+    </div>
   );
 }
 

@@ -20,6 +20,9 @@ afterEach(() => void vi.useRealTimers());
 const MIB = 1 << 20;
 const nic = (from: string, network: string, mac?: string) => ({ from, network, name: network, mac, is_virtio: false });
 const plan = (more: Partial<ImportPlan>): ImportPlan => ({
+  settings: {},
+  machines: [],
+  differences: [],
   name: "erp",
   node: "n1",
   pool: "default",

@@ -49,8 +49,10 @@ export const keepsMacs = ({ nics }: ImportPlan, options: ImportOptions): boolean
 /** Whether an entry of `omitted` says that the node cannot keep the network settings of the guest. */
 export const needsGuestfish = (omitted: string): boolean => omitted.includes("guestfish");
 
-/** The system that has one of the machine's MAC addresses. */
-export function macOwner({ nics }: ImportPlan, systems: Resource<"system">[]): string | undefined {
+/** The system that has the machine's UUID, or one of its MAC addresses. */
+export function macOwner({ nics, settings }: ImportPlan, systems: Resource<"system">[]): string | undefined {
+  const twin = settings.identity && systems.find((one) => (one.spec.identity ?? one.uid) === settings.identity);
+  if (twin) return twin.name;
   const macs = new Set(nics.flatMap((nic) => nic.mac?.toLowerCase() ?? []));
   return macs.size
     ? systems.find((system) => named(system.spec.nics).some((nic) => macs.has(nic.mac?.toLowerCase() ?? "")))?.name
@@ -87,7 +89,9 @@ export function importCommand(node: string, fileName: string, options: ImportOpt
   const { as, pool, networks = [], without_disks: without = [], cpus, memory_bytes: memory, firmware, clock } = options;
   const words = [
     `acpctl --node ${word(node)} system import ${word(fileName.replace(/^-/, "./-"))}`,
+    options.machine && `--only ${word(options.machine)}`,
     as && `--as ${word(as)}`,
+    ...(options.accept ?? []).map((key) => `--accept ${word(key)}`),
     pool && pool !== "default" && `--pool ${word(pool)}`,
     ...networks.map(({ from, to }) => `--network ${word(`${from == null ? "" : `${from}=`}${to ?? "none"}`)}`),
     ...without.map((id) => `--disk ${word(`${id}=none`)}`),
@@ -102,6 +106,10 @@ export function importCommand(node: string, fileName: string, options: ImportOpt
   ];
   return words.filter(Boolean).join(" ");
 }
+
+/** The dialog lists the differences with their check boxes, so one sentence stands for all of them. */
+export const inDialog = (problem: string): string =>
+  problem.includes("--accept ") ? "accept the listed changes first" : problem;
 
 /** Removes the advice about options of `acpctl` from a problem: the dialog has fields for them. */
 export const withoutOptions = (problem: string): string => problem.replace(/; [^;]*\s--[a-z][^;]*$/, "");

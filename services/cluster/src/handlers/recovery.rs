@@ -1,0 +1,79 @@
+//! Handlers for the recovery of a lost node. Which copy is best is decided in `acp_core_placement`.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use acp_base::{Failure, Name, Uid};
+use acp_core_placement::{SystemCopy, recover};
+use acp_io_daemon::{Call, boot_now};
+use acp_wire_api::{
+    Empty,
+    cluster::{ConfirmNodeOff, FindCopies, FindCopiesRequest, RecoveryPlan, RecoverySource},
+};
+use acp_wire_model::{Kind, Object, object::Facet, replica::ReplicaStatus, repository::BackupStatus};
+
+use super::{App, lost_quorum};
+
+pub(super) async fn find_copies(app: Arc<App>, call: Call<FindCopies>) -> Result<RecoveryPlan, Failure> {
+    app.plan_recovery(&call.request).await
+}
+
+pub(super) async fn confirm_off(app: Arc<App>, call: Call<ConfirmNodeOff>) -> Result<Empty, Failure> {
+    let node = &call.request.node;
+    match lost_quorum::catch_up(&app).await? {
+        Some(no_quorum) => {
+            lost_quorum::take_over(&app, (node, &app.here()), std::slice::from_ref(node), no_quorum).await?
+        }
+        None => lost_quorum::check_silent(&app.maintainer.client, node).await?,
+    }
+    lost_quorum::record_down(&app, &call, node).await.map(|()| Empty {})
+}
+
+impl App {
+    /// Plans a recovery from the replicas and backups that the nodes report.
+    pub(super) async fn plan_recovery(&self, request: &FindCopiesRequest) -> Result<RecoveryPlan, Failure> {
+        let view = self.placer.view().await?.for_failover();
+        if let Some(unknown) = request.on.iter().chain([&request.node]).find(|node| view.node(node).is_none()) {
+            return Err(Failure::not_found(format!("there is no node {unknown}; see: acpctl node list")));
+        }
+        let names = request.systems.clone();
+        let ids = self.database.look(move |state| {
+            let with_id = |name: Name| Some((state.find(Kind::System, name.as_str())?.uid, name));
+            names.into_iter().filter_map(with_id).collect::<BTreeMap<Uid, Name>>()
+        });
+        let (ids, (objects, _index)) =
+            (ids.await?, self.database.list(vec![Kind::Repository, Kind::Backup, Kind::Replica]).await?);
+        let objects: Vec<Object> = objects.iter().map(|object| object.to_object(boot_now())).collect();
+        let mut copies: BTreeMap<Name, Vec<SystemCopy>> = ids.values().map(|name| (name.clone(), Vec::new())).collect();
+        for (system, copy) in copies_in(&objects) {
+            ids.get(&system).and_then(|name| copies.get_mut(name)).into_iter().for_each(|all| all.push(copy.clone()));
+        }
+        Ok(RecoveryPlan { systems: recover(view, &request.node, &copies, request.on.as_ref()) })
+    }
+}
+
+/// Lists the newest complete state of each replica and of each series of backups, with the id of its system.
+fn copies_in(objects: &[Object]) -> Vec<(Uid, SystemCopy)> {
+    let of_kind = |kind: Kind| objects.iter().filter(move |object| object.kind == kind);
+    let replicas = of_kind(Kind::Replica).filter_map(|replica| {
+        let status: ReplicaStatus = replica.status_as()?;
+        let source =
+            RecoverySource { repository: None, restore_point: Some(status.restore_point?), taken_ms: status.taken_ms? };
+        Some((status.system_uid, SystemCopy { source, nodes: vec![status.node] }))
+    });
+    let readers = |name: &Name| -> Vec<Name> {
+        let slots = of_kind(Kind::Repository).filter(|one| one.name == name.as_str()).flat_map(|one| &one.slots);
+        let ready = slots.filter(|slot| slot.facet == Facet::Status && slot.data["state"] == "ready");
+        ready.filter_map(|slot| slot.node()?.parse().ok()).collect()
+    };
+    let backups = of_kind(Kind::Backup).filter_map(|series| {
+        // The lost node may have reported them too.
+        let reports =
+            series.slots.iter().filter_map(|slot| serde_json::from_value::<BackupStatus>(slot.data.clone()).ok());
+        let status = reports.filter(|status| status.from.is_none()).max_by_key(|status| status.sequence)?;
+        let nodes = readers(&status.repository);
+        let source =
+            RecoverySource { repository: Some(status.repository), restore_point: None, taken_ms: status.taken_ms? };
+        Some((status.system_uid, SystemCopy { source, nodes }))
+    });
+    replicas.chain(backups).collect()
+}
