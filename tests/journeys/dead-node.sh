@@ -42,7 +42,7 @@ run acpctl replica sync n3/web
 
 step "While n2 is online, only a simulation is possible"
 eventually prints 'web waits: .* on n3 from its replica, .* old: acpctl recover node n2' acpctl what-if lose n2
-run prints 'node n2 is online' acpctl --yes recover node n2
+run prints 'node n2 is not known to be offline' acpctl --yes recover node n2
 
 step "n2 loses power. health and the plan name each copy"
 run lab kill n2

@@ -160,7 +160,7 @@ fn reason(status: &Status, replica: &Replica) -> Option<String> {
                 [status.voters.first().copied(), replica.here()].map(name).map(Option::unwrap_or_default);
             Some(format!(
                 "the only voter, {voter}, does not answer (if it has failed, take over on {here}: \
-                 acpctl replica promote {here}/SYSTEM, or acpctl hub recover)"
+                 acpctl recover node {voter}, or acpctl hub recover)"
             ))
         }
         _ if status.leader.is_none() => {

@@ -99,7 +99,8 @@ async fn prepare_recovery(
     service.jobs.admit(procedure.object.0, &procedure.object.1)?;
     Ok(PreparedCall::new(procedure.plan.clone(), async move {
         acp.call::<ConfirmNodeOff>("cluster", ConfirmNodeOffRequest { node }).await?;
-        service.start(acp, new_uid(), procedure, actor).await
+        // The caller has seen the warnings in the plan, before the confirmation.
+        service.start(acp, new_uid(), procedure, actor).await.map(|started| StartedJob { notes: Vec::new(), ..started })
     }))
 }
 

@@ -24,7 +24,9 @@ cases! {
 }
 
 fn takeover(cluster: &Cluster) -> Result<()> {
-    [after_a_failure, by_mistake, after_a_power_cut, from_a_backup].iter().try_for_each(|step| step(cluster))
+    [after_a_failure, by_mistake, after_a_power_cut, from_a_backup, with_all_systems]
+        .iter()
+        .try_for_each(|step| step(cluster))
 }
 
 /// The only voter dies. It returns while it cannot reach the other node, and is a quorum by itself then.
@@ -43,7 +45,7 @@ fn after_a_failure(cluster: &Cluster) -> Result<()> {
     cluster.kill(n1)?;
     wait_for("health to name the command", LIMIT, || {
         let said = cluster.acpctl(n2, &["health"]).map_err(|error| format!("{error:#}"))?;
-        said.stdout.contains("promote").then_some(()).ok_or(format!("{said:?}"))
+        said.stdout.contains("acpctl recover node n1").then_some(()).ok_or(format!("{said:?}"))
     })?;
     let unconfirmed = cluster.acpctl(n2, &["replica", "promote", "n2/db"])?;
     ensure!(unconfirmed.status != 0 && unconfirmed.stderr.contains("n1 is powered off"), "{unconfirmed:?}");
@@ -125,6 +127,22 @@ fn from_a_backup(cluster: &Cluster) -> Result<()> {
     cluster.run(n1, &["--yes", "backup", "restore", "nas/wiki", "--on", "n1", "--start"])?;
     let system = cluster.json(n1, &["system", "show", "wiki"])?;
     ensure!(system["spec"]["node"] == "n1", "{system}");
+    Ok(())
+}
+
+/// The voter dies again, and one command restores the quorum and its running system.
+fn with_all_systems(cluster: &Cluster) -> Result<()> {
+    let (n1, n2) = (NodeId::N1, NodeId::N2);
+    cluster.turn_on(n2)?;
+    wait_for_return(cluster, n2)?;
+    cluster.run(n1, &["backup", "create", "nas/wiki"])?;
+    cluster.kill(n1)?;
+    wait_for("a complete plan", BOOT_LIMIT, || {
+        let said = cluster.acpctl(n2, &["recover", "node", "n1", "--plan"]).map_err(|error| format!("{error:#}"))?;
+        (said.status == 0 && said.stderr.contains("n2 becomes the only voter")).then_some(()).ok_or(format!("{said:?}"))
+    })?;
+    let said = cluster.run(n2, &["--yes", "recover", "node", "n1"])?;
+    ensure!(said.contains("wiki runs on n2 from its backup in nas"), "{said}");
     Ok(())
 }
 

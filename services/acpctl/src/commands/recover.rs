@@ -18,8 +18,8 @@ pub(super) async fn run(session: &mut Session, verb: RecoverVerb) -> Result<u8, 
     let plan = acp.service(ORCHESTRATOR)?.plan::<RecoverNode>(request.clone()).await?;
     let found = plan.details::<RecoverNode>()?;
     let lines: Vec<String> = found.systems.iter().map(describe).collect();
+    plan.warnings.iter().for_each(|warning| say(&format!("note: {warning}")));
     if is_plan || lines.is_empty() {
-        plan.warnings.iter().for_each(|warning| say(&format!("note: {warning}")));
         let text = if lines.is_empty() { format!("node {name} has no system to recover") } else { lines.join("\n") };
         session.out.done(&text, &found)?;
         return Ok(if found.systems.iter().all(|row| row.problem.is_empty()) { crate::DONE } else { INCOMPLETE });

@@ -12,8 +12,8 @@ use acp_wire_api::{
     Empty,
     backup::{BackupsRequest, FetchBackup, FetchBackupRequest, ListBackups},
     cluster::{
-        FindCopies, FindCopiesRequest, PromoteReplica, PromoteReplicaRequest, RecoverNodeRequest, RecoveredSystem,
-        TakeOverSystem, TakeOverSystemRequest,
+        FindCopies, FindCopiesRequest, GetStatus, PromoteReplica, PromoteReplicaRequest, RecoverNodeRequest,
+        RecoveredSystem, TakeOverSystem, TakeOverSystemRequest,
     },
     hypervisor::StartSystem,
     jobs,
@@ -49,7 +49,7 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
         acp.call::<FindCopies>("cluster", FindCopiesRequest { node: node.clone(), systems: names, on }).await?;
     if !acp.nodes().offline().await.contains(&node) {
         return Err(Failure::precondition(format!(
-            "node {node} is online; to move its systems without losing data: acpctl node drain {node}; to see what a \
+            "node {node} is not known to be offline; to move its systems without losing data: acpctl node drain {node}; to see what a \
              recovery would do: acpctl what-if lose {node}"
         )));
     } else if let Some(filter) = filter.filter(|_| systems.is_empty()) {
@@ -77,6 +77,10 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
         objects.push(system.uid);
         steps.push(Step::Recover(Recovery { system: system.uid, lost: node.clone(), row: row.clone(), backup }));
     }
+    let status = acp.call::<GetStatus>("cluster", Empty {}).await?;
+    plan.warnings.extend(
+        (!status.degraded.is_empty()).then(|| format!("there is no quorum, so {} becomes the only voter", status.node)),
+    );
     let floating = systems.iter().filter(|system| system.spec["floating"] == true);
     plan.warnings.extend(
         floating.map(|one| format!("{} is floating, and fails over by itself; see: acpctl ha status", one.name)),
@@ -160,6 +164,10 @@ impl Recovery {
         let read = async || calls.acp.objects().get_consistent(Kind::System, &self.system.to_string()).await;
         let mut system = read().await?;
         if system.spec["node"] == self.lost.as_str() {
+            // In a new epoch, the hub needs a moment to find out.
+            if self.backup.is_some() && !calls.acp.nodes().offline().await.contains(&self.lost) {
+                return Err(Failure::unavailable(format!("node {} is not known to be offline", self.lost)));
+            }
             self.take_over(calls, to_name(&system.name)?, target).await?;
             system = read().await?;
         }
