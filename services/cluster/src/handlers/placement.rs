@@ -165,7 +165,7 @@ async fn add_recovery(app: &App, thought: &mut place::Outcome) -> Result<(), Fai
     let Change::Lose(node) = &thought.change else { return Ok(()) };
     let systems = thought.unmovable.iter().map(|stay| stay.system.clone()).collect();
     let request = acp_wire_api::cluster::FindCopiesRequest { node: node.clone(), systems, on: None };
-    for row in app.plan_recovery(&request).await?.systems {
+    for row in app.plan_recovery(&request, false).await?.systems {
         let stay = thought.unmovable.iter_mut().find(|stay| stay.system == row.name);
         let Some((stay, target)) = stay.zip(row.target) else { continue };
         let source = row.source.map(|source| format!(" from {}", source.describe(wall_now().0))).unwrap_or_default();

@@ -7,14 +7,17 @@ use acp_core_placement::{SystemCopy, recover};
 use acp_io_daemon::{Call, boot_now};
 use acp_wire_api::{
     Empty,
+    backup::{BackupsRequest, ListBackups},
     cluster::{ConfirmNodeOff, FindCopies, FindCopiesRequest, RecoveryPlan, RecoverySource},
 };
-use acp_wire_model::{Kind, Object, object::Facet, replica::ReplicaStatus, repository::BackupStatus};
+use acp_wire_model::{
+    Kind, Object, entry::NodeVerdict, object::Facet, replica::ReplicaStatus, repository::BackupStatus,
+};
 
 use super::{App, lost_quorum};
 
 pub(super) async fn find_copies(app: Arc<App>, call: Call<FindCopies>) -> Result<RecoveryPlan, Failure> {
-    app.plan_recovery(&call.request).await
+    app.plan_recovery(&call.request, true).await
 }
 
 pub(super) async fn confirm_off(app: Arc<App>, call: Call<ConfirmNodeOff>) -> Result<Empty, Failure> {
@@ -29,8 +32,13 @@ pub(super) async fn confirm_off(app: Arc<App>, call: Call<ConfirmNodeOff>) -> Re
 }
 
 impl App {
-    /// Plans a recovery from the replicas and backups that the nodes report.
-    pub(super) async fn plan_recovery(&self, request: &FindCopiesRequest) -> Result<RecoveryPlan, Failure> {
+    /// Plans a recovery from the replicas and backups that the nodes report. With `may_ask`, the repositories are asked for
+    /// the backups of the other systems: the lost node may have been the only one that reported them.
+    pub(super) async fn plan_recovery(
+        &self,
+        request: &FindCopiesRequest,
+        may_ask: bool,
+    ) -> Result<RecoveryPlan, Failure> {
         let view = self.placer.view().await?.for_failover();
         if let Some(unknown) = request.on.iter().chain([&request.node]).find(|node| view.node(node).is_none()) {
             return Err(Failure::not_found(format!("there is no node {unknown}; see: acpctl node list")));
@@ -47,7 +55,34 @@ impl App {
         for (system, copy) in copies_in(&objects) {
             ids.get(&system).and_then(|name| copies.get_mut(name)).into_iter().for_each(|all| all.push(copy.clone()));
         }
+        let is_reader = |node: &Name| {
+            *node != request.node && view.node(node).is_some_and(|node| node.standing == NodeVerdict::Online)
+        };
+        for repository in objects.iter().filter(|object| may_ask && object.kind == Kind::Repository) {
+            let nodes: Vec<Name> = readers(repository).into_iter().filter(is_reader).collect();
+            let Ok(repository) = repository.name.parse::<Name>() else { continue };
+            for (system, all) in
+                copies.iter_mut().filter(|(name, _all)| view.system(name).is_some_and(|one| one.spec.has_volumes()))
+            {
+                if all.iter().all(|copy| copy.source.repository.as_ref() != Some(&repository)) {
+                    all.extend(self.ask_repository(&repository, system, &nodes).await);
+                }
+            }
+        }
         Ok(RecoveryPlan { systems: recover(view, &request.node, &copies, request.on.as_ref()) })
+    }
+
+    /// Returns the newest backup of a system, as the first of these nodes reads it.
+    async fn ask_repository(&self, repository: &Name, system: &Name, nodes: &[Name]) -> Option<SystemCopy> {
+        let there = self.maintainer.client.on(Some(nodes.first()?).filter(|node| **node != self.here()));
+        let request = BackupsRequest { repository: repository.clone(), system: system.clone(), from: None };
+        let newest = there.service("backup").call::<ListBackups>(request).await.ok()?.backups.pop()?;
+        let source = RecoverySource {
+            repository: Some(repository.clone()),
+            restore_point: None,
+            taken_ms: newest.state.taken_ms,
+        };
+        Some(SystemCopy { source, nodes: nodes.to_vec() })
     }
 }
 
@@ -60,20 +95,21 @@ fn copies_in(objects: &[Object]) -> Vec<(Uid, SystemCopy)> {
             RecoverySource { repository: None, restore_point: Some(status.restore_point?), taken_ms: status.taken_ms? };
         Some((status.system_uid, SystemCopy { source, nodes: vec![status.node] }))
     });
-    let readers = |name: &Name| -> Vec<Name> {
-        let slots = of_kind(Kind::Repository).filter(|one| one.name == name.as_str()).flat_map(|one| &one.slots);
-        let ready = slots.filter(|slot| slot.facet == Facet::Status && slot.data["state"] == "ready");
-        ready.filter_map(|slot| slot.node()?.parse().ok()).collect()
-    };
     let backups = of_kind(Kind::Backup).filter_map(|series| {
         // The lost node may have reported them too.
         let reports =
             series.slots.iter().filter_map(|slot| serde_json::from_value::<BackupStatus>(slot.data.clone()).ok());
         let status = reports.filter(|status| status.from.is_none()).max_by_key(|status| status.sequence)?;
-        let nodes = readers(&status.repository);
+        let nodes = readers(of_kind(Kind::Repository).find(|one| one.name == status.repository.as_str())?);
         let source =
             RecoverySource { repository: Some(status.repository), restore_point: None, taken_ms: status.taken_ms? };
         Some((status.system_uid, SystemCopy { source, nodes }))
     });
     replicas.chain(backups).collect()
+}
+
+/// Lists the nodes that can use a repository.
+fn readers(repository: &Object) -> Vec<Name> {
+    let ready = repository.slots.iter().filter(|slot| slot.facet == Facet::Status && slot.data["state"] == "ready");
+    ready.filter_map(|slot| slot.node()?.parse().ok()).collect()
 }
