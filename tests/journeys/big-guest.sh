@@ -66,3 +66,4 @@ run not prints 'db.*killed' acpctl health
 step "health reports a panic"
 ssh 'sudo systemd-run --quiet --on-active=1 sh -c "echo c >/proc/sysrq-trigger"'
 eventually prints 'db.*panic' acpctl health
+run acpctl stop db --force

@@ -39,6 +39,8 @@ fn survives(world: &World) -> Result<()> {
     ensure!(refused.stderr.contains("still being restored"), "an incomplete disk was frozen: {refused:?}");
     let unmarked = world.node.acpctl(&["system", "set", "lost", "--unset", "disk.root.restoring"])?;
     ensure!(unmarked.stderr.contains("only the restore changes this"), "{unmarked:?}");
+    let mistyped = world.node.acpctl(&["system", "set", "lost", "--unset", "disk.root.iosp"])?;
+    ensure!(mistyped.stderr.contains("root has no setting"), "{mistyped:?}");
     let deleted = world.node.acpctl(&["--yes", "repository", "delete", "quick"])?;
     ensure!(deleted.status != 0 && deleted.stderr.contains("lost"), "the system lost its repository: {deleted:?}");
     world.node.unit_process("backup-worker@quick")?.signal(Signal::KILL)?;

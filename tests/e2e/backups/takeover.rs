@@ -97,7 +97,8 @@ fn takes_over(cluster: &Cluster) -> Result<()> {
     let superseded = wait_for("the old node to keep its disks aside", LIMIT, || {
         let mut names = cluster.names(NodeId::N2, "volume").map_err(|error| format!("{error:#}"))?;
         names.retain(|name| name.contains("superseded") && SYSTEMS.iter().any(|system| name.contains(system)));
-        if names.len() == SYSTEMS.len() { Ok(names) } else { Err(format!("{names:?}")) }
+        // The container has a second disk for its own files.
+        if names.len() == SYSTEMS.len() + 1 { Ok(names) } else { Err(format!("{names:?}")) }
     })?;
     ensure!(!points.has_fired(OPENED), "the old node has started a second guest");
     drop(points);

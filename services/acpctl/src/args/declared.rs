@@ -437,7 +437,8 @@ fn inner_part<'a>(parts: &'static Field<'static>, wanted: &'a str) -> Option<(&'
 /// Returns the field of a map's parts for this option. The names of parts may also contain dots.
 fn key_of(parts: &'static Field<'static>, flag: &str) -> Option<String> {
     let Type::Map(part) = bare(parts.ty()) else { return None };
-    part_fields(part.inner()).find(|key| flag_name(key) == flag).map(|key| key.name().to_string())
+    // The cluster says why a field without an option cannot be removed.
+    bare(part.inner()).as_object()?.iter().find(|key| flag_name(key) == flag).map(|key| key.name().to_string())
 }
 
 /// Returns the fields that were given on the command line.

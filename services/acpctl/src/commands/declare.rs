@@ -112,6 +112,7 @@ pub(super) async fn change(
         }
         found => found?,
     };
+    check_unset(&object.spec, &patch)?;
     if kind == Kind::Provider && patch.get("issuer").is_some() {
         let step = PlanStep { spec: Some(patch.clone()), ..PlanStep::new(PlanAction::Update, kind, name.clone()) };
         for loss in session.acp().objects().plan(vec![step]).await?.iter().flat_map(|plan| &plan.data_loss) {
@@ -202,6 +203,23 @@ pub(super) async fn settle(
     }
     if !away.is_empty() && session.out.is_for_people() {
         crate::error::say(&format!("not waited for: {}", in_words(&away)));
+    }
+    Ok(())
+}
+
+/// Rejects `--unset disk.root.typo`, which would remove the disk `root.typo` and so change nothing.
+fn check_unset(spec: &Value, patch: &Value) -> Result<(), Failure> {
+    for (field, parts) in patch.as_object().into_iter().flatten() {
+        let removed = parts
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(name, value)| value.is_null() && spec[field][name].is_null());
+        if let Some((part, key)) =
+            removed.filter_map(|(name, _null)| name.rsplit_once('.')).find(|(part, _key)| spec[field][part].is_object())
+        {
+            return Err(Failure::invalid(format!("--unset: {part} has no setting {key:?}")));
+        }
     }
     Ok(())
 }
