@@ -238,7 +238,7 @@ pub enum RecoverVerb {
         /// Node for all systems [default: the best one for each]
         #[arg(long, value_name = "NODE")]
         on: Option<Name>,
-        /// Leave the systems off [default: start those that ran, or that have autostart]
+        /// Leave the systems off [default: start those that ran]
         #[arg(long)]
         no_start: bool,
         /// Show the source, its age and the new node of each system, and change nothing
