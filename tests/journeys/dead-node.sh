@@ -12,7 +12,7 @@ database() { acpctl system exec db -- "$1" --username postgres "${@:2}"; }
 # The lines with `restrict` have a random key.
 dump() { database pg_dump | grep --invert-match '^.\(un\)\?restrict '; }
 
-step "n2 has a server with a replica, a database with a backup, a container without data, and a system without any copy"
+step "n2 has a server with a replica, a database with a backup, a container with a share, and a system without any copy"
 start_site
 start_nodes 3
 for node in 1 2 3; do
@@ -28,13 +28,17 @@ run acpctl image import debian "$fixtures/cloud-disk/disk.qcow2"
 run acpctl system create web --on n2 --image debian --key key.pub --nic wire,address=$web --autostart --start
 run acpctl system create db --on n2 --image "$registry/postgres:17" --disk own,size=2GiB,mount=/ --env POSTGRES_PASSWORD=hunter2 \
     --check 'pg_isready -h 127.0.0.1' --check-interval 1s --check-grace 10m --start
-run acpctl system create idle --on n2 --image "$registry/postgres:17" --read-only --command 'sleep infinity' --start
+run acpctl share create media
+run acpctl system create idle --on n2 --image "$registry/postgres:17" --share media,mount=/media --read-only --command 'sleep infinity' --start
 run acpctl system create scratch --on n2 --memory 64MiB --disk root,size=8MiB --start-order 10
 run database psql --command 'create table orders as select id, md5(id::text) from generate_series(1, 10000) id'
 dump >before.sql
 make_backup_directory
 run acpctl repository create nas --location "$work/backups"
 run acpctl backup create nas/db
+run acpctl system exec idle -- sh -c 'echo kept >/media/note'
+run acpctl backup create nas/idle
+run on n2 acpctl backup create nas/share/media
 eventually ssh -n true
 head --bytes 4M /dev/urandom >report
 run ssh 'cat >report && sync' <report
@@ -65,7 +69,7 @@ run grep '^  scratch: it has no replica and no backup' recovery.log
 run test -e lab/n1/run/failpoints/jobs.step.ran.fired
 eventually dump >/dev/null
 run dump | cmp before.sql -
-run acpctl system exec idle -- true
+run prints '^kept$' acpctl system exec idle -- cat /media/note
 eventually ssh -n true
 run ssh -n cat report | cmp report -
 

@@ -82,6 +82,13 @@ start_nodes() {
 # Creates the directory `backups` for a repository. Without the Debian package, the user acp-backup has only a number.
 make_backup_directory() { run install -d -o "$(stat --format %u lab/n1/state/backup)" backups; }
 
+# Destroys the disks of a node, and starts it as a newly installed host, in no cluster.
+reinstall() {
+    lab kill "$1" >/dev/null
+    rm -rf "lab/$1/state"
+    run lab start "$1"
+}
+
 ### REST
 
 # use_key NAME: creates an API key for `rest`, in a file that curl reads.
@@ -181,7 +188,9 @@ stop_nodes() { [ ! -e lab ] || lab down --purge; }
 
 # Removes everything that the journey has created. A lab that cannot be taken down fails the journey.
 finish() {
-    local status=$? namespace
+    local status=$? last=$BASH_COMMAND namespace
+    # acpctl also ends with 77, if a permission is missing.
+    [[ $status != 77 || $last == 'exit 77' ]] || status=1
     set +e
     trap '' INT TERM HUP
     exec >&$transcript

@@ -41,6 +41,7 @@ mod pipelines;
 mod quorum;
 mod reconcilers;
 mod settled;
+mod sign_of_life;
 mod systems;
 pub mod units;
 
@@ -64,4 +65,5 @@ pub use path_problems::path_problem;
 pub use pipelines::pipeline_patch;
 pub use quorum::Quorum;
 pub use settled::{AppliedObject, PendingNode, in_words};
+pub use sign_of_life::sign_of_life;
 pub use systems::{ProgramOutput, Systems};

@@ -38,8 +38,8 @@ pub use self::{
     aliases::command,
     apply::{ApplyArgs, Prune},
     backup::{
-        BackupName, BackupPattern, BackupVerb, FilesArgs, FilesSource, RecoverVerb, ReplicaVerb, RepositoryVerb,
-        RestoreArgs, TestArgs,
+        BackupName, BackupPattern, BackupVerb, FilesArgs, FilesSource, KitArgs, RecoverVerb, ReplicaVerb,
+        RepositoryVerb, RestoreArgs, ScheduleVerb, SiteArgs, TestArgs,
     },
     cluster::ClusterVerb,
     daily::{
@@ -246,6 +246,9 @@ pub enum Command {
     /// Manage repositories: storage for backups, in restic's format
     #[command(subcommand)]
     Repository(RepositoryVerb),
+    /// Manage schedules: regular snapshots, backups or replicas
+    #[command(subcommand)]
+    Schedule(ScheduleVerb),
     /// Back up and restore systems; backups are named REPOSITORY/SYSTEM
     #[command(subcommand)]
     Backup(BackupVerb),

@@ -94,7 +94,7 @@ const REPLICA: Columns = &[
 ];
 
 /// Columns of lists whose items are no objects, by their commands.
-const LISTS: [(&str, Columns); 11] = [
+const LISTS: [(&str, Columns); 12] = [
     ("access list", &[("WHO", "/name"), ("SCOPE", "/scope"), ("SESSIONS", "/sessions"), ("WHY", "/reason")]),
     (
         "context list",
@@ -114,6 +114,17 @@ const LISTS: [(&str, Columns); 11] = [
             ("UNTIL", "/state/until_ms"),
             ("ID", "/id"),
             ("WARNING", "/warning"),
+        ],
+    ),
+    (
+        "backup coverage",
+        &[
+            ("NAME", "/name"),
+            ("REPOSITORY", "/repository"),
+            ("TAKEN", "/taken_ms"),
+            ("VERIFIED", "/verified_ms"),
+            ("TESTED", "/tested_ms"),
+            ("REASON", "/reason"),
         ],
     ),
     (

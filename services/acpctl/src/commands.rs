@@ -30,6 +30,7 @@ mod pipeline;
 mod procedure;
 mod recover;
 mod replica;
+mod repository;
 mod run;
 mod service;
 mod short_id;
@@ -62,9 +63,7 @@ use serde_json::Value;
 
 use self::in_turn::in_turn;
 use crate::{
-    args::{
-        self, AccessVerb, BackupVerb, Command, HaVerb, ListFilter, NetworkVerb, ReplicaVerb, RepositoryVerb, UserVerb,
-    },
+    args::{self, AccessVerb, BackupVerb, Command, HaVerb, ListFilter, NetworkVerb, ReplicaVerb, UserVerb},
     columns, error,
     output::Column,
     session::Session,
@@ -88,7 +87,12 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Image(verb) => image::run(session, verb).await,
         Command::Volume(verb) => volume::run(session, verb).await,
         Command::Network(NetworkVerb::Doctor) => doctor::run(session).await,
-        Command::Repository(RepositoryVerb::Key { name }) => backup::key(session, &name).await,
+        Command::Repository(verb) => repository::run(session, verb).await,
+        Command::Schedule(args::ScheduleVerb::Run { name, test, wait }) => {
+            let request = acp_wire_api::backup::RunScheduleRequest { name, test };
+            procedure::run::<acp_wire_api::orchestrator::RunSchedule>(session, &session.acp().clone(), request, wait)
+                .await
+        }
         Command::Backup(BackupVerb::List { name, from, which }) => backup::list(session, name, from, &which).await,
         Command::Backup(BackupVerb::Restore(arguments)) => backup::restore(session, arguments).await,
         Command::Backup(BackupVerb::Files(arguments)) => backup::files::run(session, arguments).await,

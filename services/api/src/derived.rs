@@ -197,6 +197,10 @@ impl RestMethod {
     /// Directs a request about existing backups to a node that can answer it. Returns `false` if it goes to the node of
     /// its system, like other requests.
     async fn go_to_backups(self, call: &mut Call, request: &Value) -> bool {
+        // Shares and images are stored and restored on the node of the call.
+        if request["kind"].as_str().is_some_and(|kind| kind != "system") && self.method.service() == "backup" {
+            return true;
+        }
         if call.node.is_some() || self.method.service() != "backup" || self.method.name == CreateBackup::NAME {
             return false;
         }

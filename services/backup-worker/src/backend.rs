@@ -1,5 +1,10 @@
 //! Connects `rustic_core` to the files of a repository.
 
+use crate::{
+    lock::{decrypt, encrypt, unpack},
+    report::Lost,
+};
+use rustic_core::repofile::{IndexFile, MasterKey};
 use std::sync::Arc;
 
 use acp_io_failpoint::point;
@@ -12,17 +17,41 @@ use crate::{
     store::{Kind, Store},
 };
 
+/// Maximum size of an unpacked index file. Restic writes about 8 MiB at most.
+const INDEX_BYTES_MAX: usize = 256 << 20;
+
 /// Access of one operation to the repository.
 #[derive(Debug)]
 pub(crate) struct Backend {
     store: Arc<Store>,
     /// Stops the backup if a file cannot be written. Other operations return such errors.
     abort: Option<Abort>,
+    /// Data that is left out of the index, with the key of the index files.
+    lost: Option<(MasterKey, Lost)>,
 }
 
 impl Backend {
     pub(crate) const fn new(store: Arc<Store>, abort: Option<Abort>) -> Self {
-        Self { store, abort }
+        Self { store, abort, lost: None }
+    }
+
+    /// Hides damaged data that cannot be deleted, so that backups store it again.
+    pub(crate) fn without(self, key: &MasterKey, lost: Lost) -> Self {
+        Self { lost: (!lost.is_empty()).then(|| (key.clone(), lost)), ..self }
+    }
+
+    fn read(&self, kind: Kind, name: &str) -> std::io::Result<Vec<u8>> {
+        let content = self.store.read(kind, name)?;
+        let Some((key, lost)) = self.lost.as_ref().filter(|_| kind == Kind::Index) else { return Ok(content) };
+        let plain = decrypt(key, &content).and_then(|plain| unpack(plain, INDEX_BYTES_MAX));
+        let mut index: IndexFile = serde_json::from_slice(&plain.unwrap_or_default())?;
+        for pack in &mut index.packs {
+            if let Some(offsets) = lost.get(pack.id.to_hex().as_str()) {
+                pack.size = Some(pack.pack_size());
+                pack.blobs.retain(|blob| !offsets.contains(&blob.location.offset));
+            }
+        }
+        encrypt(key, &serde_json::to_vec(&index)?)
     }
 
     fn write(&self, kind: Kind, name: &str, content: &[Bytes]) -> std::io::Result<()> {
@@ -79,7 +108,7 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, file_type: FileType, id: &Id) -> RusticResult<Bytes> {
-        let read = self.store.read(kind(file_type), &name(id));
+        let read = self.read(kind(file_type), &name(id));
         read.map(Bytes::from).map_err(|error| failed("read", file_type, error))
     }
 

@@ -3,6 +3,8 @@
 //! **Invariant**: the final file is written only after everything that it needs was found in the repository. Until then,
 //! the backup has the tag `new` and does not count, whatever happens to this process.
 
+use crate::files::Helper;
+use acp_wire_api::backup::worker::CheckRequest;
 use std::{
     collections::BTreeMap,
     sync::{Arc, OnceLock},
@@ -14,7 +16,7 @@ use acp_io_failpoint::point;
 use acp_io_rpc::until;
 use acp_wire_api::backup::worker::{BackupEffort, BackupRequest, StoredBackup};
 use rustic_core::{
-    BackupOptions, IndexedTree, RepairIndexOptions, Repository,
+    BackupOptions, IndexedTree, Repository,
     jiff::Timestamp,
     repofile::{SnapshotFile, SnapshotId},
 };
@@ -43,6 +45,33 @@ const PRUNE_PAUSE: Duration = Duration::from_secs(10);
 /// Age from which incomplete backups of other nodes are deleted. A backup takes 6 days at most.
 const LEFTOVER_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
+/// The data of a backup.
+#[derive(Debug)]
+pub(crate) enum Input {
+    Disks(Vec<Disk>, Files),
+    Share(Helper),
+}
+
+/// Data that is stored, but not verified yet.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub(crate) struct NewSnapshot {
+    pub(crate) snapshot: SnapshotFile,
+    /// Number of regular files that it must contain.
+    pub(crate) files: usize,
+    pub(crate) read_bytes: u64,
+    pub(crate) data_bytes: u64,
+    /// The first files that were left out.
+    pub(crate) unreadable: Vec<String>,
+}
+
+/// Returns the options for a backup with these parents.
+pub(crate) fn options(parents: Vec<String>) -> BackupOptions {
+    let mut options = BackupOptions::default();
+    (options.no_scan, options.parent_opts.force) = (true, parents.is_empty());
+    options.parent_opts.parents = parents;
+    options
+}
+
 /// A backup in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
@@ -63,33 +92,33 @@ impl Run {
         self.plan.get().map_or(0, |plan| plan.percent())
     }
 
-    /// Stores the disks, verifies the result, and publishes it.
-    pub(crate) async fn perform(&self, disks: Vec<Disk>, files: Files) -> Result<StoredBackup, WorkerError> {
+    /// Stores the data, verifies the result, and publishes it.
+    pub(crate) async fn perform(&self, input: Input) -> Result<StoredBackup, WorkerError> {
         let (started, run) = (Instant::now(), self.clone());
-        let plan = in_thread(move || run.plan(disks, files)).await?;
-        let parents: Vec<String> = self.request.disks.iter().filter_map(|disk| disk.parent.clone()).collect();
-        let (mut parents, mut stored_bytes) = (parents, 0);
+        let share = match input {
+            Input::Disks(disks, files) => in_thread(move || run.plan(disks, files)).await.map(|_plan| None)?,
+            Input::Share(helper) => Some(Arc::new(helper)),
+        };
+        let parents =
+            self.request.disks.iter().filter_map(|disk| disk.parent.clone()).chain(self.request.parent.clone());
+        let (mut parents, mut stored_bytes) = (parents.collect::<Vec<_>>(), 0);
         for _attempt in 0..ATTEMPTS_MAX {
-            let (run, own, its) = (self.clone(), Arc::clone(&plan), std::mem::take(&mut parents));
-            let new = in_thread(move || run.store(&own, its)).await?;
-            stored_bytes += new.summary.as_ref().map_or(0, |summary| summary.data_added_packed);
+            let (run, share, its) = (self.clone(), share.clone(), std::mem::take(&mut parents));
+            let new = in_thread(move || run.store(share.as_deref(), its)).await?;
+            stored_bytes += new.snapshot.summary.as_ref().map_or(0, |summary| summary.data_added_packed);
+            self.reach("backup-worker.backup.stored")?;
             self.wait_for_prune().await?;
-            let (run, own, unverified) = (self.clone(), Arc::clone(&plan), new.clone());
-            let missing = in_thread(move || run.verify(&own, &unverified)).await?;
-            match missing {
-                None => {
-                    let duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-                    let read_bytes = ByteSize(plan.read_bytes());
-                    let effort = BackupEffort { read_bytes, stored_bytes: ByteSize(stored_bytes), duration_ms };
-                    let run = self.clone();
-                    return in_thread(move || run.publish(&new, effort)).await;
-                }
-                Some(missing) => {
-                    tracing::warn!(?missing, "data of this backup has disappeared; storing it again");
-                    // Without a parent, everything is read again.
-                    parents = if missing == MissingData::Directories { Vec::new() } else { vec![id(&new.id)] };
-                }
-            }
+            let (run, unverified) = (self.clone(), new.clone());
+            let Some(missing) = in_thread(move || run.verify(&unverified)).await? else {
+                let duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let [read_bytes, stored_bytes, data_bytes] =
+                    [new.read_bytes, stored_bytes, new.data_bytes].map(ByteSize);
+                let (run, effort) = (self.clone(), BackupEffort { read_bytes, stored_bytes, duration_ms, data_bytes });
+                return in_thread(move || run.publish(&new, effort)).await;
+            };
+            tracing::warn!(?missing, "data of this backup has disappeared; storing it again");
+            // Without a parent, everything is read again.
+            parents = if missing == MissingData::Directories { Vec::new() } else { vec![id(&new.snapshot.id)] };
         }
         Err(WorkerError::Incomplete(ATTEMPTS_MAX))
     }
@@ -110,18 +139,24 @@ impl Run {
     }
 
     /// Reads and stores the data, and writes a snapshot file that does not count yet.
-    fn store(&self, plan: &Arc<Plan>, parents: Vec<String>) -> Result<SnapshotFile, WorkerError> {
-        let repository = self.access.repository(Some(self.abort.clone()))?.to_indexed_ids()?;
-        let mut options = BackupOptions::default();
-        options.no_scan = true;
-        options.parent_opts.force = parents.is_empty();
-        options.parent_opts.parents = parents;
-        let new = snapshot::create(&self.access.owner.node, &self.request.state, &plan.sizes());
+    fn store(&self, share: Option<&Helper>, parents: Vec<String>) -> Result<NewSnapshot, WorkerError> {
+        let sizes = self.plan.get().map(|plan| plan.sizes()).unwrap_or_default();
+        let new = snapshot::create(&self.access.owner.node, &self.request.state, &sizes);
         let new = new.ok_or_else(|| WorkerError::Invalid("state.taken_ms: not a valid time".to_owned()))?;
+        if let Some(helper) = share {
+            return helper.store(&self.access, &self.abort, new, parents);
+        }
+        let plan = self.plan.get().ok_or_else(|| WorkerError::Defect("the backup has no plan".to_owned()))?;
+        let repository = self.access.repository(Some(self.abort.clone()))?.to_indexed_ids()?;
         let source = Source { plan: Arc::clone(plan), abort: self.abort.clone() };
-        let stored = repository.archive(&options, &source, new, &[plan.root()])?;
-        self.reach("backup-worker.backup.stored")?;
-        Ok(stored)
+        let snapshot = repository.archive(&options(parents), &source, new, &[plan.root()])?;
+        Ok(NewSnapshot {
+            snapshot,
+            files: plan.files(),
+            read_bytes: plan.read_bytes(),
+            data_bytes: plan.data_bytes(),
+            unreadable: Vec::new(),
+        })
     }
 
     /// Waits until no other node marks unused data. Prune reads the list of backups after it has taken its lock, so one
@@ -135,20 +170,20 @@ impl Run {
         until(deadline, PRUNE_PAUSE, "the end of a prune", check).await
     }
 
-    fn verify(&self, plan: &Plan, new: &SnapshotFile) -> Result<Option<MissingData>, WorkerError> {
-        let missing = completeness::check(&self.access, new, plan.files())?;
+    fn verify(&self, new: &NewSnapshot) -> Result<Option<MissingData>, WorkerError> {
+        let missing = completeness::check(&self.access, &new.snapshot, new.files, self.plan.get().is_some())?;
         if missing == Some(MissingData::Packs) {
             // Removes the missing files from the index. Otherwise, their data would count as stored.
-            self.access.repository(None)?.repair_index(&RepairIndexOptions::default(), false)?;
+            crate::check::check(&self.access, CheckRequest { part: 0, parts: 0 })?;
         }
         self.reach("backup-worker.backup.verified")?;
         Ok(missing)
     }
 
     /// Writes the final snapshot file, and deletes incomplete ones.
-    fn publish(&self, new: &SnapshotFile, effort: BackupEffort) -> Result<StoredBackup, WorkerError> {
+    fn publish(&self, new: &NewSnapshot, effort: BackupEffort) -> Result<StoredBackup, WorkerError> {
         let repository = self.access.repository(Some(self.abort.clone()))?;
-        repository.save_snapshots(vec![snapshot::complete(new, effort)])?;
+        repository.save_snapshots(vec![snapshot::complete(&new.snapshot, effort, &new.unreadable)])?;
         self.reach("backup-worker.backup.published")?;
         let (all, state) = (repository.get_all_snapshots()?, &self.request.state);
         let own = all.iter().filter(|other| snapshot::system(other) == Some(state.system));

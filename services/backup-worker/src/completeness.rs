@@ -28,8 +28,12 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Looks up all data of a backup in the index.
-    pub(crate) fn find(repository: &Repository<IndexedFullStatus>, root: TreeId) -> Result<Self, MissingData> {
+    /// Looks up all data of a backup in the index. `has_fixed_sizes` is false for files that could change while they were read.
+    pub(crate) fn find(
+        repository: &Repository<IndexedFullStatus>,
+        root: TreeId,
+        has_fixed_sizes: bool,
+    ) -> Result<Self, MissingData> {
         let (mut found, mut level) = (Self::default(), BTreeMap::from([(root, 1_usize)]));
         // Disks with the same content have the same directories. Each is read once per level, and its files count each time.
         while !level.is_empty() {
@@ -42,20 +46,22 @@ impl Contents {
                         let count = level.entry(subtree).or_default();
                         *count = count.saturating_add(copies);
                     }
-                    found.add(repository, &node, copies)?;
+                    if found.add(repository, &node, copies)? != node.meta.size && has_fixed_sizes {
+                        return Err(MissingData::Content);
+                    }
                 }
             }
         }
         Ok(found)
     }
 
-    /// Adds the content of a directory entry that occurs this many times.
+    /// Adds the content of a directory entry that occurs this many times. Returns its size.
     fn add(
         &mut self,
         repository: &Repository<IndexedFullStatus>,
         node: &Node,
         copies: usize,
-    ) -> Result<(), MissingData> {
+    ) -> Result<u64, MissingData> {
         let mut bytes = 0;
         for blob in node.content.iter().flatten() {
             let entry = repository.get_index_entry(blob).map_err(|_missing| MissingData::Content)?;
@@ -64,11 +70,8 @@ impl Contents {
         }
         if node.node_type == NodeType::File {
             self.files = self.files.saturating_add(copies);
-            if bytes != node.meta.size {
-                return Err(MissingData::Content);
-            }
         }
-        Ok(())
+        Ok(bytes)
     }
 }
 
@@ -77,9 +80,10 @@ pub(crate) fn check(
     access: &Access,
     snapshot: &SnapshotFile,
     files: usize,
+    has_fixed_sizes: bool,
 ) -> Result<Option<MissingData>, WorkerError> {
     let repository = access.repository(None)?.to_indexed()?;
-    let contents = match Contents::find(&repository, snapshot.tree) {
+    let contents = match access.store.reliably(|| Contents::find(&repository, snapshot.tree, has_fixed_sizes))? {
         Ok(contents) if contents.files == files => contents,
         Ok(_too_few) => return Ok(Some(MissingData::Directories)),
         Err(missing) => return Ok(Some(missing)),
@@ -89,7 +93,9 @@ pub(crate) fn check(
 }
 
 /// Lists the packs in the index with their sizes.
-pub(crate) fn indexed_packs(repository: &Repository<IndexedFullStatus>) -> Result<BTreeMap<PackId, u32>, WorkerError> {
+pub(crate) fn indexed_packs(
+    repository: &Repository<impl rustic_core::Open>,
+) -> Result<BTreeMap<PackId, u32>, WorkerError> {
     let mut packs = BTreeMap::new();
     for index in repository.stream_files::<IndexFile>()? {
         packs.extend(index?.1.packs.iter().map(|pack| (pack.id, pack.pack_size())));

@@ -1,5 +1,6 @@
 //! Content of a disk in a backup, for a receiver that may have another backup of it.
 
+use acp_wire_model::volume::Extent;
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -27,6 +28,11 @@ use crate::{
 // A chunk is sent as one change.
 const _: () = assert!(CHUNK_BYTES == CHANGE_BYTES_MAX as u64);
 
+/// Number of chunks that are read at the same time.
+const READERS: usize = 4;
+/// Maximum number of lost parts in a reply.
+const LOST_MAX: usize = 1_000;
+
 /// Difference in one chunk.
 #[derive(Clone, Debug)]
 enum Difference {
@@ -40,6 +46,8 @@ pub(crate) struct Differences {
     repository: Repository<IndexedFullStatus>,
     chunks: BTreeMap<u64, Difference>,
     size_bytes: u64,
+    /// Parts that are sent as zeros, because the index lacks their data.
+    lost: Vec<Extent>,
     /// Keeps restic from deleting data meanwhile.
     _lock: Lock,
 }
@@ -59,36 +67,62 @@ impl Differences {
         let gone: Vec<_> = gone.map(|number| (*number, Difference::Zeros(bytes(number)))).collect();
         let is_same = |number: &u64, node: &Node| base.get(number).is_some_and(|other| other.content == node.content);
         let changed = wanted.into_iter().filter(|(number, node)| !is_same(number, node));
-        let changed = changed.map(|(number, node)| (number, Difference::Data(Box::new(node))));
-        let chunks = changed.chain(gone).collect();
-        Ok(Self { repository, chunks, size_bytes, _lock: lock })
+        let (mut chunks, mut lost) = (BTreeMap::from_iter(gone), Vec::<Extent>::new());
+        for (number, node) in changed {
+            if node.content.iter().flatten().all(|blob| repository.get_index_entry(blob).is_ok()) {
+                chunks.insert(number, Difference::Data(Box::new(node)));
+                continue;
+            } else if !request.salvage {
+                return Err(WorkerError::MissingData);
+            }
+            let (offset, bytes, is_full) = (number * CHUNK_BYTES, bytes(&number), lost.len() == LOST_MAX);
+            chunks.insert(number, Difference::Zeros(bytes));
+            match lost.last_mut().filter(|last| is_full || last.offset + last.bytes == offset) {
+                Some(last) => last.bytes = offset + bytes - last.offset,
+                None => lost.push(Extent { offset, bytes, is_zero: true }),
+            }
+        }
+        Ok(Self { repository, chunks, size_bytes, lost, _lock: lock })
     }
 
     pub(crate) fn reply(&self) -> ReadReply {
         let data = self.chunks.values().filter(|difference| matches!(difference, Difference::Data(_)));
         let changed_bytes = ByteSize(data.count() as u64 * CHUNK_BYTES);
-        ReadReply { size_bytes: ByteSize(self.size_bytes), changed_bytes }
+        ReadReply { size_bytes: ByteSize(self.size_bytes), changed_bytes, lost: self.lost.clone() }
     }
 
     /// Sends all differences and the mark of the end. The mark is missing after an error, which the receiver notices.
     pub(crate) fn send(self, to: &mpsc::Sender<Vec<u8>>) -> Result<(), WorkerError> {
-        let send = |header: ChangeHeader, data: &[u8]| {
-            let sent = to.blocking_send([&header.to_bytes()[..], data].concat());
-            sent.map_err(|_closed| WorkerError::Invalid("the receiver has disconnected".to_owned()))
-        };
-        for (number, difference) in &self.chunks {
-            let offset = number * CHUNK_BYTES;
-            match difference {
-                Difference::Zeros(zeros) => send(ChangeHeader { offset, zeros: *zeros, bytes: 0 }, &[])?,
-                Difference::Data(node) => {
-                    let data = read(&self.repository, node)?;
-                    let bytes = u32::try_from(data.len()).map_err(|error| WorkerError::Defect(error.to_string()))?;
-                    send(ChangeHeader { offset, zeros: 0, bytes }, &data)?;
-                }
+        let encode = |(number, difference): (&u64, &Difference)| match difference {
+            Difference::Zeros(zeros) => {
+                Ok(ChangeHeader { offset: number * CHUNK_BYTES, zeros: *zeros, bytes: 0 }.to_bytes().to_vec())
             }
-        }
-        send(ChangeHeader::END, &[])
+            Difference::Data(node) => read(&self.repository, node).map(|data| change(number * CHUNK_BYTES, &data)),
+        };
+        // Each reader stays one chunk ahead.
+        std::thread::scope(|scope| {
+            let start = |first: usize| {
+                let (chunks, (done, results)) =
+                    (self.chunks.iter().skip(first).step_by(READERS), std::sync::mpsc::sync_channel(0));
+                scope.spawn(move || chunks.map(encode).all(|result| done.send(result).is_ok()));
+                results
+            };
+            let readers: Vec<_> = (0..READERS).map(start).collect();
+            readers.iter().cycle().map_while(|reader| reader.recv().ok()).try_for_each(|change| pass(to, change?))
+        })?;
+        pass(to, ChangeHeader::END.to_bytes().to_vec())
     }
+}
+
+/// Encodes data of at most the size of a chunk.
+pub(crate) fn change(offset: u64, data: &[u8]) -> Vec<u8> {
+    let bytes = u32::try_from(data.len()).unwrap_or(u32::MAX);
+    [&ChangeHeader { offset, zeros: 0, bytes }.to_bytes()[..], data].concat()
+}
+
+/// Passes a change to the receiver.
+pub(crate) fn pass(to: &mpsc::Sender<Vec<u8>>, change: Vec<u8>) -> Result<(), WorkerError> {
+    to.blocking_send(change).map_err(|_closed| WorkerError::Invalid("the receiver has disconnected".to_owned()))
 }
 
 /// Returns the size of a disk in a backup, and its chunks by number.
@@ -131,7 +165,7 @@ pub(crate) fn read_file(access: &Access, request: &ReadFileRequest) -> Result<Ow
     let repository = access.repository(None)?.to_indexed()?;
     let file = repository.get_snapshot_from_str(&request.backup, |_any| true).map_err(|_unknown| missing())?;
     let path = format!("{}/{}", snapshot::system_name(&file), request.file);
-    let node = repository.node_from_path(file.tree, path.as_ref()).map_err(|_unknown| missing())?;
+    let node = crate::tree::find(&repository, file.tree, &path)?.ok_or_else(missing)?;
     if node.meta.size > FILE_BYTES_MAX || node.content.is_none() {
         return Err(missing());
     }
@@ -148,7 +182,10 @@ pub(crate) fn read_file(access: &Access, request: &ReadFileRequest) -> Result<Ow
 /// Reads a file completely.
 pub(crate) fn read(repository: &Repository<impl IndexedFull>, node: &Node) -> Result<Vec<u8>, WorkerError> {
     let length = usize::try_from(node.meta.size).map_err(|error| WorkerError::Defect(error.to_string()))?;
+    if node.content.iter().flatten().any(|blob| repository.get_index_entry(blob).is_err()) {
+        return Err(WorkerError::MissingData);
+    }
     let data = repository.read_file_at(&repository.open_file(node)?, 0, length)?;
     let is_whole = data.len() == length;
-    is_whole.then(|| data.to_vec()).ok_or_else(|| WorkerError::NotFound(format!("complete file {}", node.name)))
+    is_whole.then(|| data.to_vec()).ok_or(WorkerError::MissingData)
 }

@@ -45,6 +45,18 @@ pub(crate) enum WorkerError {
     /// There is no such backup, or it lacks the disk.
     #[error("the repository has no {0}")]
     NotFound(String),
+    /// The index lacks data of a backup.
+    #[error("the repository lacks data of this backup")]
+    MissingData,
+    /// A backup has lost data. The text names the files and the intact backups.
+    #[error("{0}")]
+    Damaged(String),
+    /// A share that had to be empty has files.
+    #[error("the share has other files on this node")]
+    NotEmpty,
+    /// The files of a share cannot be read or written. A restore may have left the directory `.acp-restoring-*`.
+    #[error("{0}")]
+    Files(String),
     /// A disk cannot be read.
     #[error("disk {disk} cannot be read: {}", chain(.source))]
     Disk {
@@ -86,7 +98,9 @@ impl WorkerError {
     fn code(&self) -> Code {
         match self {
             Self::Full(_) => Code::ResourceExhausted,
-            Self::Parent(..) => Code::DataLoss,
+            Self::Parent(..) | Self::Damaged(_) => Code::DataLoss,
+            Self::NotEmpty => Code::AlreadyExists,
+            Self::MissingData | Self::Files(_) => Code::Unavailable,
             Self::Invalid(_) => Code::InvalidArgument,
             Self::NoRepository(..) | Self::NoConfig(_) | Self::Server(_) | Self::WrongKey(_) => {
                 Code::FailedPrecondition

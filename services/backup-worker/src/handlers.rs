@@ -1,5 +1,15 @@
 //! Methods of the worker.
 
+use crate::{
+    backup::Input,
+    bucket::Bucket,
+    check::{check, explain, reading},
+    files::Helper,
+    report::extend_locks,
+    tree,
+};
+use acp_wire_api::backup::{ReadFilesReply, RewindReply};
+use acp_wire_model::repository::{BackupKind, Location};
 use std::{os::fd::OwnedFd, path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Failure, Mutex};
@@ -19,7 +29,7 @@ use crate::{
     maintenance,
     repository::Access,
     serving,
-    source::{Disk, Files, read_files},
+    source::{Disk, read_files},
     thread::in_thread,
 };
 
@@ -69,7 +79,10 @@ impl Worker {
         routes.stream::<api::Backup, _>(Self::backup);
         routes.upgrade::<api::Read, _, _, _>(|own, call| answer(own.read(call.request)));
         routes.once_fds::<api::ReadFile, _>(|own, call| {
-            answer(own.run(move |access| read_file(access, &call.request).map(|file| (Empty {}, vec![file]))))
+            let request = call.request;
+            answer(own.run(move |access| {
+                reading(access, &request.backup, || read_file(access, &request)).map(|file| (Empty {}, vec![file]))
+            }))
         });
         routes.once::<api::ServeDisk, _>(|own, mut call| {
             answer(own.run(move |access| {
@@ -81,9 +94,44 @@ impl Worker {
             answer(own.run(move |access| maintenance::forget(access, &call.request.backups).map(|()| Empty {})))
         });
         routes.once::<api::Prune, _>(|own, _call| answer(own.run_alone(maintenance::prune)));
-        routes.once::<api::Check, _>(|own, call| {
-            answer(own.run_alone(move |access| maintenance::check(access, call.request)))
+        routes.once::<api::Check, _>(|own, call| answer(own.run(move |access| check(access, call.request))));
+        routes.once::<api::RestoreTree, _>(|own, mut call| {
+            answer(
+                own.run(move |access| Helper::new(call.fds.pop())?.restore(access, &call.request).map(|()| Empty {})),
+            )
         });
+        routes.once::<api::ListTree, _>(|own, call| {
+            answer(
+                own.run(move |access| {
+                    reading(access, &call.request.backup, || open_entry(access, &call.request)?.list())
+                }),
+            )
+        });
+        routes.upgrade::<api::ReadTree, _, _, _>(|own, call| answer(own.read_tree(call.request)));
+        routes.once::<api::ReadSample, _>(|own, call| {
+            let backup = call.request.backup;
+            answer(
+                own.run(move |access| {
+                    reading(access, &backup, || tree::read_sample(access, &backup)).map(|()| Empty {})
+                }),
+            )
+        });
+        routes.once::<api::RecordTest, _>(|own, call| {
+            let api::RecordTestRequest { backup, result } = call.request;
+            answer(own.run(move |access| {
+                let _lock = Lock::take(access, Purpose::Use)?;
+                access.amend(|report| drop(report.tests.insert(backup, result))).map(|()| Empty {})
+            }))
+        });
+        routes.once::<api::SetRate, _>(|own, call| {
+            answer(std::future::ready(
+                own.access().map(|access| access.store.set_rate(call.request.rate_bytes.0)).map(|()| Empty {}),
+            ))
+        });
+        routes.once::<api::ExtendLocks, _>(|own, _call| {
+            answer(own.run(|access| extend_locks(access).map(|()| Empty {})))
+        });
+        routes.once::<api::Rewind, _>(|_own, call| answer(in_thread(move || rewind(&call.request))));
         router
     }
 
@@ -115,33 +163,42 @@ impl Worker {
         let (is_busy, open) = (self.busy.try_lock().is_err(), self.access().ok());
         let state = self.state.clone();
         let opened = in_thread(move || {
-            if let Some(access) = open.filter(|access| access.is_open_for(&request)) {
-                access.check_present()?;
-                let space = access.store.space().map_err(WorkerError::io("read the free space"))?;
-                return Ok((access, false, space));
-            }
-            let (access, is_new) = Access::open(&request, owner, &state)?;
-            if !is_busy {
-                lock::remove_left(&access).map_err(WorkerError::io("remove old locks of the repository"))?;
-            }
+            let (access, is_new) = match open.filter(|access| access.is_open_for(&request)) {
+                Some(access) => access.check_present().map(|()| (access, false))?,
+                None => {
+                    let (access, is_new) = Access::open(&request, owner, &state)?;
+                    if !is_busy && !request.read_only {
+                        lock::remove_left(&access).map_err(WorkerError::io("remove old locks of the repository"))?;
+                    }
+                    access.snapshots()?;
+                    (Arc::new(access), is_new)
+                }
+            };
             let space = access.store.space().map_err(WorkerError::io("read the free space"))?;
-            Ok((Arc::new(access), is_new, space))
+            let reply = api::OpenReply {
+                id: access.id.clone(),
+                is_new,
+                free_bytes: space.map(|space| ByteSize(space.free_bytes)),
+                is_append_only: access.is_append_only()?,
+                is_local: access.store.directory().is_some_and(|directory| directory.is_local()),
+            };
+            Ok((access, reply))
         });
-        let (access, is_new, space) = opened.await?;
-        let free_bytes = space.map(|space| ByteSize(space.free_bytes));
-        let reply = api::OpenReply { id: access.id.clone(), is_new, free_bytes };
+        let (access, reply) = opened.await?;
         *self.access.lock() = Some(access);
         Ok(reply)
     }
 
     async fn list(self, request: api::ListRequest, sink: Sink<api::List>) -> Result<api::ListReply, Failure> {
-        let mut backups = answer(self.run(|access| maintenance::list(access))).await?;
+        let api::ListReply { mut backups, verified_ms, locked_until_ms } =
+            answer(self.run(|access| access.list())).await?;
         backups.retain(|backup| request.system.is_none_or(|system| system == backup.state.system));
         while backups.len() > api::LISTED_MAX {
             let rest = backups.split_off(api::LISTED_MAX);
-            sink.send(api::ListReply { backups: std::mem::replace(&mut backups, rest) }).await?;
+            sink.send(api::ListReply { backups: std::mem::replace(&mut backups, rest), verified_ms, locked_until_ms })
+                .await?;
         }
-        Ok(api::ListReply { backups })
+        Ok(api::ListReply { backups, verified_ms, locked_until_ms })
     }
 
     async fn backup(self, call: Call<api::Backup>, sink: Sink<api::Backup>) -> Result<api::BackupReply, Failure> {
@@ -161,13 +218,13 @@ impl Worker {
         sink: Sink<api::Backup>,
     ) -> Result<api::BackupReply, Failure> {
         let _alone = self.busy.try_lock().map_err(|_taken| Failure::from(WorkerError::Busy))?;
-        let (disks, files) = answer(self.connect(&call.request, call.fds)).await?;
+        let input = answer(self.connect(&call.request, call.fds)).await?;
         let own = Arc::clone(&access);
         let lock = answer(in_thread(move || Lock::take(&own, Purpose::Use))).await?;
         let mut attempt = Attempt::new(lock, self.incomplete.clone());
         let (abort, mut has_failed) = Abort::new();
         let run = Run::new(access, call.request, abort);
-        let (work, mut ticks) = (run.perform(disks, files), tokio::time::interval(PROGRESS_PERIOD));
+        let (work, mut ticks) = (run.perform(input), tokio::time::interval(PROGRESS_PERIOD));
         tokio::pin!(work);
         let failure = loop {
             tokio::select! {
@@ -190,11 +247,10 @@ impl Worker {
     }
 
     /// Connects to the disks, which have two file descriptors each, and reads the other files.
-    async fn connect(
-        &self,
-        request: &api::BackupRequest,
-        fds: Vec<OwnedFd>,
-    ) -> Result<(Vec<Disk>, Files), WorkerError> {
+    async fn connect(&self, request: &api::BackupRequest, mut fds: Vec<OwnedFd>) -> Result<Input, WorkerError> {
+        if request.state.kind == BackupKind::Share {
+            return Helper::new(fds.pop()).map(Input::Share);
+        }
         if fds.len() != 2 * request.disks.len() + request.files.len() {
             let text = "disks: each one needs two file descriptors, and each other file one";
             return Err(WorkerError::Invalid(text.to_owned()));
@@ -204,7 +260,7 @@ impl Worker {
         in_thread(move || {
             let disks = names.iter().filter_map(|name| Some((name, (fds.next()?, fds.next()?))));
             let disks: Result<_, _> = disks.map(|(name, fds)| Disk::connect(name, fds, silence)).collect();
-            Ok((disks?, read_files(&files, fds)?))
+            Ok(Input::Disks(disks?, read_files(&files, fds)?))
         })
         .await
     }
@@ -214,11 +270,55 @@ impl Worker {
         request: api::ReadRequest,
     ) -> Result<(api::ReadReply, impl FnOnce(UpgradedStream) -> Pin<Box<dyn Future<Output = ()> + Send>>), WorkerError>
     {
-        let differences = self.run(move |access| Differences::find(access, &request)).await?;
-        let reply = differences.reply();
-        let rest = move |stream| -> Pin<Box<dyn Future<Output = ()> + Send>> { Box::pin(send(differences, stream)) };
-        Ok((reply, rest))
+        let (access, backup) = (self.access()?, request.backup.clone());
+        let differences =
+            self.run(move |access| reading(access, &request.backup, || Differences::find(access, &request))).await?;
+        Ok((differences.reply(), sender(access, backup, move |to| differences.send(to))))
     }
+
+    async fn read_tree(
+        self,
+        request: api::TreeRequest,
+    ) -> Result<(ReadFilesReply, impl FnOnce(UpgradedStream) -> SendTask), WorkerError> {
+        let (access, backup) = (self.access()?, request.backup.clone());
+        let entry = self.run(move |access| reading(access, &request.backup, || open_entry(access, &request))).await?;
+        let notes =
+            entry.node.is_dir().then(|| "the archive has no ACLs, extended attributes and special files".to_owned());
+        let reply = ReadFilesReply { is_archive: entry.node.is_dir(), notes: notes.into_iter().collect() };
+        Ok((reply, sender(access, backup, move |to| entry.send(to))))
+    }
+}
+
+type SendTask = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+fn open_entry(access: &Access, request: &api::TreeRequest) -> Result<tree::Entry, WorkerError> {
+    tree::Entry::open(access.repository(None)?.to_indexed()?, request)
+}
+
+fn rewind(api::RewindBucketRequest { request, plan }: &api::RewindBucketRequest) -> Result<RewindReply, WorkerError> {
+    let (kit, invalid) = (&request.kit, |text: &str| WorkerError::Invalid(text.to_owned()));
+    let to = request.to.parse().map_err(|_other| invalid("to: give a time with its zone, like 2026-12-20T03:00Z"))?;
+    let Ok(Location::S3(location)) = kit.location.parse() else {
+        return Err(invalid("only an s3 bucket keeps earlier versions"));
+    };
+    let bucket = Bucket::new(
+        &location,
+        kit.login.as_ref().map_or("", |login| login.reveal()),
+        kit.immutable_s.unwrap_or_default(),
+    );
+    bucket.rewind(to, *plan).map_err(WorkerError::io(format!("rewind {}", kit.location)))
+}
+
+/// Returns the function that sends data of a backup. Damage is recorded before the receiver notices the end.
+fn sender(
+    access: Arc<Access>,
+    backup: String,
+    read: impl FnOnce(&mpsc::Sender<Vec<u8>>) -> Result<(), WorkerError> + Send + 'static,
+) -> impl FnOnce(UpgradedStream) -> SendTask {
+    let read = move |to: &mpsc::Sender<Vec<u8>>| {
+        read(to).map_err(|error| if to.is_closed() { error } else { explain(&access, &backup, error) })
+    };
+    move |stream| -> SendTask { Box::pin(send(read, stream)) }
 }
 
 /// Attempt to create a backup. If it is dropped before the end, for example because the caller has disconnected, the process
@@ -253,10 +353,13 @@ impl Drop for Attempt {
     }
 }
 
-/// Sends differences to a receiver.
-async fn send(differences: Differences, mut stream: UpgradedStream) {
+/// Sends changes to a receiver.
+async fn send(
+    read: impl FnOnce(&mpsc::Sender<Vec<u8>>) -> Result<(), WorkerError> + Send + 'static,
+    mut stream: UpgradedStream,
+) {
     let (changes, mut incoming) = mpsc::channel::<Vec<u8>>(CHANGES_AHEAD_MAX);
-    let reading = in_thread(move || differences.send(&changes));
+    let reading = in_thread(move || read(&changes));
     // Dropping the receiver of the channel stops the thread.
     let writing = async move {
         while let Some(change) = incoming.recv().await {

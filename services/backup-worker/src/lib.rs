@@ -3,14 +3,18 @@
 mod abort;
 mod backend;
 mod backup;
+mod bucket;
+mod check;
 mod chunks;
 mod completeness;
 mod config;
 mod differences;
 mod error;
+mod files;
 mod handlers;
 mod lock;
 mod maintenance;
+mod report;
 mod repository;
 mod salvage;
 mod serving;
@@ -18,12 +22,14 @@ mod snapshot;
 mod source;
 mod store;
 mod thread;
+mod tree;
 
 use acp_io_daemon::{Context, Daemon, Fatal};
 use acp_wire_api::{Interface, backup::worker};
 use tokio::sync::mpsc;
 
 pub use config::Config;
+pub use files::helper::main as files_main;
 
 use handlers::Worker;
 

@@ -116,6 +116,9 @@ pub(crate) struct Lock {
 impl Lock {
     /// Locks the repository.
     pub(crate) fn take(access: &Arc<Access>, purpose: Purpose) -> Result<Self, WorkerError> {
+        if access.request.read_only {
+            return Ok(Self { end: None, thread: None });
+        }
         let unwritten = || WorkerError::io("lock the repository");
         let name = write(access, purpose).map_err(unwritten())?;
         let others = read_all(access, &name).map_err(unwritten());
@@ -193,7 +196,8 @@ fn read_all(access: &Access, except: &str) -> io::Result<Vec<(String, Content, D
             file => file.ok(),
         };
         let read = || {
-            let content: Content = serde_json::from_slice(&unpack(decrypt(&access.key, &file?)?)?).ok()?;
+            let content: Content =
+                serde_json::from_slice(&unpack(decrypt(&access.key, &file?)?, LOCK_BYTES_MAX)?).ok()?;
             let written = directory.map_or(Ok(content.time.into()), |directory| directory.modified(Kind::Lock, &name));
             Some((name.clone(), content, now.duration_since(written.ok()?).unwrap_or_default()))
         };
@@ -219,9 +223,9 @@ pub(crate) fn decrypt(key: &MasterKey, file: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Unpacks a file of restic: JSON, or a 2 followed by compressed JSON.
-fn unpack(content: Vec<u8>) -> Option<Vec<u8>> {
+pub(crate) fn unpack(content: Vec<u8>, bytes_max: usize) -> Option<Vec<u8>> {
     match content.split_first() {
-        Some((2, packed)) => zstd::bulk::decompress(packed, LOCK_BYTES_MAX).ok(),
+        Some((2, packed)) => zstd::bulk::decompress(packed, bytes_max).ok(),
         _ => Some(content),
     }
 }
@@ -257,7 +261,8 @@ mod tests {
         assert_eq!(decrypt(&MasterKey::new(), &file), None);
         assert_eq!(decrypt(&key, &file[..12]), None);
         let packed = [&[2][..], &zstd::bulk::compress(text, 3).expect("compressed")].concat();
-        let content: Content = serde_json::from_slice(&unpack(packed).expect("unpacked")).expect("a lock of restic");
+        let content: Content =
+            serde_json::from_slice(&unpack(packed, LOCK_BYTES_MAX).expect("unpacked")).expect("a lock of restic");
         assert!(content.exclusive);
     }
 }

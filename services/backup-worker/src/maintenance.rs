@@ -1,24 +1,17 @@
-//! Deletes backups and unused data, and checks what is stored.
+//! Deletes backups and unused data.
 
-use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use acp_base::ByteSize;
 use acp_io_failpoint::point;
-use acp_wire_api::backup::worker::{CheckReply, CheckRequest, PruneReply, StoredBackup};
-use rustic_core::{
-    Id, IndexedFullStatus, PruneOptions, RepairIndexOptions, Repository,
-    jiff::Span,
-    repofile::{IndexFile, PackId, SnapshotId},
-};
+use acp_wire_api::backup::worker::PruneReply;
+use rustic_core::{Id, PruneOptions, jiff::Span, repofile::SnapshotId};
 
 use crate::{
-    completeness::{Contents, absent_packs, indexed_packs},
     error::WorkerError,
     lock::{Lock, Purpose},
     repository::Access,
-    salvage::salvage,
-    snapshot,
-    store::{Kind, Space},
+    store::Space,
 };
 
 /// Time between marking and deleting unused data. A backup that started before the data was marked has ended by then, and
@@ -27,18 +20,6 @@ const MARKED_DAYS: i64 = 7;
 
 /// Age from which temporary files belong to crashed processes. Writing a file takes minutes at most.
 const TEMPORARY_AGE: Duration = Duration::from_secs(24 * 3600);
-
-/// Maximum number of errors in a reply.
-const ERRORS_MAX: usize = 10;
-
-/// Lists complete backups, oldest first.
-pub(crate) fn list(access: &Access) -> Result<Vec<StoredBackup>, WorkerError> {
-    let files = access.repository(None)?.get_all_snapshots()?;
-    let mut all: Vec<_> =
-        files.iter().filter(|file| !snapshot::is_incomplete(file)).filter_map(snapshot::read).collect();
-    all.sort_by_key(|backup| (backup.state.sequence, backup.state.taken_ms));
-    Ok(all)
-}
 
 /// Deletes backups by their ids.
 pub(crate) fn forget(access: &Arc<Access>, backups: &[String]) -> Result<(), WorkerError> {
@@ -51,6 +32,9 @@ pub(crate) fn forget(access: &Arc<Access>, backups: &[String]) -> Result<(), Wor
         Err(error) if error.is_full() => None,
         lock => Some(lock?),
     };
+    if let Err(error) = access.pass_tests_on(backups) {
+        tracing::warn!(%error, "cannot keep the results of the tests of deleted backups");
+    }
     Ok(access.repository(None)?.delete_snapshots(&ids)?)
 }
 
@@ -106,90 +90,6 @@ fn delete_unused(access: &Access, before: Space) -> Result<PruneReply, WorkerErr
 
 fn check_may_delete(access: &Access) -> Result<(), WorkerError> {
     let text = "this repository is append-only: delete backups with restic from another machine";
-    if access.request.append_only { Err(WorkerError::Invalid(text.to_owned())) } else { Ok(()) }
-}
-
-/// Reads a part of the repository, and finds the backups that need damaged data. The name of each file is the hash of its
-/// content. Repairs files that have changed.
-pub(crate) fn check(access: &Arc<Access>, request: CheckRequest) -> Result<CheckReply, WorkerError> {
-    let CheckRequest { part, parts } = request;
-    if part >= parts {
-        return Err(WorkerError::Invalid(format!("part: there are parts 0 to {}", parts.saturating_sub(1))));
-    }
-    let _lock = Lock::take(access, Purpose::Use)?;
-    let ignored = access.store.ignored().map_err(WorkerError::io("read the files of the repository"))?;
-    let mut repository = access.repository(None)?.to_indexed()?;
-    // Packs that are not in the index are still being written, or are left from a crash.
-    let indexed = indexed_packs(&repository)?;
-    let (mut damaged, mut changed) = (absent_packs(access, &indexed)?, BTreeSet::new());
-    let mut errors: Vec<String> =
-        damaged.iter().map(|pack| format!("file {} is missing or cut off", name(pack))).collect();
-    errors.extend(ignored.iter().map(|file| format!("file {file} is incomplete or has changed, and is ignored")));
-    for (file, _) in access.store.list(Kind::Pack).map_err(WorkerError::io("list the files of the repository"))? {
-        let id: Id = file.parse()?;
-        if id.as_u32() % parts != part || !indexed.contains_key(&PackId::from(id)) {
-            continue;
-        }
-        match access.store.hash(Kind::Pack, &file) {
-            Ok(found) if found == file => continue,
-            Ok(found) => {
-                errors.push(format!("file {file} has changed"));
-                // Other content in a second attempt is an error of the connection or the memory, and not of the file.
-                if !access.request.append_only && access.store.hash(Kind::Pack, &file).is_ok_and(|again| again == found)
-                {
-                    changed.insert(PackId::from(id));
-                    continue;
-                }
-            }
-            // Prune has deleted it meanwhile.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => errors.push(format!("file {file} cannot be read: {error}")),
-        }
-        damaged.insert(PackId::from(id));
-    }
-    errors.truncate(ERRORS_MAX);
-    if !changed.is_empty() {
-        match repair(access, &repository, &changed) {
-            Ok(()) => repository = access.repository(None)?.to_indexed()?,
-            Err(error) => {
-                tracing::warn!(%error, "cannot repair damaged files");
-                damaged.append(&mut changed);
-            }
-        }
-    }
-    let is_damaged = |tree| match Contents::find(&repository, tree) {
-        Ok(contents) => !contents.packs.is_disjoint(&damaged),
-        Err(_missing) => true,
-    };
-    let mut backups = BTreeSet::new();
-    for file in repository.get_all_snapshots()? {
-        // Data can disappear without leaving damaged files, so the first part also looks for missing entries in the index.
-        let is_checked = !errors.is_empty() || part == 0;
-        if is_checked && !snapshot::is_incomplete(&file) && is_damaged(file.tree) {
-            backups.insert(crate::backup::id(&file.id));
-        }
-    }
-    Ok(CheckReply { damaged: backups.into_iter().collect(), errors })
-}
-
-/// Replaces files that have changed by their intact data.
-fn repair(
-    access: &Access,
-    repository: &Repository<IndexedFullStatus>,
-    changed: &BTreeSet<PackId>,
-) -> Result<(), WorkerError> {
-    for index in repository.stream_files::<IndexFile>()? {
-        for pack in index?.1.packs.iter().filter(|pack| changed.contains(&pack.id)) {
-            salvage(access, pack)?;
-        }
-    }
-    for pack in changed {
-        let renamed = access.store.set_aside(Kind::Pack, &name(pack));
-        renamed.map_err(WorkerError::io("rename a damaged file of the repository"))?;
-    }
-    Ok(access.repository(None)?.repair_index(&RepairIndexOptions::default(), false)?)
-}
-
-fn name(pack: &PackId) -> String {
-    pack.to_hex().as_str().to_owned()
+    let text = if access.request.read_only { "this repository is read-only" } else { text };
+    if access.may_delete() { Ok(()) } else { Err(WorkerError::Invalid(text.to_owned())) }
 }

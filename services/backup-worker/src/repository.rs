@@ -1,9 +1,12 @@
 //! Opens and creates repositories.
 
+use crate::report::Report;
+use acp_base::Mutex;
+use rustic_core::WriteBackend;
+use std::time::{Duration, Instant};
 use std::{fs, path::Path, sync::Arc};
 
 use acp_wire_api::backup::worker::OpenRequest;
-use acp_wire_model::resource::Secret;
 use rustic_core::{
     ConfigOptions, Credentials, KeyOptions, OpenStatus, Repository, RepositoryBackends, RepositoryOptions,
     RusticResult, repofile::MasterKey,
@@ -21,6 +24,9 @@ use crate::{
 /// Salt for the master key of a new repository.
 const SALT: &[u8] = b"ACP repository";
 
+/// Interval of the test whether the server refuses deletions.
+const TEST_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
 /// An open repository.
 #[derive(Debug)]
 pub(crate) struct Access {
@@ -31,6 +37,12 @@ pub(crate) struct Access {
     pub(crate) request: OpenRequest,
     /// Id that restic shows.
     pub(crate) id: String,
+    /// The newest report that this process knows.
+    pub(crate) report: Mutex<Report>,
+    /// Held while the repository is checked.
+    pub(crate) checking: Mutex<()>,
+    /// Time and result of the last test whether the server refuses deletions.
+    deletion_test: Mutex<Option<(Instant, bool)>>,
 }
 
 impl Access {
@@ -40,10 +52,10 @@ impl Access {
         if password.is_empty() {
             return Err(WorkerError::Invalid("key: it is empty".to_owned()));
         }
-        let store = Arc::new(Store::new(&request.location, request.login.as_ref().map(Secret::reveal), state)?);
+        let store = Arc::new(Store::new(request, state)?);
         let is_new = !store.exists()?;
         let begin = store.begin_file().filter(|file| is_new && file.exists());
-        if is_new && !request.create && begin.is_none() {
+        if is_new && (request.read_only || !request.create && begin.is_none()) {
             return Err(store.absent());
         }
         if is_new {
@@ -53,7 +65,37 @@ impl Access {
         }
         let repository = unlock(&store, password)?;
         let (key, id) = (repository.key(), repository.config().id.to_string());
-        Ok((Self { store, key, owner, request: request.clone(), id }, is_new))
+        let (report, checking, deletion_test) = Default::default();
+        let access = Self { store, key, owner, request: request.clone(), id, report, checking, deletion_test };
+        if let Some(bucket) = &access.store.bucket {
+            bucket
+                .lock(&[Kind::Config.path("")])
+                .map_err(WorkerError::io(format!("lock the files in {}", access.store.name)))?;
+        }
+        Ok((access, is_new))
+    }
+
+    /// Returns whether ACP may delete and replace files.
+    pub(crate) const fn may_delete(&self) -> bool {
+        !self.request.append_only && !self.request.read_only
+    }
+
+    /// Returns whether the server refuses deletions. That is tested daily, and at each call while a wanted protection is missing.
+    pub(crate) fn is_append_only(&self) -> Result<bool, WorkerError> {
+        let is_valid = |(tested, holds): &(Instant, bool)| {
+            tested.elapsed() < TEST_INTERVAL && (*holds || !self.request.append_only)
+        };
+        if let Some((_tested, holds)) = self.deletion_test.lock().filter(is_valid) {
+            return Ok(holds);
+        }
+        let holds = self.store.is_append_only().map_err(WorkerError::io(format!("test {}", self.store.name)))?;
+        *self.deletion_test.lock() = Some((Instant::now(), holds));
+        Ok(holds)
+    }
+
+    /// Returns the files of the repository for one operation, without the data that the report declares as lost.
+    pub(crate) fn backend(&self, abort: Option<Abort>) -> Backend {
+        Backend::new(Arc::clone(&self.store), abort).without(&self.key, self.report.lock().lost.clone())
     }
 
     /// Returns whether a call opens the same repository in the same way, so that the key need not be derived again.
@@ -68,13 +110,12 @@ impl Access {
 
     /// Opens the repository for one operation. `abort` stops a backup that cannot be written.
     pub(crate) fn repository(&self, abort: Option<Abort>) -> RusticResult<Repository<OpenStatus>> {
-        locked(&self.store, abort)?.open(&Credentials::Masterkey(self.key.clone()))
+        locked(self.backend(abort))?.open(&Credentials::Masterkey(self.key.clone()))
     }
 }
 
-fn locked(store: &Arc<Store>, abort: Option<Abort>) -> RusticResult<Repository<()>> {
-    let backend = Arc::new(Backend::new(Arc::clone(store), abort));
-    Repository::new(&RepositoryOptions::default().no_cache(true), &RepositoryBackends::new(backend, None))
+pub(crate) fn locked(backend: impl WriteBackend) -> RusticResult<Repository<()>> {
+    Repository::new(&RepositoryOptions::default().no_cache(true), &RepositoryBackends::new(Arc::new(backend), None))
 }
 
 /// Creates a repository without a key file, which [`unlock`] adds.
@@ -85,7 +126,11 @@ fn create(store: &Arc<Store>, password: &str) -> Result<(), WorkerError> {
         return if store.exists()? { Ok(()) } else { Err(WorkerError::NoConfig(store.name.clone())) };
     }
     let credentials = Credentials::Masterkey(derive(password)?);
-    let created = locked(store, None)?.init(&credentials, &KeyOptions::default(), &ConfigOptions::default());
+    let created = locked(Backend::new(Arc::clone(store), None))?.init(
+        &credentials,
+        &KeyOptions::default(),
+        &ConfigOptions::default(),
+    );
     match created {
         Ok(_repository) => Ok(()),
         // Another node has created it at the same time.
@@ -96,14 +141,15 @@ fn create(store: &Arc<Store>, password: &str) -> Result<(), WorkerError> {
 
 /// Opens a repository with its password.
 fn unlock(store: &Arc<Store>, password: &str) -> Result<Repository<OpenStatus>, WorkerError> {
-    match locked(store, None)?.open(&Credentials::password(password)) {
+    match locked(Backend::new(Arc::clone(store), None))?.open(&Credentials::password(password)) {
         Err(error) if error.is_incorrect_password() => {}
         opened => return Ok(opened?),
     }
     // Its creation was interrupted before it had a key file, or another node is just creating it.
     let wrong = || WorkerError::WrongKey(store.name.clone());
-    let opened =
-        locked(store, None)?.open(&Credentials::Masterkey(derive(password)?)).map_err(|_undecipherable| wrong())?;
+    let opened = locked(Backend::new(Arc::clone(store), None))?
+        .open(&Credentials::Masterkey(derive(password)?))
+        .map_err(|_undecipherable| wrong())?;
     opened.add_key(password, &KeyOptions::default())?;
     Ok(opened)
 }

@@ -24,14 +24,7 @@ pub(crate) fn salvage(access: &Access, pack: &IndexPack) -> Result<(), WorkerErr
     blobs.sort_by_key(|blob| blob.location.offset);
     for blob in &blobs {
         let location = blob.location;
-        let part = access.store.read_part(Kind::Pack, &name, location.offset, location.length);
-        let part = match part {
-            // The file was cut off.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => None,
-            part => Some(part.map_err(WorkerError::io(format!("read file {name}")))?),
-        };
-        // All data is authenticated.
-        match part.filter(|part| decrypt(&access.key, part).is_some()) {
+        match intact(access, &name, blob)? {
             Some(part) => {
                 content.extend(part);
                 header.extend(entry(blob)?);
@@ -50,6 +43,24 @@ pub(crate) fn salvage(access: &Access, pack: &IndexPack) -> Result<(), WorkerErr
     }
     tracing::warn!(file = name, lost = %ByteSize(lost), "repaired a damaged file; the next backups store the lost data again");
     Ok(())
+}
+
+/// Returns the offsets of the damaged data of a file.
+pub(crate) fn lost_offsets(access: &Access, pack: &IndexPack) -> Result<Vec<u32>, WorkerError> {
+    let mut lost = Vec::new();
+    for blob in &pack.blobs {
+        lost.extend(intact(access, pack.id.to_hex().as_str(), blob)?.is_none().then_some(blob.location.offset));
+    }
+    Ok(lost)
+}
+
+/// Reads a part of a file, unless it is damaged. All data is authenticated.
+fn intact(access: &Access, name: &str, blob: &IndexBlob) -> Result<Option<Vec<u8>>, WorkerError> {
+    match access.store.read_part(Kind::Pack, name, blob.location.offset, blob.location.length) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound) => Ok(None),
+        part => Ok(Some(part.map_err(WorkerError::io(format!("read file {name}")))?)
+            .filter(|part| decrypt(&access.key, part).is_some())),
+    }
 }
 
 /// Describes a part of a file, in restic's format.

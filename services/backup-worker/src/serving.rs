@@ -27,6 +27,9 @@ const EXTENT_CHUNKS_MAX: usize = 512;
 /// A disk of a backup.
 struct StoredDisk {
     access: Arc<Access>,
+    backup: String,
+    /// Whether damage has caused a check of the repository.
+    is_checked: bool,
     repository: Repository<IndexedFullStatus>,
     size_bytes: u64,
     chunks: BTreeMap<u64, Node>,
@@ -41,8 +44,16 @@ pub(crate) fn begin(access: &Arc<Access>, request: &ServeDiskRequest, connection
     let lock = Lock::take(access, Purpose::Use)?;
     let repository = access.repository(None)?.to_indexed()?;
     let (size_bytes, chunks) = stored_chunks(&repository, &request.backup, &request.disk)?;
-    let mut disk =
-        StoredDisk { access: Arc::clone(access), repository, size_bytes, chunks, cached: VecDeque::new(), _lock: lock };
+    let mut disk = StoredDisk {
+        access: Arc::clone(access),
+        backup: request.backup.clone(),
+        is_checked: false,
+        repository,
+        size_bytes,
+        chunks,
+        cached: VecDeque::new(),
+        _lock: lock,
+    };
     let connection = UnixStream::from(connection);
     connection.set_nonblocking(false).map_err(WorkerError::io("take over a connection"))?;
     let serve = move || {
@@ -69,7 +80,12 @@ impl StoredDisk {
                 tracing::warn!(chunk = number, %error, "cannot read a part of a disk");
                 // The data counts as damaged only if it cannot be read from a repository that responds.
                 self.access.check_present().map_err(|_absent| ReadError::Unreachable)?;
-                read(&self.repository, node).map_err(|_again| ReadError::Damaged)
+                read(&self.repository, node).map_err(|again| {
+                    if !std::mem::replace(&mut self.is_checked, true) {
+                        tracing::error!(error = %crate::check::explain(&self.access, &self.backup, again), "a reader has found damage");
+                    }
+                    ReadError::Damaged
+                })
             })?,
         };
         self.cached.truncate(CACHED_MAX - 1);

@@ -1,5 +1,6 @@
 //! Metadata of a backup in the file of its snapshot. Restic shows the tags, and keeps them when it copies snapshots.
 
+use acp_wire_model::repository::BackupKind;
 use std::fmt::Display;
 
 use acp_base::{ByteSize, Name, Uid};
@@ -25,6 +26,12 @@ const RESTORE_POINT: &str = "restore-point=";
 const SEQUENCE: &str = "sequence=";
 const SCHEDULE: &str = "schedule=";
 const UNTIL: &str = "until=";
+const KIND: &str = "kind=";
+const GENERATION: &str = "generation=";
+const RUNNING: &str = "running";
+const OMITTED_DISK: &str = "omitted-disk=";
+const IMAGE: &str = "image=";
+const UNREADABLE: &str = "unreadable=";
 /// Followed by the name of a disk, a colon and its size in bytes.
 const DISK: &str = "disk=";
 
@@ -41,6 +48,11 @@ pub(crate) fn create(node: &str, state: &BackedUpState, disks: &[(Name, u64)]) -
     state.schedule.iter().for_each(|schedule| add(SCHEDULE, schedule));
     state.until_ms.iter().for_each(|until| add(UNTIL, until));
     disks.iter().for_each(|(name, bytes)| add(DISK, &format_args!("{name}:{bytes}")));
+    add(KIND, &state.kind.name());
+    add(GENERATION, &state.generation);
+    state.was_running.then(|| add(RUNNING, &""));
+    state.omitted_disks.iter().for_each(|disk| add(OMITTED_DISK, disk));
+    state.images.iter().for_each(|image| add(IMAGE, image));
     add(INCOMPLETE, &"");
     let time = Timestamp::from_millisecond(i64::try_from(state.taken_ms).ok()?).ok()?.to_zoned(TimeZone::UTC);
     let (label, hostname) = (state.system_name.to_string(), node.to_owned());
@@ -48,8 +60,11 @@ pub(crate) fn create(node: &str, state: &BackedUpState, disks: &[(Name, u64)]) -
 }
 
 /// Creates the final file of a verified backup.
-pub(crate) fn complete(snapshot: &SnapshotFile, effort: BackupEffort) -> SnapshotFile {
+pub(crate) fn complete(snapshot: &SnapshotFile, effort: BackupEffort, unreadable: &[String]) -> SnapshotFile {
     let mut complete = snapshot.clone();
+    // A guest has chosen these names.
+    let printable = |path: &String| path.replace(|c: char| c == ',' || c.is_control(), "?");
+    unreadable.iter().for_each(|path| complete.tags.add(format!("{UNREADABLE}{:.200}", printable(path))));
     let mark: StringList = INCOMPLETE.parse().unwrap_or_default();
     complete.tags.remove_all(&[mark]);
     complete.description = serde_json::to_string(&effort).ok();
@@ -83,7 +98,13 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
         Some((name.parse::<Name>().ok()?, ByteSize(bytes.parse().ok()?)))
     };
     let disks: Named<ByteSize> = snapshot.tags.iter().filter_map(|tag| disk(tag.strip_prefix(DISK)?)).collect();
+    let all = |key: &'static str| snapshot.tags.iter().filter_map(move |tag| tag.strip_prefix(key));
     let state = BackedUpState {
+        kind: BackupKind::named(tag(snapshot, KIND).unwrap_or("system"))?,
+        generation: tag(snapshot, GENERATION).and_then(|number| number.parse().ok()).unwrap_or_default(),
+        was_running: snapshot.tags.contains(RUNNING),
+        omitted_disks: all(OMITTED_DISK).filter_map(|name| name.parse().ok()).collect(),
+        images: all(IMAGE).filter_map(|image| image.parse().ok()).collect(),
         cluster: uid(CLUSTER)?,
         system: system(snapshot)?,
         identity: uid(IDENTITY),
@@ -96,13 +117,13 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
     };
     let statistics =
         snapshot.description.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let (node, unreadable) = (snapshot.hostname.clone(), all(UNREADABLE).map(str::to_owned).collect());
     Some(StoredBackup {
-        id: snapshot.id.to_hex().as_str().to_owned(),
-        state,
         disks,
-        node: snapshot.hostname.clone(),
+        node,
         statistics,
-        warning: String::new(),
+        unreadable,
+        ..StoredBackup::new(snapshot.id.to_hex().as_str().to_owned(), state)
     })
 }
 
@@ -122,16 +143,26 @@ mod tests {
             taken_ms: 1_766_448_000_123,
             until_ms: Some(1_766_448_000_124),
             schedule: "nightly".parse().ok(),
+            kind: BackupKind::Share,
+            generation: 2,
+            was_running: true,
+            omitted_disks: vec!["data".parse().expect("a name")],
+            images: vec![Uid::from_u128(6)],
         };
         let disks = [("root".parse().expect("a name"), 20 << 30), ("data".parse().expect("a name"), 512)];
         let new = create("n1", &state, &disks).expect("a valid time");
         assert!(is_incomplete(&new));
-        let effort = BackupEffort { read_bytes: ByteSize(7), stored_bytes: ByteSize(5), duration_ms: 3 };
-        let done = complete(&new, effort);
+        let effort = BackupEffort {
+            read_bytes: ByteSize(7),
+            stored_bytes: ByteSize(5),
+            duration_ms: 3,
+            data_bytes: ByteSize(9),
+        };
+        let done = complete(&new, effort, &["a,b".to_owned()]);
         assert!(!is_incomplete(&done));
         let read = read(&done).expect("ACP has created it");
         assert_eq!((read.state, read.statistics), (state, effort));
-        assert_eq!(read.disks.0.len(), 2);
+        assert_eq!((read.disks.0.len(), read.unreadable), (2, vec!["a?b".to_owned()]));
         assert_eq!(read.disks.0.values().next(), Some(&ByteSize(512)));
     }
 

@@ -32,8 +32,8 @@ use crate::{
 /// Maximum size of the list of changes. That is enough for a disk of 100 TiB in which every other chunk has changed.
 const CHANGES_BYTES_MAX: u64 = 1 << 30;
 
-/// Maximum size of a file that is no disk. The largest ones are UEFI variables.
-pub(crate) const FILE_BYTES_MAX: u64 = 16 << 20;
+/// Maximum size of a file that is no disk. The largest one is the configuration of a cluster.
+pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Name of the file that explains how to restore the system without ACP.
 const MANUAL: &str = "HOW-TO-RESTORE.txt";
@@ -84,6 +84,8 @@ pub(crate) fn read_files(names: &[Name], fds: impl Iterator<Item = OwnedFd>) -> 
 #[derive(Debug)]
 pub(crate) struct Plan {
     system: Name,
+    /// Name of the backups for commands.
+    path: String,
     files: Files,
     disks: BTreeMap<Name, (Disk, Vec<Chunk>)>,
     /// Time that identifies the chunks that are read now.
@@ -112,7 +114,7 @@ impl Plan {
             }
         }
         let (system, now, read_bytes) = (request.state.system_name.clone(), Timestamp::now(), AtomicU64::new(0));
-        let mut plan = Self { system, files, disks: planned, now, read_bytes };
+        let mut plan = Self { system, path: request.state.path(), files, disks: planned, now, read_bytes };
         let manual = plan.manual().into_bytes();
         plan.files.insert(MANUAL.parse().map_err(|error| WorkerError::Defect(format!("{MANUAL}: {error}")))?, manual);
         Ok(plan)
@@ -133,6 +135,11 @@ impl Plan {
         self.files.len() + self.disks.values().map(|(_, chunks)| chunks.len()).sum::<usize>()
     }
 
+    /// Returns the size of all chunks.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        self.disks.values().map(|(disk, chunks)| disk.client.size_bytes().min(chunks.len() as u64 * CHUNK_BYTES)).sum()
+    }
+
     pub(crate) fn read_bytes(&self) -> u64 {
         self.read_bytes.load(Ordering::Relaxed)
     }
@@ -146,9 +153,9 @@ impl Plan {
     }
 
     fn manual(&self) -> String {
-        let system = &self.system;
+        let (system, path) = (&self.system, &self.path);
         let mut text = format!(
-            "This is a backup of the system {system}. ACP restores it with: acpctl backup restore REPOSITORY/{system}\n\n\
+            "This is a backup of {path}. ACP restores it with: acpctl backup restore REPOSITORY/{path}\n\n\
              Without ACP, fetch its files with restic, and join the chunks of each disk to a raw image:\n\n\
              restic -r REPOSITORY restore latest --path /{system} --target out\n",
         );

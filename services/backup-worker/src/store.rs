@@ -2,10 +2,16 @@
 //!
 //! **Invariant**: snapshot and index files are listed only if they are complete.
 
+mod compared;
 mod directory;
 mod rclone;
 mod server;
 
+use crate::bucket::Bucket;
+use acp_base::Mutex;
+use acp_io_sparse_transfer::{PACED_BYTES, Pacer};
+use acp_wire_api::backup::worker::OpenRequest;
+use std::collections::VecDeque;
 use std::{
     io,
     os::fd::{AsRawFd as _, OwnedFd},
@@ -22,7 +28,7 @@ use acp_wire_model::repository::Location;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-use self::{directory::Directory, rclone::Rclone, server::Server};
+use self::{compared::Comparisons, directory::Directory, rclone::Rclone, server::Server};
 use crate::error::WorkerError;
 
 pub(crate) use directory::Space;
@@ -30,11 +36,14 @@ pub(crate) use directory::Space;
 /// File that allows a new repository in place of one that has disappeared, for example on a new disk.
 const BEGIN: &str = "new-repository";
 
+/// Number of packs that are remembered as the last ones that were read. A restore reads up to 20 at a time.
+const RECENT_MAX: usize = 32;
+
 /// The NFS share that this process has mounted. A process can mount only once.
 static MOUNT: OnceLock<(String, OwnedFd)> = OnceLock::new();
 
 /// Kind of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Config,
     Key,
@@ -45,9 +54,18 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    /// Returns the path of a file in restic's layout.
+    pub(crate) fn path(self, name: &str) -> String {
+        match self {
+            Self::Config => "config".to_owned(),
+            Self::Pack => format!("data/{}/{name}", name.get(..2).unwrap_or_default()),
+            Self::Key | Self::Lock | Self::Snapshot | Self::Index => format!("{}/{name}", self.folder()),
+        }
+    }
+
     const FOLDERS: [Self; 5] = [Self::Key, Self::Lock, Self::Snapshot, Self::Index, Self::Pack];
 
-    const fn folder(self) -> &'static str {
+    pub(crate) const fn folder(self) -> &'static str {
         match self {
             Self::Config => "",
             Self::Key => "keys",
@@ -67,6 +85,14 @@ pub(crate) struct Store {
     location: Location,
     place: Place,
     accesses: Arc<Accesses>,
+    compared: Comparisons,
+    /// The bucket, if its files must be locked.
+    pub(crate) bucket: Option<Bucket>,
+    is_read_only: bool,
+    /// The packs that were read last. If a reader fails, one of them may be damaged.
+    recent: Mutex<VecDeque<String>>,
+    /// Number of reads that have failed for another reason than damage, and the last of these errors.
+    read_errors: Mutex<(u64, String)>,
 }
 
 #[derive(Debug)]
@@ -88,7 +114,8 @@ macro_rules! either {
 impl Store {
     /// Prepares the access to a location. `state` is the worker's own directory. Blocks while an NFS server does not
     /// respond.
-    pub(crate) fn new(name: &str, login: Option<&str>, state: &Path) -> Result<Self, WorkerError> {
+    pub(crate) fn new(request: &OpenRequest, state: &Path) -> Result<Self, WorkerError> {
+        let (name, login) = (request.location.as_str(), request.login.as_ref().map(|login| login.reveal()));
         let location: Location = name.parse().map_err(|reason| WorkerError::Invalid(format!("location: {reason}")))?;
         location.check_login(login).map_err(|reason| WorkerError::Invalid(format!("login: {reason}")))?;
         let (accesses, secret) = (Arc::<Accesses>::default(), login.unwrap_or_default());
@@ -103,7 +130,66 @@ impl Store {
                 through(Rclone::sftp(server, secret, state).map_err(WorkerError::io(format!("use {name}")))?)
             }
         };
-        Ok(Self { name: name.to_owned(), location, place, accesses })
+        let bucket = match (&location, request.immutable_s.filter(|_| !request.read_only)) {
+            (Location::S3(bucket), Some(seconds)) => Some(Bucket::new(bucket, secret, seconds)),
+            _ => None,
+        };
+        let (compared, recent, read_errors) = Default::default();
+        Ok(Self {
+            name: name.to_owned(),
+            location,
+            place,
+            accesses,
+            compared,
+            bucket,
+            is_read_only: request.read_only,
+            recent,
+            read_errors,
+        })
+    }
+
+    /// Limits the data that is sent per second; 0: no limit.
+    pub(crate) fn set_rate(&self, rate_bytes: u64) {
+        self.accesses.pacer.set_rate(rate_bytes);
+    }
+
+    /// Tests whether the server refuses to delete files. It is asked for one that does not exist.
+    pub(crate) fn is_append_only(&self) -> io::Result<bool> {
+        match (&self.place, &self.location) {
+            (Place::Server(server), Location::Rest(_)) if !self.is_read_only => {
+                server.refuses_deletion(&id_of(b"a test of ACP"))
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Returns the packs that were read last.
+    pub(crate) fn recent(&self) -> Vec<String> {
+        self.recent.lock().iter().cloned().collect()
+    }
+
+    /// Runs work that takes unreadable data for missing data. Fails if the storage has failed meanwhile.
+    pub(crate) fn reliably<T>(&self, work: impl FnOnce() -> T) -> Result<T, WorkerError> {
+        let before = self.read_errors.lock().0;
+        let result = work();
+        let (count, last) = self.read_errors.lock().clone();
+        if count == before {
+            Ok(result)
+        } else {
+            Err(WorkerError::io(format!("read {}", self.name))(io::Error::other(last)))
+        }
+    }
+
+    fn note_error(&self, error: &io::Error) {
+        if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) {
+            let mut errors = self.read_errors.lock();
+            *errors = (errors.0 + 1, error.to_string());
+        }
+    }
+
+    fn check_writable(&self) -> io::Result<()> {
+        let refusal = || io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "it is declared as read-only");
+        if self.is_read_only { Err(refusal()) } else { Ok(()) }
     }
 
     /// Returns the directory, unless the repository is on a server that is not mounted.
@@ -176,22 +262,28 @@ impl Store {
         }))
     }
 
-    /// Lists files with their sizes.
-    pub(crate) fn list(&self, kind: Kind) -> io::Result<Vec<(String, u64)>> {
+    /// Lists files with their sizes, including incomplete ones.
+    fn entries(&self, kind: Kind) -> io::Result<Vec<(String, u64)>> {
         either!(self, place => place.list(kind))
     }
 
-    pub(crate) fn read(&self, kind: Kind, name: &str) -> io::Result<Vec<u8>> {
+    /// Reads a file from the storage.
+    fn fetch(&self, kind: Kind, name: &str) -> io::Result<Vec<u8>> {
         either!(self, place => place.read(kind, name))
     }
 
     pub(crate) fn read_part(&self, kind: Kind, name: &str, offset: u32, length: u32) -> io::Result<Vec<u8>> {
-        either!(self, place => place.read_part(kind, name, offset, length))
+        let mut recent = self.recent.lock();
+        recent.retain(|other| other != name);
+        recent.truncate(RECENT_MAX - 1);
+        recent.push_front(name.to_owned());
+        drop(recent);
+        either!(self, place => place.read_part(kind, name, offset, length)).inspect_err(|error| self.note_error(error))
     }
 
     /// Returns the SHA-256 hash of a file's content, which is its name unless it is damaged.
     pub(crate) fn hash(&self, kind: Kind, name: &str) -> io::Result<String> {
-        let Some(directory) = self.directory() else { return self.read(kind, name).map(|content| id_of(&content)) };
+        let Some(directory) = self.directory() else { return self.fetch(kind, name).map(|content| id_of(&content)) };
         let (mut content, mut hasher, mut buffer) = (directory.open(kind, name)?, Sha256::new(), vec![0; 1 << 20]);
         loop {
             match io::Read::read(&mut content, &mut buffer)? {
@@ -202,30 +294,28 @@ impl Store {
     }
 
     pub(crate) fn write(&self, kind: Kind, name: &str, content: &[Bytes]) -> io::Result<()> {
-        either!(self, place => place.write(kind, name, content))
+        self.check_writable()?;
+        either!(self, place => place.write(kind, name, content))?;
+        let bucket = self.bucket.as_ref().filter(|_bucket| kind != Kind::Lock);
+        bucket.map_or(Ok(()), |bucket| bucket.lock(&[kind.path(name)]).map(drop))
     }
 
     /// Deletes a file. A missing file is no error.
     pub(crate) fn remove(&self, kind: Kind, name: &str) -> io::Result<()> {
+        self.check_writable()?;
         either!(self, place => place.remove(kind, name))
     }
 
     /// Takes a damaged file out of use. Servers cannot rename it, so it is deleted there.
     pub(crate) fn set_aside(&self, kind: Kind, name: &str) -> io::Result<()> {
+        self.check_writable()?;
         self.directory().map_or_else(|| self.remove(kind, name), |directory| directory.set_aside(kind, name))
     }
 
     /// Deletes incomplete files of processes that have crashed.
     pub(crate) fn remove_leftovers(&self, age: Duration) -> io::Result<()> {
-        either!(self, place => place.remove_leftovers(age))
-    }
-
-    /// Reads the snapshot and index files on a server again. Returns those that are incomplete or damaged.
-    pub(crate) fn ignored(&self) -> io::Result<Vec<String>> {
-        match &self.place {
-            Place::Directory(_) => Ok(Vec::new()),
-            Place::Server(server) => server.ignored(),
-        }
+        self.directory().map_or(Ok(()), |directory| directory.remove_leftovers(age))?;
+        self.incomplete(age)?.into_iter().try_for_each(|(kind, name)| self.remove(kind, &name))
     }
 
     /// Returns the free space. Servers do not report it.
@@ -253,6 +343,19 @@ fn mount(source: &str) -> Result<PathBuf, WorkerError> {
 struct Accesses {
     begun: AtomicU64,
     ended: AtomicU64,
+    pacer: Pacer,
+}
+
+/// Content that is read no faster than the limit of the bandwidth allows.
+struct PacedReader<'a>(&'a [u8], &'a Accesses);
+
+impl io::Read for PacedReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let (length, _piece) = (buffer.len().min(PACED_BYTES), self.1.begin());
+        let count = self.0.read(&mut buffer[..length])?;
+        self.1.pacer.wait(count);
+        Ok(count)
+    }
 }
 
 impl Accesses {
@@ -283,7 +386,7 @@ pub(crate) fn id_of(content: &[u8]) -> String {
 }
 
 /// Converts the error for a missing file to `None`: others may delete files at any time.
-fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),

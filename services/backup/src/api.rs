@@ -1,5 +1,12 @@
 //! Context of handlers and jobs.
 
+use acp_core_system::series::Owner;
+use acp_io_jobs::JobHandle;
+use acp_wire_api::jobs::StartedJob;
+use acp_wire_model::{
+    notes::NOTES,
+    repository::{BackupKind, CONFIGURATION, GENERATION_EPOCHS, LOST_SITE},
+};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Mutex, Name, Uid};
@@ -39,6 +46,10 @@ pub(crate) struct Api {
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub(crate) transfers: Transfers,
+    /// Held while a repository is open that is not declared.
+    pub(crate) inspecting: tokio::sync::Mutex<()>,
+    /// Held by the test that is running.
+    pub(crate) testing: tokio::sync::Mutex<()>,
     /// Held while files of a guest are read. One virtual machine at a time keeps the memory use low.
     pub(crate) reading_files: Arc<tokio::sync::Mutex<()>>,
     /// Repositories and ids of the backups from which systems are running, by the systems.
@@ -125,6 +136,7 @@ impl Api {
 
     /// Deletes backups, except those from which a system is running.
     pub(crate) async fn forget(&self, repository: &Repository, mut backups: Vec<String>) -> Result<(), Failure> {
+        self.check_may_delete(repository).await?;
         backups.retain(|backup| !self.is_running_from(backup));
         repository.worker().call::<Forget>(ForgetRequest { backups }).await.map(drop)
     }
@@ -134,25 +146,100 @@ impl Api {
         self.shared.running_from.lock().values().any(|(_repository, used)| used == backup)
     }
 
-    /// Returns the id of the cluster.
-    pub(crate) async fn cluster(&self) -> Result<Uid, Failure> {
-        self.service("cluster").call::<GetStatus>(Empty {}).await.map(|status| status.cluster)
+    /// Fails while a backup that looks old from here may be needed elsewhere.
+    pub(crate) async fn check_may_delete(&self, repository: &Repository) -> Result<(), Failure> {
+        let (name, spec) = (&repository.name, &repository.spec);
+        let reason = if spec.append_only {
+            "it is append-only: delete backups with restic from another machine"
+        } else if spec.read_only {
+            "it is read-only"
+        } else if self.owner(repository).await?.is_superseded(&repository.listed().unwrap_or_default()) {
+            "this cluster was recovered at another site; see: acpctl health"
+        } else if self.list(Kind::Node).await?.iter().any(|node| has_tag(node, LOST_SITE)) {
+            "the recovery of the site is not complete; see: acpctl node list"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::precondition(format!("nothing is deleted in repository {name}, because {reason}")))
     }
 
-    /// Returns the ids and names of all systems of this cluster, by their identities.
-    pub(crate) async fn identities(&self) -> Result<BTreeMap<Uid, (Uid, Name)>, Failure> {
-        let request =
-            ListRequest { kind: Some(Kind::System), selectors: Vec::new(), min_index: None, local: Some(true) };
-        let systems = self.service("cluster").list(request).await?.into_iter();
-        Ok(systems.filter_map(|system| Some((identity_of(&system), (system.uid, system.name.parse().ok()?)))).collect())
+    /// Returns this cluster as the owner of backups in a repository.
+    pub(crate) async fn owner(&self, repository: &Repository) -> Result<Owner, Failure> {
+        let status = self.service("cluster").call::<GetStatus>(Empty {}).await?;
+        let epoch: u64 = status.epoch.split('-').next().and_then(|number| number.parse().ok()).unwrap_or_default();
+        Ok(Owner {
+            cluster: status.cluster,
+            generation: epoch / GENERATION_EPOCHS,
+            adopted: repository.spec.adopt.clone(),
+        })
     }
 
-    /// Groups backups by their clusters and systems. Also returns the names of all systems of this cluster, by their identities.
-    pub(crate) async fn series(&self, all: Vec<StoredBackup>) -> Result<(Vec<Series>, BTreeMap<Uid, Name>), Failure> {
-        let systems = self.identities().await?;
-        let ids: std::collections::BTreeSet<Uid> = systems.values().map(|(id, _name)| *id).collect();
-        let series = series::group(all, self.cluster().await?, |system| ids.contains(&system));
-        Ok((series, systems.into_iter().map(|(identity, (_id, name))| (identity, name)).collect()))
+    /// Lists the objects of a kind on all nodes, with the reports of this one.
+    pub(crate) async fn list(&self, kind: Kind) -> Result<Vec<Object>, Failure> {
+        self.service("cluster")
+            .list(ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, local: Some(true) })
+            .await
+    }
+
+    /// Lists objects with the reports of all nodes.
+    pub(crate) async fn list_everywhere(&self, kind: Kind, selectors: Vec<Selector>) -> Result<Vec<Object>, Failure> {
+        self.service("cluster")
+            .list(ListRequest { kind: Some(kind), selectors, min_index: None, local: Some(false) })
+            .await
+    }
+
+    /// Returns the ids and names of this cluster's objects of a kind, by their identities.
+    pub(crate) async fn identities(&self, kind: BackupKind) -> Result<BTreeMap<Uid, (Uid, Name)>, Failure> {
+        let Some(kind) = kind.object_kind() else {
+            let cluster = self.service("cluster").call::<GetStatus>(Empty {}).await?.cluster;
+            return Ok(BTreeMap::from([(cluster, (cluster, to_name(CONFIGURATION)?))]));
+        };
+        let objects = self.list(kind).await?.into_iter();
+        Ok(objects.filter_map(|object| Some((identity_of(&object), (object.uid, object.name.parse().ok()?)))).collect())
+    }
+
+    /// Groups backups by their clusters and objects.
+    pub(crate) async fn series(&self, repository: &Repository, all: Vec<StoredBackup>) -> Result<Vec<Series>, Failure> {
+        let mut ids = std::collections::BTreeSet::new();
+        for kind in [Kind::System, Kind::Share, Kind::Image] {
+            ids.extend(self.list(kind).await?.iter().map(|object| object.uid));
+        }
+        Ok(series::group(all, &self.owner(repository).await?, |object| ids.contains(&object)))
+    }
+
+    /// Returns the online nodes that can use a repository, in the order of their names. The first one does what only one must do.
+    pub(crate) async fn users(&self, repository: &Repository) -> Result<Vec<Name>, Failure> {
+        let request = GetRequest { local: Some(false), ..GetRequest::of(Kind::Repository, repository.uid) };
+        let slots = self.service("cluster").call::<Get>(request).await?.object.slots;
+        let ready = slots.iter().filter(|slot| slot.data["state"] == "ready");
+        let mut nodes: Vec<Name> =
+            ready.filter_map(|slot| slot.node()?.parse().ok()).chain([self.context.node()]).collect();
+        nodes.sort();
+        nodes.dedup();
+        let offline = if nodes.len() > 1 { self.offline().await } else { Vec::new() };
+        Ok(nodes.into_iter().filter(|node| !offline.contains(node)).collect())
+    }
+
+    /// Waits for a job of this service, and returns its result.
+    pub(crate) async fn wait(&self, job: Uid) -> Result<(), Failure> {
+        let lost = || Failure::unavailable(format!("the result of job {job} is unknown"));
+        let mut states = self.jobs.watch(job).ok_or_else(lost)?;
+        let error = states.wait_for(|job| job.state.is_final()).await.map_err(|_closed| lost())?.error.clone();
+        error.map_or(Ok(()), |error| Err(error.to_failure()))
+    }
+
+    /// Starts a job that is started again after a restart of the daemon.
+    pub(crate) fn start<D: serde::Serialize, F: Future<Output = ()> + Send + 'static>(
+        &self,
+        (verb, kind, name): (&'static str, Kind, &str),
+        detail: D,
+        run: impl FnOnce(Self, JobHandle, D) -> F,
+    ) -> Result<StartedJob, Failure> {
+        let stored = serde_json::to_value(&detail).map_err(|error| Failure::internal(error.to_string()))?;
+        let job = self.jobs.begin(verb, kind, name, stored, true)?;
+        let started = StartedJob::new(job.id());
+        self.context.spawn(verb, run(self.clone(), job, detail));
+        Ok(started)
     }
 
     /// Returns the nodes that are known to be offline.
@@ -172,4 +259,28 @@ impl Api {
 /// Returns the identity of a system.
 pub(crate) fn identity_of(system: &Object) -> Uid {
     system.spec["identity"].as_str().and_then(|identity| identity.parse().ok()).unwrap_or(system.uid)
+}
+
+pub(crate) fn has_tag(object: &Object, tag: &str) -> bool {
+    !object.spec[NOTES]["tags"][tag].is_null()
+}
+
+/// Returns whether an object with a list of nodes is on this one.
+pub(crate) fn is_on(object: &Object, node: &Name) -> bool {
+    object.spec["nodes"].as_array().is_none_or(|nodes| nodes.iter().any(|one| one == node.as_str()))
+}
+
+pub(crate) fn to_name(text: &str) -> Result<Name, Failure> {
+    text.parse().map_err(|error| Failure::internal(format!("{text:?} is not a valid name: {error}")))
+}
+
+/// Does work unless its job is cancelled.
+pub(crate) async fn unless_cancelled(
+    job: &JobHandle,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    tokio::select! {
+        () = job.cancelled() => Err(Failure::new(Code::Cancelled, "it was cancelled")),
+        result = work => result,
+    }
 }

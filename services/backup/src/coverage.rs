@@ -1,18 +1,23 @@
-//! Collects what a backup leaves out, so that `backup create` and `backup restore` can name it.
+//! Lists all data of the cluster with its backups. `health` uses the same function.
 
 use acp_base::Failure;
-use acp_core_system::coverage;
-use acp_wire_model::{Kind, image::is_downloadable, system::SystemSpec};
+use acp_client::conditions;
+use acp_core_health::Measurements;
+use acp_io_daemon::wall_now;
+use acp_wire_api::backup::CoverageReply;
+use acp_wire_model::Kind;
 
 use crate::api::Api;
 
-/// Returns the data of a system that is not in its backups, as sentences.
-pub(crate) async fn omissions(api: &Api, spec: &SystemSpec) -> Result<Vec<String>, Failure> {
-    let mut local_image = spec.image().filter(|_image| spec.is_container());
-    if let Some(name) = local_image {
-        let found = api.find(Kind::Image, name.as_str()).await?;
-        let is_local = found.is_some_and(|image| !image.spec["source"].as_str().is_some_and(is_downloadable));
-        local_image = local_image.filter(|_name| is_local);
+pub(crate) async fn list(api: Api) -> Result<CoverageReply, Failure> {
+    let mut known = Measurements::default();
+    for kind in [Kind::System, Kind::Share, Kind::Image, Kind::Volume, Kind::Repository, Kind::Schedule, Kind::Backup] {
+        api.list_everywhere(kind, Vec::new()).await?.iter().for_each(|object| known.take(object));
     }
-    Ok(coverage::omissions(spec, local_image))
+    for (schedule, filter) in known.backed_up() {
+        let Ok(filter) = conditions(Kind::System, &filter) else { continue };
+        known
+            .take_backed_up(schedule, api.list_everywhere(Kind::System, filter).await?.iter().map(|system| system.uid));
+    }
+    Ok(CoverageReply { rows: known.coverage(wall_now()) })
 }

@@ -3,17 +3,21 @@
 //! **Invariants**: nothing records the last backup. Each run compares the layers of the pool with the repository. The guest
 //! never waits for the repository.
 
-use std::{os::fd::OwnedFd, sync::Arc, time::Duration};
+use crate::{api::has_tag, destination::Destination, images, kit, shares};
+use acp_wire_model::{
+    repository::{BackupKind, NO_BACKUP},
+    system::{PowerIntent, SystemStatus},
+};
+use std::{os::fd::OwnedFd, sync::Arc};
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_system::series::next_sequence;
 use acp_io_daemon::{new_uid, wall_now};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
     backup::{
         BackedUpState,
-        worker::{Backup, BackupDisk, BackupRequest, StoredBackup},
+        worker::{BackupDisk, BackupRequest, StoredBackup},
     },
     hypervisor::{RecordReplica, RecordReplicaRequest, TakeRestorePointRequest},
     jobs::StartedJob,
@@ -22,7 +26,7 @@ use acp_wire_api::{
         SetBaseRequest,
     },
 };
-use acp_wire_model::{Kind, Object, schedule::ScheduleSpec, system::SystemSpec};
+use acp_wire_model::{Kind, Object, system::SystemSpec};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -44,13 +48,13 @@ pub(crate) const SYSTEM_FILE: &str = "system.json";
 /// File with the objects to which the system refers.
 pub(crate) const OBJECTS_FILE: &str = "objects.json";
 
-/// Maximum duration of a backup. Data that was marked as unused is deleted after a week, so a backup must have ended by then.
-const BACKUP_LIMIT: Duration = Duration::from_secs(6 * 24 * 3600);
-
 /// Stored detail of the job. It starts again after a restart of the daemon.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct JobDetail {
     pub(crate) repository: Uid,
+    #[serde(default)]
+    pub(crate) kind: BackupKind,
+    /// Id of the system, the share, the image or the cluster.
     pub(crate) system: Uid,
     /// The schedule that has requested it.
     pub(crate) schedule: Option<Name>,
@@ -64,11 +68,7 @@ pub(crate) fn start(
     system: &Name,
     order: JobDetail,
 ) -> Result<StartedJob, Failure> {
-    let detail = serde_json::to_value(&order).map_err(|error| Failure::internal(error.to_string()))?;
-    let job = api.jobs.begin(VERB, Kind::Backup, &format!("{}/{system}", repository.name), detail, true)?;
-    let started = StartedJob { job: Some(job.id()), ..StartedJob::default() };
-    api.context.spawn("backup", run(api.clone(), job, order));
-    Ok(started)
+    api.start((VERB, Kind::Backup, &format!("{}/{}", repository.name, order.kind.path(system))), order, run)
 }
 
 /// Performs the job. If the daemon shuts down, the job is started again afterwards.
@@ -90,49 +90,72 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
     job.step("comparing with the repository", None);
     // It may have changed during the wait.
     let repository = api.repository_by_id(order.repository).await?;
-    repository.end_occupied().await?;
-    repository.open().await?;
-    let system = System::find(api, order.system).await?;
-    let all = repository.list(None).await?;
-    let (sequence, identity) = (next_sequence(&all, api.cluster().await?, order.system), identity_of(&system.shown));
-    let series = api.series(all).await?.0.into_iter().find(|series| series.from.is_none() && series.system == identity);
-    let stored = series.map(|series| series.backups).unwrap_or_default();
+    let to = || Destination::open(api, job, order, &repository);
+    match order.kind {
+        BackupKind::System => back_up_system(api, job, order, &repository).await,
+        BackupKind::Image => images::store(&to().await?, order.system).await,
+        BackupKind::Share => shares::store(&to().await?).await,
+        BackupKind::Cluster => kit::store_configuration(&to().await?).await,
+    }
+}
+
+async fn back_up_system(api: &Api, job: &JobHandle, order: &JobDetail, repository: &Repository) -> Result<(), Failure> {
+    let (system, mut to) =
+        (System::find(api, order.system).await?, Destination::open(api, job, order, repository).await?);
+    for image in &system.images {
+        if !images::is_stored(&to, *image) {
+            images::store(&to, *image).await?;
+            to = Destination::open(api, job, order, repository).await?;
+        }
+    }
     // As soon as there is a backup, another node can take the system over while this one is off.
     let note = RecordReplicaRequest { system: order.system, node: None, exists: true };
     api.service("hypervisor").call::<RecordReplica>(note).await?;
     let layers = api.service("storage").call::<ListLayers>(ListLayersRequest { system: order.system }).await?.layers;
-    let attempt = Attempt {
-        api,
-        job,
-        order,
-        repository: &repository,
-        system,
-        stored,
-        layers,
-        restore_point: new_uid(),
-        sequence,
-    };
+    let stored = to.stored(identity_of(&system.shown)).to_vec();
+    let attempt = Attempt { api, job, to: &to, repository, system, stored, layers, restore_point: new_uid() };
     let done = attempt.run().await;
     // The new restore point replaces the last one as the base of the next backup. If the backup has failed, the last one stays.
     let base = if done.is_ok() { Some(attempt.restore_point) } else { attempt.last_base() };
     // A full copy does not tell what has changed since.
-    let base = base.filter(|_base| !attempt.system.is_copied);
+    let base = base.filter(|_base| !attempt.system.is_copied && !attempt.system.disks.is_empty());
     let request = SetBaseRequest { system: order.system, base_for: repository.uid, restore_point: base };
     if let Err(failure) = api.service("storage").call::<SetBase>(request).await {
         tracing::warn!(system = %attempt.system.name, %failure, "cannot release the base of earlier backups; the next backup does it");
     }
-    match done {
-        Ok(new) => {
-            attempt.remove_old(Some(&new)).await;
-            repository.add(new);
-            Ok(())
-        }
-        Err(failure) => {
-            if failure.code == Code::ResourceExhausted && repository.is_occupied() {
-                attempt.make_room().await;
+    conclude(&to, identity_of(&attempt.system.shown), done).await
+}
+
+/// Applies the retention after a backup. If the repository is full, deletes its unused data, so that one large system does not
+/// prevent the backups of all others. This includes the data that this attempt has stored.
+pub(crate) async fn conclude(
+    to: &Destination<'_>,
+    identity: Uid,
+    done: Result<StoredBackup, Failure>,
+) -> Result<(), Failure> {
+    let repository = to.repository;
+    match &done {
+        Ok(new) => to.finish(new).await,
+        Err(failure)
+            if failure.code == Code::ResourceExhausted && repository.is_occupied() && !repository.spec.append_only =>
+        {
+            to.job.step("deleting unused data, because the repository is full", None);
+            let pruned = async {
+                repository.end_occupied().await?;
+                repository.open().await?;
+                // The retention may have been changed to make room.
+                to.remove_old(identity).await;
+                prune(to.api, repository).await
+            };
+            if let Err(failure) = pruned.await {
+                tracing::warn!(repository = %repository.name, %failure, "cannot delete unused data of a full repository");
             }
-            Err(failure)
         }
+        Err(_other) => {}
+    }
+    match done?.unreadable.as_slice() {
+        [] => Ok(()),
+        files => Err(Failure::precondition(format!("the backup is partial: it lacks {}", files.join("; ")))),
     }
 }
 
@@ -146,6 +169,11 @@ struct System {
     shown: Object,
     /// Other objects to which it refers, without secrets.
     references: Vec<Object>,
+    /// Disks with `backup=no`.
+    omitted: Vec<Name>,
+    /// Ids of the images that it needs to start.
+    images: Vec<Uid>,
+    was_running: bool,
 }
 
 impl System {
@@ -157,9 +185,24 @@ impl System {
         let name: Name = object.name.parse().map_err(|error| unreadable(&error))?;
         let spec: SystemSpec = shown.spec_as().map_err(|error| unreadable(&error))?;
         let is_copied = spec.copies_disks();
+        let was_running = shown.status_as::<SystemStatus>().is_some_and(|status| status.intent == PowerIntent::On);
         shown.slots.clear();
-        let references = crate::references::of_system(api, spec).await?;
-        Ok(Self { name, is_copied, disks, shown, references })
+        let omitted = spec
+            .disks
+            .0
+            .iter()
+            .filter(|(_name, disk)| disk.backup == Some(false))
+            .map(|(name, _disk)| name.clone())
+            .collect();
+        let (needed, references) = (spec.images_to_start(), crate::references::of_system(api, spec.clone()).await?);
+        let is_needed = |one: &&Object| one.kind == Kind::Image && needed.iter().any(|name| one.name == name.as_str());
+        let images = references
+            .iter()
+            .filter(is_needed)
+            .filter(|image| !has_tag(image, NO_BACKUP))
+            .map(|image| image.uid)
+            .collect();
+        Ok(Self { name, is_copied, disks, shown, references, omitted, images, was_running })
     }
 }
 
@@ -167,24 +210,26 @@ impl System {
 struct Attempt<'a> {
     api: &'a Api,
     job: &'a JobHandle,
-    order: &'a JobDetail,
-    repository: &'a Arc<Repository>,
+    to: &'a Destination<'a>,
+    repository: &'a Repository,
     system: System,
     /// Earlier backups of the system.
     stored: Vec<StoredBackup>,
     layers: Vec<FrozenLayer>,
     restore_point: Uid,
-    sequence: u64,
 }
 
 impl Attempt<'_> {
     async fn run(&self) -> Result<StoredBackup, Failure> {
+        if self.system.disks.is_empty() {
+            return self.store(wall_now().0, false).await;
+        }
         self.job.step("freezing the disks", None);
         let request = TakeRestorePointRequest {
             name: self.system.name.clone(),
             restore_point: self.restore_point,
             base_for: self.repository.uid,
-            is_scheduled: self.order.schedule.is_some(),
+            is_scheduled: self.to.order.schedule.is_some(),
         };
         let mut hold = freezing::freeze(self.api, request).await?;
         let taken_ms = wall_now().0;
@@ -211,22 +256,24 @@ impl Attempt<'_> {
         self.job.step("finding the changes", None);
         let (mut disks, mut fds, mut states) = (Vec::new(), Vec::new(), std::collections::BTreeMap::new());
         for disk in &self.system.disks {
-            let parent = common(disk, &self.layers, &self.stored).filter(|_parent| is_increment);
-            fds.extend(self.open(disk, parent.map(|parent| parent.state.restore_point)).await?);
+            let is_omitted = self.system.omitted.contains(&disk.name);
+            let parent = common(disk, &self.layers, &self.stored).filter(|_parent| is_increment && !is_omitted);
+            // Nothing has changed since the restore point itself, so the disk is stored as an empty one.
+            let since =
+                if is_omitted { Some(self.restore_point) } else { parent.map(|parent| parent.state.restore_point) };
+            fds.extend(self.open(disk, since).await?);
             let state = firmware::of_layer(self.api, disk, self.restore_point).await?;
             states.extend((!state.is_empty()).then_some((&disk.name, state)));
             disks.push(BackupDisk { name: disk.name.clone(), parent: parent.map(|parent| parent.id.clone()) });
         }
+        let System { name, shown, omitted, images, was_running, .. } = &self.system;
         let state = BackedUpState {
-            cluster: self.api.cluster().await?,
-            system: self.order.system,
-            identity: Some(identity_of(&self.system.shown)).filter(|identity| *identity != self.order.system),
-            system_name: self.system.name.clone(),
             restore_point: self.restore_point,
-            sequence: self.sequence,
             taken_ms,
-            until_ms: self.order.until_ms,
-            schedule: self.order.schedule.clone(),
+            was_running: *was_running,
+            omitted_disks: omitted.clone(),
+            images: images.clone(),
+            ..self.to.state(BackupKind::System, (shown.uid, identity_of(shown)), name.clone())
         };
         fds.push(to_file(SYSTEM_FILE, &self.system.shown)?);
         fds.push(to_file(OBJECTS_FILE, &self.system.references)?);
@@ -235,22 +282,7 @@ impl Attempt<'_> {
         let names = [SYSTEM_FILE, OBJECTS_FILE].into_iter().chain(of_firmware);
         let files = names.map(str::parse).collect::<Result<Vec<Name>, _>>();
         let files = files.map_err(|error| Failure::internal(format!("the name of a file: {error}")))?;
-        let request = BackupRequest { state, disks, files };
-        self.repository.set_occupied(true);
-        let mut replies =
-            self.repository.worker().deadline(BACKUP_LIMIT).stream_fds::<Backup>(request, fds).await?.bounded();
-        while let Some(reply) = replies.next().await {
-            let reply = reply?;
-            if let Some(error) = reply.error {
-                return Err(error.to_failure());
-            }
-            if let Some(done) = reply.done {
-                self.repository.set_occupied(false);
-                return Ok(done);
-            }
-            self.job.step("storing the changes", Some(reply.percent));
-        }
-        Err(Failure::unavailable("the repository's worker has ended; nothing of the backup counts"))
+        self.to.send(BackupRequest { state, disks, files, parent: None }, fds).await
     }
 
     /// Opens a disk. Returns the two file descriptors that the worker needs.
@@ -267,47 +299,5 @@ impl Attempt<'_> {
     fn last_base(&self) -> Option<Uid> {
         let bases = self.system.disks.iter().filter_map(|disk| common(disk, &self.layers, &self.stored));
         bases.max_by_key(|backup| backup.state.sequence).map(|backup| backup.state.restore_point)
-    }
-
-    /// Deletes unused data of a full repository, so that one large system does not prevent the backups of all others. This
-    /// includes the data that this attempt has stored.
-    async fn make_room(&self) {
-        if self.repository.spec.append_only {
-            return;
-        }
-        self.job.step("deleting unused data, because the repository is full", None);
-        let pruned = async {
-            self.repository.end_occupied().await?;
-            self.repository.open().await?;
-            // The retention may have been changed to make room.
-            self.remove_old(None).await;
-            prune(self.repository).await
-        };
-        if let Err(failure) = pruned.await {
-            tracing::warn!(repository = %self.repository.name, %failure, "cannot delete unused data of a full repository");
-        }
-    }
-
-    /// Deletes the backups that exceed the retention of the schedule. A failure is repeated after the next backup.
-    async fn remove_old(&self, new: Option<&StoredBackup>) {
-        let Some(schedule) = self.order.schedule.as_ref().filter(|_schedule| !self.repository.spec.append_only) else {
-            return;
-        };
-        let removed = async {
-            let request = acp_wire_api::cluster::GetRequest::named(Kind::Schedule, schedule);
-            let object = self.api.service("cluster").call::<acp_wire_api::cluster::Get>(request).await?.object;
-            let spec: ScheduleSpec =
-                object.spec_as().map_err(|error| Failure::internal(format!("schedule: {error}")))?;
-            let own = self.stored.iter().chain(new).filter(|backup| backup.state.schedule.as_ref() == Some(schedule));
-            let own: Vec<&StoredBackup> = own.collect();
-            let backups = self.repository.record().exceeding(&spec.keep, wall_now(), &own);
-            if backups.is_empty() {
-                return Ok(());
-            }
-            self.api.forget(self.repository, backups).await
-        };
-        if let Err::<(), Failure>(failure) = removed.await {
-            tracing::warn!(system = %self.system.name, %failure, "cannot delete old backups; trying again after the next one");
-        }
     }
 }

@@ -7,6 +7,12 @@ mod container;
 mod guestfish;
 mod mounting;
 
+use crate::repository::Repository;
+use acp_wire_api::backup::{
+    RestoreBackupRequest,
+    worker::{ListTree, ReadTree, TreeRequest},
+};
+use acp_wire_model::repository::BackupKind;
 use std::{pin::Pin, time::Duration};
 
 use acp_base::{Failure, Name};
@@ -40,6 +46,9 @@ struct OpenPath {
 
 /// Lists a directory.
 pub(crate) async fn list(api: Api, request: FilesRequest) -> Result<ListFilesReply, Failure> {
+    if let Some((repository, request)) = in_share(&api, &request).await? {
+        return repository.worker().call::<ListTree>(request).await;
+    }
     let OpenPath { mut fish, path, mut notes, is_directory } = open(&api, &request).await?;
     let mut lines = fish.ask(&format!("ll {path}")).await?;
     lines.retain(|line| !line.is_empty());
@@ -55,11 +64,18 @@ pub(crate) async fn list(api: Api, request: FilesRequest) -> Result<ListFilesRep
     Ok(ListFilesReply { lines, notes })
 }
 
+type Sender = Box<dyn FnOnce(UpgradedStream) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send>;
+
 /// Sends a file, or a directory as a tar archive.
-pub(crate) async fn read(
-    api: Api,
-    request: FilesRequest,
-) -> Result<(ReadFilesReply, impl FnOnce(UpgradedStream) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send), Failure> {
+pub(crate) async fn read(api: Api, request: FilesRequest) -> Result<(ReadFilesReply, Sender), Failure> {
+    if let Some((repository, request)) = in_share(&api, &request).await? {
+        let (reply, mut from) = repository.worker().upgrade::<ReadTree>(request).await?;
+        // The receiver notices if the end is missing.
+        return Ok((
+            reply,
+            Box::new(|mut to| Box::pin(async move { drop(tokio::io::copy(&mut from, &mut to).await) })),
+        ));
+    }
     let OpenPath { fish, path, is_directory, notes } = open(&api, &request).await?;
     let command = match is_directory {
         true => format!("tar-out {path} - numericowner:true xattrs:true acls:true"),
@@ -72,7 +88,35 @@ pub(crate) async fn read(
             }
         })
     };
-    Ok((ReadFilesReply { is_archive: is_directory, notes }, rest))
+    Ok((ReadFilesReply { is_archive: is_directory, notes }, Box::new(rest)))
+}
+
+/// Returns the request for the worker if the files are those of a share.
+async fn in_share(
+    api: &Api,
+    request: &FilesRequest,
+) -> Result<Option<(std::sync::Arc<Repository>, TreeRequest)>, Failure> {
+    let FilesRequest { system, at, from, path, kind, .. } = request.clone();
+    let name = match (kind.unwrap_or_default(), &request.repository) {
+        (BackupKind::System, _) => return Ok(None),
+        (BackupKind::Share, Some(name))
+            if request.snapshot.is_none() && request.filesystem.is_none() && request.passphrase.is_none() =>
+        {
+            name
+        }
+        (BackupKind::Share, _) => {
+            return Err(Failure::invalid("snapshot, filesystem, passphrase: these apply to systems"));
+        }
+        (BackupKind::Cluster | BackupKind::Image, _) => {
+            return Err(Failure::invalid("only backups of systems and shares contain files"));
+        }
+    };
+    let (repository, request) = (
+        api.repository(name).await?,
+        RestoreBackupRequest { at, from, kind, ..RestoreBackupRequest::new(name.clone(), system) },
+    );
+    let backup = crate::data_restore::select(api, &repository, &request).await?.id;
+    Ok(Some((repository, TreeRequest { backup, path })))
 }
 
 async fn open(api: &Api, request: &FilesRequest) -> Result<OpenPath, Failure> {
@@ -127,7 +171,8 @@ async fn sources(api: &Api, request: &FilesRequest) -> Result<(SystemSpec, Vec<(
     let (spec, mut disks): (_, Vec<(Name, Source)>) = match (&request.repository, &request.snapshot) {
         (Some(repository), None) => {
             let repository = api.repository(repository).await?;
-            let (_system, all) = backups(api, &repository, &request.system, request.from.as_deref()).await?;
+            let (_system, all) =
+                backups(api, &repository, BackupKind::System, &request.system, request.from.as_deref()).await?;
             let backup = find(&all, request.at.as_deref().unwrap_or_default(), &request.system)?;
             let source = |disk: &Name| Source::Backup {
                 repository: repository.uid,

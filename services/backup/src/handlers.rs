@@ -1,5 +1,8 @@
 //! Methods of `acp.backup`, and resumed jobs.
 
+use acp_core_system::coverage::omissions;
+use acp_wire_api::backup as wire;
+use acp_wire_model::repository::BackupKind;
 use std::sync::atomic::Ordering;
 
 use acp_base::Failure;
@@ -19,19 +22,15 @@ use serde_json::Value;
 
 use crate::{
     api::Api,
-    coverage::omissions,
-    create, guest_files, instant, new_system,
+    create, data_restore, guest_files, instant, kit, maintenance, new_system,
     plan::{self, notes},
-    replication, restore,
+    replication, restore, schedule_run,
     selection::{Selection, backups, find},
-    takeover,
+    takeover, testing,
 };
 
 /// Stands for all backups of a system in `DeleteBackup`. The retention keeps at least one, also of a deleted system.
 const ALL: &str = "all";
-
-const NO_CONFIGURATION: &str =
-    "the cluster's configuration is not in the backup; to save it: acpctl cluster backup FILE";
 
 pub(crate) fn routes(router: &mut Router, api: &Api) {
     let mut routes = router.with(api);
@@ -40,6 +39,12 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.planned::<RestoreBackup, _>(restore_backup);
     routes.planned::<FetchBackup, _>(fetch_backup);
     routes.planned::<DeleteBackup, _>(|api, call| delete(api, call.request));
+    routes.once::<wire::ListSeries, _>(|api, call| crate::selection::list_series(api, call.request));
+    routes.planned::<wire::VerifyRepository, _>(|api, call| maintenance::prepare_verify(api, call.request.name));
+    routes.planned::<wire::RewindRepository, _>(|api, call| kit::rewind(api, call.request));
+    routes.once::<wire::ListCoverage, _>(|api, _call| crate::coverage::list(api));
+    routes.planned::<wire::RunScheduleHere, _>(|api, call| schedule_run::prepare(api, call.request));
+    routes.once::<wire::Inspect, _>(|api, call| kit::inspect(api, call.request));
     routes.once::<ListFiles, _>(|api, call| guest_files::list(api, call.request));
     routes.upgrade::<ReadFiles, _, _, _>(|api, call| guest_files::read(api, call.request));
     routes.once::<FindDiskSocket, _>(|api, call| instant::find_socket(api, call.request));
@@ -50,40 +55,52 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
 /// Starts a job again that a restart of the daemon has interrupted.
 pub(crate) async fn resume(api: Api, job: JobHandle, detail: Value) {
     let verb = job.job().map(|job| job.verb).unwrap_or_default();
-    let unreadable = |error: serde_json::Error| Failure::internal(format!("the stored job cannot be read: {error}"));
-    let result = match verb.as_str() {
-        create::VERB => match serde_json::from_value(detail) {
-            Ok(order) => return create::run(api, job, order).await,
-            Err(error) => Err(unreadable(error)),
-        },
-        restore::VERB => match serde_json::from_value(detail) {
-            Ok(order) => return restore::run(api, job, order).await,
-            Err(error) => Err(unreadable(error)),
-        },
-        replication::VERB => match serde_json::from_value(detail) {
-            Ok(pair) => return replication::run(api, job, pair).await,
-            Err(error) => Err(unreadable(error)),
-        },
-        other => Err(Failure::internal(format!("unknown job {other}"))),
-    };
-    job.finish(result);
+    let stored = (api, job, detail);
+    match verb.as_str() {
+        create::VERB => again(stored, create::run).await,
+        restore::VERB => again(stored, restore::run).await,
+        data_restore::VERB => again(stored, data_restore::run).await,
+        replication::VERB => again(stored, replication::run).await,
+        maintenance::VERIFY => again(stored, maintenance::verify).await,
+        schedule_run::VERB => again(stored, schedule_run::run).await,
+        testing::VERB => again(stored, testing::give_up).await,
+        other => stored.1.finish(Err(Failure::internal(format!("unknown job {other}")))),
+    }
+}
+
+async fn again<D: serde::de::DeserializeOwned, F: Future<Output = ()>>(
+    (api, job, detail): (Api, JobHandle, Value),
+    run: impl FnOnce(Api, JobHandle, D) -> F,
+) {
+    match serde_json::from_value(detail) {
+        Ok(detail) => run(api, job, detail).await,
+        Err(error) => job.finish(Err(Failure::internal(format!("the stored job cannot be read: {error}")))),
+    }
 }
 
 async fn create_backup(api: Api, request: CreateBackupRequest) -> Result<PreparedCall<StartedJob>, Failure> {
-    let repository = api.repository(&request.repository).await?;
-    let system = api.system(request.system.as_str()).await?;
-    let spec: SystemSpec =
-        system.spec_as().map_err(|error| Failure::internal(format!("system {}: {error}", system.name)))?;
-    if !spec.has_volumes() {
-        let text =
-            format!("system {} cannot be backed up, because it has no volumes: add a disk for its data", system.name);
-        return Err(Failure::precondition(text));
-    }
-    let mut notes = omissions(&api, &spec).await?;
-    notes.push(NO_CONFIGURATION.to_owned());
+    let (repository, kind) = (api.repository(&request.repository).await?, request.kind.unwrap_or_default());
+    repository.check_writable()?;
+    let (system, notes) = match kind {
+        BackupKind::System => {
+            let system = api.system(request.system.as_str()).await?;
+            let unreadable = |error| Failure::internal(format!("system {}: {error}", system.name));
+            (system.uid, omissions(&system.spec_as::<SystemSpec>().map_err(unreadable)?))
+        }
+        BackupKind::Image if request.keep_ms.is_some() => {
+            return Err(Failure::invalid("keep_ms: the backup of an image is kept while anything needs it"));
+        }
+        BackupKind::Cluster | BackupKind::Image | BackupKind::Share => {
+            let found = api.identities(kind).await?.into_values().find(|(_uid, name)| *name == request.system);
+            (
+                found.ok_or_else(|| Failure::not_found(format!("there is no {}", kind.path(&request.system))))?.0,
+                Vec::new(),
+            )
+        }
+    };
     let until_ms = request.keep_ms.map(|keep| wall_now().0.saturating_add(keep));
-    let order = create::JobDetail { repository: repository.uid, system: system.uid, schedule: None, until_ms };
-    let name = format!("{}/{}", repository.name, request.system);
+    let order = create::JobDetail { repository: repository.uid, kind, system, schedule: None, until_ms };
+    let name = format!("{}/{}", repository.name, kind.path(&request.system));
     api.jobs.admit(Kind::Backup, &name)?;
     let plan = Plan { warnings: notes.clone(), ..Plan::effect(format!("backup {name} is created")) };
     Ok(PreparedCall::new(plan.without_checking("whether the repository can store it"), async move {
@@ -92,20 +109,23 @@ async fn create_backup(api: Api, request: CreateBackupRequest) -> Result<Prepare
 }
 
 async fn list(api: Api, request: BackupsRequest) -> Result<ListBackupsReply, Failure> {
-    let repository = api.repository(&request.repository).await?;
-    let (_system, backups) = backups(&api, &repository, &request.system, request.from.as_deref()).await?;
+    let (repository, kind) = (api.repository(&request.repository).await?, request.kind.unwrap_or_default());
+    let (_system, backups) = backups(&api, &repository, kind, &request.system, request.from.as_deref()).await?;
     Ok(ListBackupsReply { backups })
 }
 
 async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedCall<StartedJob>, Failure> {
     let is_admin = call.caller.check(RestoreBackup::NAME, Access { scope: Scope::Admin, callers: &[] }).is_ok();
     let (by, request) = (call.caller.actor(), call.request);
+    if request.kind.unwrap_or_default() != BackupKind::System {
+        return data_restore::prepare(api, request, by).await;
+    }
     // A restore that fails deletes the system with this ID.
     if request.uid.is_some() && !call.caller.is_delegated() {
         return Err(Failure::invalid("uid: the cluster chooses the ID of a new system"));
     }
     let selection = Selection::find(&api, &request).await?;
-    let (mut notes, mut missing) = (notes(&api, &selection).await?, Vec::new());
+    let (mut notes, mut order) = (notes(&selection).await, restore::JobDetail::new(&selection, &request, by));
     if let Some(new) = &selection.new {
         let (repository, backup) = (&selection.repository, &selection.backup);
         if !is_admin {
@@ -114,13 +134,14 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
         let draft = new_system::draft(&api, repository, new, backup).await?;
         draft.check(&api, new, is_admin).await?;
         notes.extend(draft.references.notes());
-        missing = draft.references.missing;
+        order.missing = draft.references.missing;
+        order.data = draft.references.data;
     }
     let mut plan = Plan { warnings: notes.clone(), ..Plan::default() };
     if call.context.is_plan {
         plan = plan::describe(&api, &request, &selection, plan).await?;
     }
-    let Selection { repository, backup, system, new, failed_node } = selection;
+    let Selection { repository, failed_node, .. } = selection;
     if let Some(node) = failed_node {
         let (name, here) = (&request.system, api.context.node());
         plan.obstacles.push(format!(
@@ -129,18 +150,6 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
 repository.name
 ).into());
     }
-    let order = restore::JobDetail {
-        repository: repository.uid,
-        system,
-        missing,
-        backup: backup.id,
-        disk: request.disk,
-        restart: request.restart || request.start,
-        start: request.start,
-        new,
-        is_takeover: false,
-        by,
-    };
     let (kind, name) = order.object(&repository, &request.system);
     api.jobs.admit(kind, &name)?;
     Ok(PreparedCall::new(plan, async move {
@@ -151,7 +160,7 @@ repository.name
 async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<PreparedCall<StartedJob>, Failure> {
     let (by, request) = (call.caller.actor(), call.request);
     let repository = api.repository(&request.repository).await?;
-    let (_identity, backups) = backups(&api, &repository, &request.system, None).await?;
+    let (_identity, backups) = backups(&api, &repository, BackupKind::System, &request.system, None).await?;
     let system = api.system(request.system.as_str()).await?.uid;
     let backup = find(&backups, &request.backup, &request.system)?;
     if takeover::failed_node(&api, &repository, system).await?.is_none() {
@@ -165,6 +174,8 @@ async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<PreparedCall<
         repository: repository.uid,
         system,
         missing: Vec::new(),
+        data: Vec::new(),
+        salvage: false,
         backup: backup.id.clone(),
         disk: None,
         restart: false,
@@ -182,7 +193,9 @@ async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<PreparedCall<
 
 async fn delete(api: Api, request: DeleteBackupRequest) -> Result<PreparedCall<Empty>, Failure> {
     let repository = api.repository(&request.repository).await?;
-    let (_system, backups) = backups(&api, &repository, &request.system, request.from.as_deref()).await?;
+    let kind = request.kind.unwrap_or_default();
+    let (_system, backups) = backups(&api, &repository, kind, &request.system, request.from.as_deref()).await?;
+    api.check_may_delete(&repository).await?;
     let backups: Vec<String> = match request.at.as_str() {
         "" => return Err(Failure::invalid("at: give the beginning of a backup's id or time, or `all`")),
         ALL if backups.is_empty() => {

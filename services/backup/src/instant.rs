@@ -52,7 +52,7 @@ pub(crate) async fn prepare(
         spec.vm.cloud_init.get_or_insert_default();
     }
     for disk in disks {
-        let (stored, _changes) = read(repository, backup, &disk.name, None).await?;
+        let (stored, _changes) = read(repository, backup, false, &disk.name, None).await?;
         check_space(api, disk, stored.changed_bytes).await?;
         if let Some(disk) = spec.disks.0.get_mut(&disk.name) {
             (disk.image, disk.snapshot, disk.restoring) = (None, None, Some(repository.name.clone()));

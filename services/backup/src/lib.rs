@@ -1,16 +1,24 @@
 #![doc = include_str!("../README.md")]
 
 mod api;
+mod bandwidth;
 mod config;
 mod coverage;
 mod create;
+mod data_restore;
 mod deleted_disks;
+mod destination;
 mod disk_socket;
 mod files;
 mod firmware;
 mod freezing;
 mod guest_files;
 mod handlers;
+mod images;
+mod kit;
+mod schedule_run;
+mod shares;
+mod testing;
 
 mod instant;
 mod maintenance;

@@ -1,5 +1,11 @@
 //! Regular work on a repository: deletes unused data, and verifies what is stored.
 
+use crate::api::unless_cancelled;
+use acp_base::{Code, Name, Uid, listed};
+use acp_io_daemon::PreparedCall;
+use acp_io_jobs::JobHandle;
+use acp_wire_api::{backup::worker::CheckReply, jobs::StartedJob, plan::Plan};
+use acp_wire_model::Kind;
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering},
@@ -24,11 +30,14 @@ const PRUNE_INTERVAL_MS: u64 = 7 * 24 * 3_600_000;
 /// Interval in which a part of the repository is verified.
 const CHECK_INTERVAL_MS: u64 = 24 * 3_600_000;
 
+pub(crate) const VERIFY: &str = "repository-verify";
+/// Maximum number of backups that a message names.
+const NAMED_MAX: usize = 10;
 /// Number of parts, so that every byte is read within a month.
 const PARTS: u32 = 30;
 
 /// Time limit for each of them.
-const LIMIT: Duration = Duration::from_secs(24 * 3600);
+const LIMIT: Duration = Duration::from_secs(6 * 24 * 3600);
 
 /// Age up to which a backup proves that its node uses the repository.
 const ACTIVE_MS: u64 = 30 * 24 * 3_600_000;
@@ -42,8 +51,15 @@ pub(crate) struct Record {
     checked_ms: u64,
     /// Part that is verified next.
     part: u32,
-    /// Ids of damaged backups, by the part in which the damage was found.
-    damaged: BTreeMap<u32, Vec<String>>,
+    /// ID that restic shows for the repository.
+    #[serde(default)]
+    pub(crate) id: String,
+    /// The backups from which shares were last restored on this node, by the ids of the shares.
+    #[serde(default)]
+    pub(crate) restored_shares: BTreeMap<Uid, String>,
+    /// Time since which nothing has needed the backups of deleted images, by their ids.
+    #[serde(default)]
+    pub(crate) unused_images: BTreeMap<Uid, u64>,
 }
 
 impl Record {
@@ -51,31 +67,26 @@ impl Record {
         let now = wall_now().0;
         Self { pruned_ms: now, checked_ms: now, ..Self::default() }
     }
+}
 
-    /// Returns whether a backup was damaged when its data was last verified.
-    pub(crate) fn is_damaged(&self, backup: &StoredBackup) -> bool {
-        self.damaged.values().flatten().any(|id| *id == backup.id)
-    }
+/// Returns whether a backup has all its data.
+pub(crate) const fn is_intact(backup: &StoredBackup) -> bool {
+    backup.damage.is_none() && backup.unreadable.is_empty()
+}
 
-    /// Returns how many of these backups are damaged.
-    pub(crate) fn damaged(&self, backups: &[StoredBackup]) -> u32 {
-        u32::try_from(backups.iter().filter(|backup| self.is_damaged(backup)).count()).unwrap_or(u32::MAX)
-    }
-
-    /// Returns the ids of the backups that exceed the retention. Damaged ones are deleted at the same time as others, but do
-    /// not count: they would replace good ones. `own` is in the order in which the backups were made.
-    pub(crate) fn exceeding(&self, keep: &Keep, now: WallTime, own: &[&StoredBackup]) -> Vec<String> {
-        let old = |are_damaged_counted: bool| {
-            let points = own.iter().map(|backup| RestorePoint {
-                taken: WallTime(backup.state.taken_ms),
-                is_complete: are_damaged_counted || !self.is_damaged(backup),
-                id: *backup,
-            });
-            expired_in_order(keep, now, points.collect())
-        };
-        let damaged = old(true).into_iter().filter(|backup| self.is_damaged(backup));
-        old(false).into_iter().chain(damaged).map(|backup| backup.id.clone()).collect()
-    }
+/// Returns the ids of the backups that exceed the retention. Damaged and partial ones are deleted at the same time as others, but
+/// do not count: they would replace good ones. `own` is in the order in which the backups were made.
+pub(crate) fn exceeding(keep: &Keep, now: WallTime, own: &[&StoredBackup]) -> Vec<String> {
+    let old = |are_all_counted: bool| {
+        let points = own.iter().map(|backup| RestorePoint {
+            taken: WallTime(backup.state.taken_ms),
+            is_complete: are_all_counted || is_intact(backup),
+            id: *backup,
+        });
+        expired_in_order(keep, now, points.collect())
+    };
+    let damaged = old(true).into_iter().filter(|backup| !is_intact(backup));
+    old(false).into_iter().filter(|backup| is_intact(backup)).chain(damaged).map(|backup| backup.id.clone()).collect()
 }
 
 /// Returns whether something is due. A time in the future comes from a clock that was ahead.
@@ -87,7 +98,8 @@ const fn is_due(last_ms: u64, interval_ms: u64, now_ms: u64) -> bool {
 pub(crate) fn begin(api: &Api, repository: &Arc<Repository>, backups: &[StoredBackup]) {
     let now = wall_now().0;
     let recent = backups.iter().filter(|backup| backup.state.taken_ms.saturating_add(ACTIVE_MS) > now);
-    let is_first = recent.map(|backup| backup.node.as_str()).min() == Some(api.context.node().as_str());
+    let is_first = !repository.spec.read_only
+        && recent.map(|backup| backup.node.as_str()).min() == Some(api.context.node().as_str());
     let (record, shared) = (repository.record(), &repository.shared);
     let Ok(running) = Arc::clone(&shared.upkeep).try_lock_owned() else { return };
     // After a deletion, its node deletes the unused data, because the space may be needed.
@@ -98,15 +110,15 @@ pub(crate) fn begin(api: &Api, repository: &Arc<Repository>, backups: &[StoredBa
     if is_pruned && is_checked {
         return;
     }
-    let repository = Arc::clone(repository);
+    let (repository, own) = (Arc::clone(repository), api.clone());
     api.context.spawn("upkeep", async move {
         let _running = running;
         // The worker does only one of these and backups at a time.
         let _turn = repository.shared.turn().await;
-        if !is_pruned && let Err(failure) = prune(&repository).await {
+        if !is_pruned && let Err(failure) = prune(&own, &repository).await {
             tracing::warn!(repository = %repository.name, %failure, "cannot delete unused data; trying again in a week");
         }
-        if !is_checked && let Err(failure) = check(&repository).await {
+        if !is_checked && let Err(failure) = check_part(&repository).await {
             tracing::warn!(repository = %repository.name, %failure, "cannot verify the stored data; trying again tomorrow");
         }
         repository.shared.changed.notify_one();
@@ -114,31 +126,69 @@ pub(crate) fn begin(api: &Api, repository: &Arc<Repository>, backups: &[StoredBa
 }
 
 /// Deletes unused data. The caller holds the turn of the repository.
-pub(crate) async fn prune(repository: &Repository) -> Result<(), Failure> {
+pub(crate) async fn prune(api: &Api, repository: &Repository) -> Result<(), Failure> {
     // The time is recorded first, so that a failing prune is not repeated every few minutes.
     repository.save(&Record { pruned_ms: wall_now().0, ..repository.record() })?;
+    api.check_may_delete(repository).await?;
     let pruned = repository.worker().deadline(LIMIT).call::<Prune>(Empty {}).await?;
     tracing::info!(repository = %repository.name, freed = %pruned.freed_bytes, marked = %pruned.marked_bytes, "deleted unused data");
     Ok(())
 }
 
-async fn check(repository: &Repository) -> Result<(), Failure> {
-    let mut record = repository.record();
-    record.checked_ms = wall_now().0;
-    repository.save(&record)?;
-    let request = CheckRequest { part: record.part, parts: PARTS };
-    let found = repository.worker().deadline(LIMIT).call::<Check>(request).await?;
+async fn check_part(repository: &Repository) -> Result<(), Failure> {
+    let part = repository.record().part;
+    repository.save(&Record { checked_ms: wall_now().0, ..repository.record() })?;
+    check(repository, part, PARTS).await?;
+    repository.save(&Record { part: (part + 1) % PARTS, ..repository.record() })
+}
+
+/// Verifies a part of the repository. The worker records the damage there.
+pub(crate) async fn check(repository: &Repository, part: u32, parts: u32) -> Result<CheckReply, Failure> {
+    let found = repository.worker().deadline(LIMIT).call::<Check>(CheckRequest { part, parts }).await?;
     for error in &found.errors {
         tracing::error!(repository = %repository.name, error, "the repository is damaged");
     }
-    // The next backup may repair new damage, so this part is verified once more.
-    let is_new = !found.damaged.is_empty() && !record.damaged.contains_key(&record.part);
-    record.damaged.insert(record.part, found.damaged);
-    record.damaged.retain(|_part, backups| !backups.is_empty());
-    if !is_new {
-        record.part = (record.part + 1) % PARTS;
-    }
-    repository.save(&record)
+    Ok(found)
+}
+
+/// Starts the job that verifies a whole repository.
+pub(crate) async fn prepare_verify(api: Api, name: Name) -> Result<PreparedCall<StartedJob>, Failure> {
+    let uid = api.repository(&name).await?.uid;
+    api.jobs.admit(Kind::Repository, name.as_str())?;
+    let plan = Plan::effect(format!("all data of repository {name} is read, and damaged files are repaired"));
+    Ok(PreparedCall::new(plan, async move { api.start((VERIFY, Kind::Repository, name.as_str()), uid, verify) }))
+}
+
+pub(crate) async fn verify(api: Api, job: JobHandle, repository: Uid) {
+    let work = async {
+        let repository = api.repository_by_id(repository).await?;
+        job.step("reading all data", None);
+        repository.open().await?;
+        let (found, all) = (check(&repository, 0, 1).await?, repository.list(None).await?);
+        repository.shared.changed.notify_one();
+        let damaged = all.iter().filter(|backup| backup.damage.is_some());
+        let damaged: Vec<String> =
+            damaged.map(|backup| format!("{} of {}", backup.state.path(), WallTime(backup.state.taken_ms))).collect();
+        let files: String = found.errors.iter().map(|error| format!("\n  {error}")).collect();
+        let text = match damaged.len() {
+            // A snapshot file is a backup.
+            0 if files.contains("snapshots/") => format!("a backup is lost, and all others are intact:{files}"),
+            0 => {
+                let repaired = if files.is_empty() { files } else { format!(", after these repairs:{files}") };
+                job.set_result(
+                    serde_json::json!({ "note": format!("all {} backups are intact{repaired}", all.len()) }),
+                );
+                return Ok(());
+            }
+            count => format!(
+                "{count} of {} backups are damaged: {}{files}\nnew backups store the data again if it still exists; see: acpctl backup coverage",
+                all.len(),
+                listed(&damaged, NAMED_MAX)
+            ),
+        };
+        Err(Failure::new(Code::DataLoss, text))
+    };
+    job.finish(unless_cancelled(&job, work).await);
 }
 
 #[cfg(test)]
@@ -149,10 +199,12 @@ mod tests {
     #[test]
     fn a_damaged_backup_does_not_replace_a_good_one() {
         let all = [1, 2, 3, 4].map(|id| backup(id, &["root"]));
-        let all: Vec<&StoredBackup> = all.iter().collect();
         let old = |damaged: &[&str]| {
-            let damaged = BTreeMap::from([(0, damaged.iter().map(ToString::to_string).collect())]);
-            Record { damaged, ..Record::default() }.exceeding(&Keep::newest(2), WallTime(9), &all)
+            let damage = acp_wire_api::backup::worker::Damage { cause: String::new(), found_ms: 1 };
+            let all = all
+                .clone()
+                .map(|one| StoredBackup { damage: damaged.contains(&one.id.as_str()).then(|| damage.clone()), ..one });
+            exceeding(&Keep::newest(2), WallTime(9), &all.each_ref())
         };
         assert_eq!(old(&[]), ["2", "1"]);
         assert_eq!(old(&["4"]), ["1"]);

@@ -2,6 +2,7 @@
 //!
 //! **Invariant**: the system is declared when all of its disks are in the pools, or are marked as being restored. No existing volume is changed.
 
+use crate::data_restore;
 use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
@@ -158,9 +159,10 @@ pub(crate) async fn draft(
             failure
         })?);
     }
-    give_up_missing_images(api, &mut spec).await?;
-    let stored = from_file(OBJECTS_FILE, read(repository, &backup.id, OBJECTS_FILE).await?)?;
-    let references = References::compare(api, &spec, stored).await?;
+    let stored: Vec<Object> = from_file(OBJECTS_FILE, read(repository, &backup.id, OBJECTS_FILE).await?)?;
+    let data = references::data_of(repository, backup, &stored);
+    give_up_missing_images(api, &mut spec, &data).await?;
+    let references = References::compare(api, &spec, stored, &data).await?;
     Ok(Draft { spec, notes: object.spec[NOTES].clone(), disks, references })
 }
 
@@ -174,11 +176,24 @@ async fn declare(
     backup: &StoredBackup,
 ) -> Result<u64, Failure> {
     references::create(api, &order.missing, new.uid, &order.by).await?;
+    for (name, backup) in order.data.clone() {
+        job.step(&format!("fetching {}", backup.state.path()), None);
+        let data = data_restore::JobDetail {
+            repository: repository.uid,
+            backup,
+            name,
+            pool: None,
+            if_empty: true,
+            may_have_it: true,
+            by: order.by.clone(),
+        };
+        data_restore::perform(api, repository, &data).await?;
+    }
     let Draft { mut spec, notes, disks, .. } = draft(api, repository, new, backup).await?;
-    if order.start && !spec.is_container() && !spec.floating {
+    if order.start && !order.salvage && !disks.is_empty() && !spec.is_container() && !spec.floating {
         instant::prepare(api, repository, backup, &disks, &mut spec).await?;
-    } else {
-        fetch_all(api, job, repository, &disks, (new.uid, &new.name), backup, &[]).await?;
+    } else if !disks.is_empty() {
+        fetch_all(api, job, repository, &disks, (new.uid, &new.name), (backup, order.salvage), &[]).await?;
         // The same backup may be restored in place later, with a snapshot that has the name of the repository.
         let snapshot = name_snapshot(api, "restored", new.uid, backup, SNAPSHOT_MS).await?;
         for disk in &disks {
@@ -189,6 +204,9 @@ async fn declare(
     }
     let mut spec = serde_json::to_value(spec).map_err(|error| Failure::internal(error.to_string()))?;
     spec[NOTES] = notes;
+    if new.is_isolated {
+        spec[NOTES]["tags"][acp_wire_model::repository::NO_BACKUP] = "".into();
+    }
     point("backup.restore.declare")?;
     job.step("declaring the system", None);
     let request = CreateRequest::new(Kind::System, new.name.clone(), Some(new.uid), spec);
@@ -292,7 +310,11 @@ async fn give_up_taken(api: &Api, spec: &mut SystemSpec) -> Result<(), Failure> 
 }
 
 /// Removes the images that this node lacks from a virtual machine, which no longer needs them.
-async fn give_up_missing_images(api: &Api, spec: &mut SystemSpec) -> Result<(), Failure> {
+async fn give_up_missing_images(
+    api: &Api,
+    spec: &mut SystemSpec,
+    data: &[(Name, StoredBackup)],
+) -> Result<(), Failure> {
     if spec.is_container() {
         return Ok(());
     }
@@ -301,7 +323,8 @@ async fn give_up_missing_images(api: &Api, spec: &mut SystemSpec) -> Result<(), 
         missing.extend(api.find(Kind::Image, image.as_str()).await?.is_none().then(|| image.clone()));
     }
     spec.disks.0.values_mut().for_each(|disk| drop(disk.image.take_if(|image| missing.contains(image))));
-    spec.vm.cd.retain(|image| !missing.contains(image));
+    let is_stored = |image: &Name| data.iter().any(|(name, backup)| name == image && !backup.disks.is_empty());
+    spec.vm.cd.retain(|image| !missing.contains(image) || is_stored(image));
     spec.forget_missing_boot_devices();
     if is_seeded && !spec.is_seeded() {
         // Without its cloud-init disk, the guest would not get the settings of its new network.

@@ -26,7 +26,8 @@ impl Disk {
 /// the same state.
 pub(crate) fn common<'a>(disk: &Disk, layers: &[FrozenLayer], stored: &'a [StoredBackup]) -> Option<&'a StoredBackup> {
     let is_there = |backup: &&StoredBackup| {
-        let size = backup.disks.0.get(&disk.name);
+        // A disk with `backup=no` is stored without its data.
+        let size = backup.disks.0.get(&disk.name).filter(|_size| !backup.state.omitted_disks.contains(&disk.name));
         let is_it = |layer: &FrozenLayer| {
             disk.has(layer)
                 && layer.label.restore_point == backup.state.restore_point
@@ -61,20 +62,13 @@ pub(crate) mod tests {
 
     /// Returns a backup whose id and time are the same number.
     pub(crate) fn backup(restore_point: u128, disks: &[&str]) -> StoredBackup {
+        let (uid, number) = (Uid::from_u128, u64::try_from(restore_point).expect("small"));
         let state = BackedUpState {
-            cluster: Uid::from_u128(1),
-            system: Uid::from_u128(7),
-            identity: None,
-            system_name: name("web"),
-            restore_point: Uid::from_u128(restore_point),
-            sequence: u64::try_from(restore_point).expect("small"),
-            taken_ms: u64::try_from(restore_point).expect("small"),
-            until_ms: None,
-            schedule: None,
+            sequence: number,
+            ..BackedUpState::new(uid(1), uid(7), name("web"), uid(restore_point), number)
         };
         let disks: Named<ByteSize> = disks.iter().map(|disk| (name(disk), ByteSize(1024))).collect();
-        let (node, statistics, warning) = Default::default();
-        StoredBackup { id: restore_point.to_string(), state, disks, node, statistics, warning }
+        StoredBackup { disks, ..StoredBackup::new(restore_point.to_string(), state) }
     }
 
     #[test]

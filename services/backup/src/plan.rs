@@ -1,6 +1,7 @@
 //! Shows what a restore would do with each disk.
 
 use acp_base::{ByteSize, Failure, Name, WallTime};
+use acp_core_system::coverage::omissions;
 use acp_wire_api::{
     backup::{DiskAction, PlannedDisk, RestoreBackup, RestoreBackupRequest, RestorePlan},
     plan::Plan,
@@ -9,7 +10,6 @@ use acp_wire_api::{
 
 use crate::{
     api::Api,
-    coverage::omissions,
     deleted_disks::DeletedDisks,
     new_system::backed_up,
     parents::{common, has_layer},
@@ -19,17 +19,17 @@ use crate::{
 };
 
 /// Returns what a restore does not bring back, and why the time of its backup cannot be trusted.
-pub(crate) async fn notes(api: &Api, selection: &Selection) -> Result<Vec<String>, Failure> {
+pub(crate) async fn notes(selection: &Selection) -> Vec<String> {
     let Selection { repository, backup, .. } = selection;
     let mut notes = match backed_up(repository, backup).await {
-        Ok((_object, spec)) => omissions(api, &spec).await?,
+        Ok((_object, spec)) => omissions(&spec),
         // The disks may still be intact, and a restore in place needs nothing else.
         Err(failure) => vec![format!("cannot tell what the backup leaves out: {}", failure.message)],
     };
     if !backup.warning.is_empty() {
         notes.push(format!("backup of {}: {}", WallTime(backup.state.taken_ms), backup.warning));
     }
-    Ok(notes)
+    notes
 }
 
 /// Completes the plan of a restore, with the checks that its job makes.
@@ -58,7 +58,7 @@ pub(crate) async fn describe(
                 disks.push(planned(disk, DiskAction::Skip, ByteSize(0), text));
                 continue;
             }
-            let (reply, _changes) = read(&selection.repository, backup, disk, None).await?;
+            let (reply, _changes) = read(&selection.repository, backup, request.salvage, disk, None).await?;
             disks.push(planned(disk, DiskAction::Create, reply.changed_bytes, "it is created from the backup"));
         }
     } else {
@@ -72,6 +72,8 @@ pub(crate) async fn describe(
             let name = &disk.name;
             disks.push(if !backup.disks.0.contains_key(name) {
                 planned(name, DiskAction::Keep, ByteSize(0), "the backup does not contain it")
+            } else if backup.state.omitted_disks.contains(name) {
+                planned(name, DiskAction::Keep, ByteSize(0), "it had backup=no")
             } else if request.disk.as_ref().is_some_and(|only| only != name) {
                 planned(name, DiskAction::Keep, ByteSize(0), "another disk was selected")
             } else {
@@ -79,7 +81,7 @@ pub(crate) async fn describe(
                 let fetched_bytes = match is_here {
                     true => ByteSize(0),
                     false => {
-                        read(&selection.repository, backup, name, common(&disk, &layers, &stored))
+                        read(&selection.repository, backup, request.salvage, name, common(&disk, &layers, &stored))
                             .await?
                             .0
                             .changed_bytes
@@ -96,7 +98,7 @@ pub(crate) async fn describe(
             disks.push(if request.disk.as_ref().is_some_and(|only| *only != disk.name) {
                 planned(&disk.name, DiskAction::Skip, ByteSize(0), "another disk was selected")
             } else {
-                let (reply, _changes) = read(repository, backup, &disk.name, None).await?;
+                let (reply, _changes) = read(repository, backup, request.salvage, &disk.name, None).await?;
                 let text = "the system no longer has it; it is created again";
                 planned(&disk.name, DiskAction::Create, reply.changed_bytes, text)
             });

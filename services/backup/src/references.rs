@@ -2,6 +2,8 @@
 //!
 //! **Invariant**: a restore changes no object that existed before it, and no card of a host.
 
+use crate::repository::Repository;
+use acp_wire_api::backup::worker::StoredBackup;
 use std::collections::BTreeSet;
 
 use acp_base::{Code, Failure, Name, Uid};
@@ -45,11 +47,25 @@ pub(crate) async fn of_system(api: &Api, spec: SystemSpec) -> Result<Vec<Object>
     Ok(found)
 }
 
+/// Finds the backups of the images and shares of a backed up system: for a share the last one from the system's node.
+pub(crate) fn data_of(repository: &Repository, system: &StoredBackup, objects: &[Object]) -> Vec<(Name, StoredBackup)> {
+    let all = repository.listed().unwrap_or_default();
+    let newest = |object: &Object| {
+        let is_of_node = |one: &StoredBackup| one.state.identity.is_none() || one.node == system.node;
+        let found =
+            all.iter().rfind(|one| one.state.system == object.uid && one.damage.is_none() && is_of_node(one))?;
+        Some((name_of(object).ok()?, found.clone()))
+    };
+    objects.iter().filter_map(newest).collect()
+}
+
 /// The objects in a backup, compared with those of this cluster.
 #[derive(Debug, Default)]
 pub(crate) struct References {
-    /// Firewalls and networks to create, the firewalls first.
+    /// Objects to create, the firewalls first.
     pub(crate) missing: Vec<Object>,
+    /// The backups of the images and shares among them.
+    pub(crate) data: Vec<(Name, StoredBackup)>,
     /// Firewalls whose rules differ from those in the backup.
     different: Vec<Name>,
     /// Missing objects that only the operator can create, each with the command.
@@ -58,7 +74,12 @@ pub(crate) struct References {
 
 impl References {
     /// Finds out what a system lacks. `stored` are the objects in its backup.
-    pub(crate) async fn compare(api: &Api, spec: &SystemSpec, stored: Vec<Object>) -> Result<Self, Failure> {
+    pub(crate) async fn compare(
+        api: &Api,
+        spec: &SystemSpec,
+        stored: Vec<Object>,
+        data: &[(Name, StoredBackup)],
+    ) -> Result<Self, Failure> {
         let (mut open, mut seen, mut all) = (names_in_system(spec.clone()), BTreeSet::new(), Self::default());
         while let Some((kind, name)) = open.pop() {
             if !seen.insert((kind, name.clone())) {
@@ -68,6 +89,18 @@ impl References {
             if let Some(present) = api.find(kind, name.as_str()).await? {
                 let differs = old.is_some_and(|old| kind == Kind::Firewall && settings(old) != settings(&present));
                 all.different.extend(differs.then_some(name));
+                continue;
+            }
+            let is_it =
+                |(its, backup): &&(Name, StoredBackup)| *its == name && backup.state.kind.object_kind() == Some(kind);
+            if let Some((mut object, data)) = old.cloned().zip(data.iter().find(is_it)) {
+                if kind == Kind::Image
+                    || api.find(Kind::Pool, object.spec["pool"].as_str().unwrap_or_default()).await?.is_none()
+                {
+                    object.spec["pool"] = "default".into();
+                }
+                all.missing.push(object);
+                all.data.push(data.clone());
                 continue;
             }
             match old.map_or_else(|| Some(format!("acpctl {kind} create {name}")), own_command) {
@@ -132,7 +165,7 @@ fn own_command(Object { kind, name, spec, .. }: &Object) -> Option<String> {
             Some(source) => format!("acpctl image import {name} {source:?}"),
             None => format!("acpctl image import {name} FILE"),
         },
-        Kind::Share => format!("acpctl share create {name} (its files are not in the backup)"),
+        Kind::Share => format!("acpctl share create {name} (its files have no backup)"),
         _ => format!("acpctl {kind} create {name}"),
     })
 }
@@ -166,7 +199,8 @@ fn with_ids(missing: &[Object], system: Uid) -> impl Iterator<Item = (&Object, U
 /// Creates the missing objects of the new system with this id.
 pub(crate) async fn create(api: &Api, missing: &[Object], system: Uid, by: &str) -> Result<(), Failure> {
     for (object, uid) in with_ids(missing, system) {
-        if api.find(object.kind, &object.name).await?.is_none() {
+        // The storage service declares an image when it has the file.
+        if object.kind != Kind::Image && api.find(object.kind, &object.name).await?.is_none() {
             let request = CreateRequest::new(object.kind, name_of(object)?, Some(uid), first_spec(object));
             api.service("cluster").by(by).call::<Create>(request).await?;
         }

@@ -5,6 +5,9 @@
 mod round;
 pub(crate) mod schedules;
 
+use acp_client::conditions;
+use acp_io_sparse_transfer::Pacer;
+use acp_wire_model::schedule::{ScheduleSpec, ScheduleStats};
 use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{ByteSize, Code, Failure, Mutex, Name, Uid};
@@ -27,7 +30,7 @@ use acp_wire_model::{
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Semaphore, time::Instant};
 
-use crate::api::Api;
+use crate::{api::Api, bandwidth};
 
 pub(crate) const VERB: &str = "replica-sync";
 
@@ -45,6 +48,8 @@ pub(crate) struct Pair {
 #[derive(Debug)]
 pub(crate) struct Transfers {
     turns: Semaphore,
+    /// The limits of the schedules under which transfers run, by their ids.
+    pacers: Mutex<BTreeMap<Uid, std::sync::Weak<Pacer>>>,
     /// Locks of the replicas whose last transfer is reported. A transfer or a deletion holds the lock.
     known: Mutex<BTreeMap<Pair, Arc<tokio::sync::Mutex<()>>>>,
     /// Names of these replicas, and the results. A report that is not repeated counts as a sign of a failed service.
@@ -53,7 +58,12 @@ pub(crate) struct Transfers {
 
 impl Default for Transfers {
     fn default() -> Self {
-        Self { turns: Semaphore::new(TRANSFERS_MAX), known: Mutex::default(), results: Mutex::default() }
+        Self {
+            turns: Semaphore::new(TRANSFERS_MAX),
+            pacers: Mutex::default(),
+            known: Mutex::default(),
+            results: Mutex::default(),
+        }
     }
 }
 
@@ -98,7 +108,19 @@ async fn transfer(api: &Api, pair: Pair, job: Option<&JobHandle>) -> Result<(), 
     let _turn = api.shared.transfers.turns.acquire().await;
     let ((system, disks), (_uid, target)) = (api.disks(pair.system).await?, node(api, &pair.node.to_string()).await?);
     let (name, begun) = (format!("{target}/{}", system.name), Instant::now());
-    let sent = round::perform(api, pair, (&system, &disks), &target, job).await;
+    let (schedule, unlimited) = (limiting_schedule(api, system.uid, &target).await?, Arc::<Pacer>::default());
+    let pacer = schedule.map_or(unlimited, |schedule| {
+        let mut pacers = api.shared.transfers.pacers.lock();
+        let pacer = pacers.get(&schedule).and_then(std::sync::Weak::upgrade).unwrap_or_default();
+        pacers.retain(|_schedule, other| other.strong_count() > 0);
+        pacers.insert(schedule, Arc::downgrade(&pacer));
+        pacer
+    });
+    let sent = tokio::select! {
+        biased;
+        never = follow_limit(api, schedule, &pacer) => never,
+        sent = round::perform(api, pair, (&system, &disks), (&target, &pacer), job) => sent,
+    };
     // Giving way to a migration or a deletion is no problem of the replica, nor is a mistyped node.
     if !sent.as_ref().is_err_and(|failure| matches!(failure.code, Code::Conflict | Code::InvalidArgument)) {
         let stats = ReplicaStats {
@@ -110,6 +132,62 @@ async fn transfer(api: &Api, pair: Pair, job: Option<&JobHandle>) -> Result<(), 
         report(api);
     }
     sent.map(drop)
+}
+
+/// Returns the schedule whose limit applies to a replica: one that includes it, preferably with a limit.
+async fn limiting_schedule(api: &Api, system: Uid, target: &Name) -> Result<Option<Uid>, Failure> {
+    let mut found = None;
+    for schedule in api.list(Kind::Schedule).await? {
+        let Ok(spec) = schedule.spec_as::<ScheduleSpec>() else { continue };
+        let is_target =
+            spec.replicate.as_ref().is_some_and(|nodes| nodes.contains(target) || *nodes == [api.context.node()]);
+        let Some(filter) = conditions(Kind::System, &spec.systems).ok().filter(|_| is_target) else { continue };
+        if (found.is_none() || spec.bandwidth_bytes.is_some())
+            && api.systems(filter).await?.iter().any(|one| one.uid == system)
+        {
+            found = Some(schedule.uid);
+        }
+    }
+    Ok(found)
+}
+
+/// Keeps a rate at this node's part of the limit of a schedule. Never ends.
+async fn follow_limit<T>(api: &Api, schedule: Option<Uid>, pacer: &Pacer) -> T {
+    let Some(schedule) = schedule else { return std::future::pending().await };
+    let report =
+        |sending_ms| api.reporter.put(Kind::Schedule, schedule, None, Facet::Stats, &ScheduleStats { sending_ms });
+    let (_idle, mut ticks) = (bandwidth::AtEnd(|| report(None)), tokio::time::interval(bandwidth::PERIOD));
+    loop {
+        ticks.tick().await;
+        if let Ok(rate) = bandwidth::rate(api, Kind::Schedule, schedule, report).await {
+            pacer.set_rate(rate.0);
+        }
+    }
+}
+
+/// Updates the replicas that a schedule keeps of the systems of this node. Returns the name and the result of each.
+pub(crate) async fn run_schedule(
+    api: &Api,
+    job: &JobHandle,
+    spec: &ScheduleSpec,
+) -> Result<Vec<(String, Result<(), Failure>)>, Failure> {
+    let (Some(targets), here, mut results) = (&spec.replicate, api.context.node(), Vec::new()) else {
+        return Ok(Vec::new());
+    };
+    let replicas = api.list_everywhere(Kind::Replica, Vec::new()).await?;
+    let replicas: Vec<ReplicaStatus> = replicas.iter().filter_map(acp_wire_model::Object::status_as).collect();
+    for system in api.systems(conditions(Kind::System, &spec.systems)?).await? {
+        if !system.spec_as().is_ok_and(|system| acp_core_system::coverage::applies_to(spec, &system)) {
+            continue;
+        }
+        let earlier = replicas.iter().filter(|replica| *targets == [here.clone()] && replica.system_uid == system.uid);
+        for target in targets.iter().chain(earlier.map(|replica| &replica.node)).filter(|target| **target != here) {
+            let pair = node(api, target.as_str()).await.map(|(node, _name)| Pair { system: system.uid, node });
+            let result = async { transfer(api, pair?, Some(job)).await };
+            results.push((format!("{target}/{}", system.name), result.await));
+        }
+    }
+    Ok(results)
 }
 
 /// Reports the results of the last transfers.

@@ -1,5 +1,7 @@
 //! A repository of this node, and its worker.
 
+use crate::api::Api;
+use acp_wire_model::{Kind, object::Facet, repository::RepositoryStats};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -63,6 +65,14 @@ pub(crate) struct Shared {
     pub(crate) has_unused: AtomicBool,
     /// Whether the worker may still be occupied with a backup that has failed or was cancelled.
     is_occupied: AtomicBool,
+    /// Whether the worker has a limit for its rate.
+    is_limited: AtomicBool,
+    /// The last reply of the worker to `Open`.
+    opened: Mutex<Option<OpenReply>>,
+    /// Times of the last verification, and until which the files are locked, at the last look.
+    pub(crate) times: Mutex<(Option<u64>, Option<u64>)>,
+    /// When a test or a repair was last attempted, by the identities of the series.
+    attempts: Mutex<BTreeMap<(&'static str, Uid), WallTime>>,
     /// Complete backups at the last look; `None` before the first one.
     listed: Mutex<Option<Vec<StoredBackup>>>,
     /// Ids of the objects of kind `backup` that this node reports.
@@ -74,6 +84,8 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 struct LastFailure {
     at: WallTime,
+    /// Number of failures in a row.
+    count: u32,
     /// Empty if the backup was cancelled.
     reason: String,
 }
@@ -94,6 +106,54 @@ impl Repository {
         Self { uid, name, version, spec, context: context.clone(), shared }
     }
 
+    /// Returns a repository that no object declares. Its name is an ID, which no declared one can have.
+    pub(crate) fn undeclared(context: &Context, spec: RepositorySpec) -> Result<Self, Failure> {
+        let uid = Uid::from_u128(0);
+        Ok(Self {
+            uid,
+            name: crate::api::to_name(&uid.to_string())?,
+            version: 0,
+            spec,
+            context: context.clone(),
+            shared: Arc::default(),
+        })
+    }
+
+    pub(crate) fn check_writable(&self) -> Result<(), Failure> {
+        let refusal = || Failure::precondition(format!("repository {} is read-only", self.name));
+        if self.spec.read_only { Err(refusal()) } else { Ok(()) }
+    }
+
+    pub(crate) async fn start_worker(&self) -> Result<ServiceClient, Failure> {
+        self.unit().ensure(SpawnUnitRequest::default()).await.map(|_status| self.worker()).map_err(explain)
+    }
+
+    /// Notes whether the worker has a limit for its rate. Returns whether it had one.
+    pub(crate) fn set_limited(&self, is_limited: bool) -> bool {
+        self.shared.is_limited.swap(is_limited, Ordering::Relaxed)
+    }
+
+    /// Reports the measurements. `sending_ms` is the time if a backup runs under a limit.
+    pub(crate) fn report_stats(&self, api: &Api, sending_ms: Option<u64>) {
+        let free_bytes = self.shared.opened.lock().as_ref().and_then(|opened| opened.free_bytes).map(|free| free.0);
+        let backups =
+            self.shared.listed.lock().as_ref().map_or(0, |backups| u32::try_from(backups.len()).unwrap_or(u32::MAX));
+        api.reporter.put(
+            Kind::Repository,
+            self.uid,
+            None,
+            Facet::Stats,
+            &RepositoryStats { free_bytes, backups, sending_ms },
+        );
+    }
+
+    /// Notes an attempt of some work on a series, unless there was one recently. Returns whether it may be made.
+    pub(crate) fn attempt(&self, work: &'static str, identity: Uid) -> bool {
+        let (mut attempts, now) = (self.shared.attempts.lock(), wall_now());
+        attempts.retain(|_series, at| now.0.abs_diff(at.0) < crate::schedules::RETRY_MS);
+        !attempts.contains_key(&(work, identity)) && attempts.insert((work, identity), now).is_none()
+    }
+
     /// Returns the template of the worker's unit. Only workers that mount something get the capability for it.
     fn template(&self) -> &'static str {
         if matches!(self.spec.location.parse(), Ok(Location::Nfs(_))) { "backup-mount" } else { "backup-worker" }
@@ -110,7 +170,7 @@ impl Repository {
     /// Starts the worker, and opens the repository. The repository is created only once: later, a missing one means that
     /// its file system is not mounted.
     pub(crate) async fn open(&self) -> Result<OpenReply, Failure> {
-        self.unit().ensure(SpawnUnitRequest::default()).await.map_err(explain)?;
+        let worker = self.start_worker().await?;
         let request = OpenRequest {
             location: self.spec.location.clone(),
             login: self.spec.login.clone(),
@@ -119,11 +179,15 @@ impl Repository {
             cluster: self.context.client.service("cluster").call::<GetStatus>(Empty {}).await?.cluster,
             create: !self.path().exists(),
             append_only: self.spec.append_only,
+            read_only: self.spec.read_only,
+            immutable_s: self.spec.immutable_s.map(|seconds| seconds.get()),
         };
-        let opened = self.worker().call::<Open>(request).await.map_err(explain)?;
-        if !self.path().exists() {
-            self.save(&Record::new())?;
+        let opened = worker.call::<Open>(request).await.map_err(explain)?;
+        let mut record = self.record();
+        if self.version > 0 && std::mem::replace(&mut record.id, opened.id.clone()) != opened.id {
+            self.save(&record)?;
         }
+        *self.shared.opened.lock() = Some(opened.clone());
         Ok(opened)
     }
 
@@ -173,7 +237,9 @@ impl Repository {
         let mut replies = self.worker().stream::<List>(ListRequest { system }).await?.bounded();
         let mut backups = Vec::new();
         while let Some(reply) = replies.next().await {
-            backups.extend(reply?.backups);
+            let reply = reply?;
+            *self.shared.times.lock() = (reply.verified_ms, reply.locked_until_ms);
+            backups.extend(reply.backups);
         }
         backups.sort_by_key(order);
         if system.is_none() {
@@ -205,7 +271,8 @@ impl Repository {
                 let is_wanted =
                     failure.code == Code::Cancelled || interruptions.iter().any(|text| failure.message.contains(text));
                 let reason = if is_wanted { String::new() } else { failure.message.clone() };
-                failures.insert(system, LastFailure { at: wall_now(), reason });
+                let count = failures.get(&system).map_or(0, |last| last.count) + u32::from(!is_wanted);
+                failures.insert(system, LastFailure { at: wall_now(), count, reason });
             }
         }
         drop(failures);
@@ -215,6 +282,11 @@ impl Repository {
     /// Returns why the last backup of a system has failed; empty if it was successful.
     pub(crate) fn failure(&self, system: Uid) -> String {
         self.shared.failures.lock().get(&system).map(|failure| failure.reason.clone()).unwrap_or_default()
+    }
+
+    /// Returns how many backups of an object have failed in a row.
+    pub(crate) fn failures(&self, system: Uid) -> u32 {
+        self.shared.failures.lock().get(&system).map_or(0, |failure| failure.count)
     }
 
     /// Records which objects this node reports for the backups. Returns the previous ones.

@@ -1,6 +1,9 @@
 //! The job `backup-restore`: fetches a backup as a snapshot, and reverts the system to it, or creates a system from it. Only
 //! chunks are fetched that differ from the newest state that the pool still has.
 
+use crate::selection::Selection;
+use acp_wire_api::backup::RestoreBackupRequest;
+use acp_wire_model::volume::Extent;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid, WallTime};
@@ -73,6 +76,12 @@ pub(crate) struct JobDetail {
     /// Objects that a new system needs, and that are created before it.
     #[serde(default)]
     pub(crate) missing: Vec<acp_wire_model::Object>,
+    /// Backups of the missing images and shares.
+    #[serde(default)]
+    pub(crate) data: Vec<(Name, StoredBackup)>,
+    /// Whether lost data is restored as zeros.
+    #[serde(default)]
+    pub(crate) salvage: bool,
     /// Id of the backup.
     pub(crate) backup: String,
     /// The only disk to restore.
@@ -90,6 +99,23 @@ pub(crate) struct JobDetail {
 }
 
 impl JobDetail {
+    pub(crate) fn new(selection: &Selection, request: &RestoreBackupRequest, by: String) -> Self {
+        Self {
+            repository: selection.repository.uid,
+            system: selection.system,
+            missing: Vec::new(),
+            data: Vec::new(),
+            salvage: request.salvage,
+            backup: selection.backup.id.clone(),
+            disk: request.disk.clone(),
+            restart: request.restart || request.start,
+            start: request.start,
+            new: selection.new.clone(),
+            is_takeover: false,
+            by,
+        }
+    }
+
     /// Returns the object of the job. Only one job works on it, but a copy can be created during a backup of the original.
     pub(crate) fn object(&self, repository: &Repository, system: &Name) -> (Kind, String) {
         match &self.new {
@@ -116,12 +142,8 @@ pub(crate) fn start(
     system: &Name,
     order: JobDetail,
 ) -> Result<StartedJob, Failure> {
-    let detail = serde_json::to_value(&order).map_err(|error| Failure::internal(error.to_string()))?;
     let (kind, name) = order.object(repository, system);
-    let job = api.jobs.begin(VERB, kind, &name, detail, true)?;
-    let started = StartedJob { job: Some(job.id()), ..StartedJob::default() };
-    api.context.spawn("restore", run(api.clone(), job, order));
-    Ok(started)
+    api.start((VERB, kind, &name), order, run)
 }
 
 /// Performs the job. If the daemon shuts down, the job is started again afterwards.
@@ -197,11 +219,16 @@ async fn restore_in_place(
     backup: &StoredBackup,
     stored: &[StoredBackup],
 ) -> Result<(), Failure> {
+    let backup = &salvaged(backup, order);
     let (object, mut disks) = api.disks(order.system).await?;
     let name: Name = object.name.parse().map_err(|error| Failure::internal(format!("{}: {error}", object.name)))?;
     let mut deleted = DeletedDisks::find(api, repository, backup, &name, &disks).await?;
     let is_wanted = |disk: &Name| order.disk.as_ref().is_none_or(|only| only == disk);
-    disks.retain(|disk| is_wanted(&disk.name) && backup.disks.0.contains_key(&disk.name));
+    disks.retain(|disk| {
+        is_wanted(&disk.name)
+            && backup.disks.0.contains_key(&disk.name)
+            && !backup.state.omitted_disks.contains(&disk.name)
+    });
     deleted.disks.retain(|(disk, _spec)| is_wanted(&disk.name));
 
     if !disks.is_empty() && !order.restart {
@@ -217,7 +244,8 @@ async fn restore_in_place(
             (None, None) => "the backup contains no disks".to_owned(),
         }));
     }
-    fetch_all(api, job, repository, &all, (order.system, &backup.state.system_name), backup, stored).await?;
+    fetch_all(api, job, repository, &all, (order.system, &backup.state.system_name), (backup, order.salvage), stored)
+        .await?;
     // Afterwards, the hypervisor completes or undoes the change by itself.
     job.set_cancellable(false);
     let snapshot = name_snapshot(api, repository.name.as_str(), order.system, backup, SNAPSHOT_MS).await?;
@@ -244,10 +272,10 @@ pub(crate) async fn fetch_all(
     repository: &Repository,
     disks: &[Disk],
     owner: (Uid, &Name),
-    backup: &StoredBackup,
+    (backup, salvage): (&StoredBackup, bool),
     stored: &[StoredBackup],
 ) -> Result<(), Failure> {
-    let locked_until = Instant::now() + LOCKED_LIMIT;
+    let (locked_until, mut lost) = (Instant::now() + LOCKED_LIMIT, Vec::new());
     for disk in disks {
         let mut attempts = 1;
         loop {
@@ -256,8 +284,15 @@ pub(crate) async fn fetch_all(
                 break;
             }
             job.step(&format!("fetching disk {}", disk.name), None);
-            match fetch(api, repository, disk, owner, backup, &layers, stored).await {
-                Ok(()) => {
+            match fetch(api, repository, disk, owner, (backup, salvage), &layers, stored).await {
+                Ok(ranges) => {
+                    let describe = |range: &Extent| {
+                        format!("disk {}: {} at byte {}", disk.name, ByteSize(range.bytes), range.offset)
+                    };
+                    lost.extend(ranges.iter().map(describe));
+                    if !lost.is_empty() {
+                        job.set_result(serde_json::json!({ "note": format!("these parts are lost, and contain zeros: {}", lost.join("; ")) }));
+                    }
                     point("backup.restore.fetched")?;
                     break;
                 }
@@ -304,27 +339,38 @@ pub(crate) async fn name_snapshot(
 pub(crate) async fn read(
     repository: &Repository,
     backup: &StoredBackup,
+    salvage: bool,
     disk: &Name,
     base: Option<&StoredBackup>,
 ) -> Result<(ReadReply, UpgradedStream), Failure> {
     let base = base.map(|base| base.id.clone());
-    repository.worker().upgrade::<Read>(ReadRequest { backup: backup.id.clone(), disk: disk.clone(), base }).await
+    let read = repository
+        .worker()
+        .upgrade::<Read>(ReadRequest { backup: backup.id.clone(), disk: disk.clone(), base, salvage })
+        .await;
+    // The monitor reports new damage, and starts its repair.
+    if backup.damage.is_none()
+        && read.as_ref().map_or_else(|failure| failure.code == Code::DataLoss, |read| !read.0.lost.is_empty())
+    {
+        repository.shared.changed.notify_one();
+    }
+    read
 }
 
-/// Creates a frozen layer with the content of a disk in the backup.
+/// Creates a frozen layer with the content of a disk in the backup. Returns the parts that are lost.
 async fn fetch(
     api: &Api,
     repository: &Repository,
     disk: &Disk,
     (system, system_name): (Uid, &Name),
-    backup: &StoredBackup,
+    (backup, salvage): (&StoredBackup, bool),
     layers: &[FrozenLayer],
     stored: &[StoredBackup],
-) -> Result<(), Failure> {
-    let base = common(disk, layers, stored);
+) -> Result<Vec<Extent>, Failure> {
+    let base = common(disk, layers, stored).filter(|base| base.damage.is_none());
     let firmware = firmware::of_backup(repository, &backup.id, disk).await?;
     let has_files = new_system::backed_up(repository, backup).await?.1.is_container();
-    let (reply, changes) = read(repository, backup, &disk.name, base).await?;
+    let (reply, changes) = read(repository, backup, salvage, &disk.name, base).await?;
     check_space(api, disk, reply.changed_bytes).await?;
     let label = Label {
         restore_point: backup.state.restore_point,
@@ -352,7 +398,7 @@ async fn fetch(
     let (_reply, layer) = api.service("storage").upgrade::<WriteLayer>(request).await?;
     let sent = deliver(layer, END_LIMIT, |to| pass_changes(changes, to, SILENCE)).await;
     let said = sent.map_err(|error| Failure::unavailable(format!("disk {} was not fetched: {error}", disk.name)))?;
-    WriteVolumeEnd::read(&said)
+    WriteVolumeEnd::read(&said).map(|()| reply.lost)
 }
 
 /// Fails if the pool has too little space for a disk. Otherwise, other systems would get less and less space before the
@@ -375,7 +421,7 @@ pub(crate) async fn check_space(api: &Api, disk: &Disk, needed: ByteSize) -> Res
 }
 
 /// Waits for the job of the hypervisor that starts the system again.
-async fn follow(api: &Api, job: Uid) -> Result<(), Failure> {
+pub(crate) async fn follow(api: &Api, job: Uid) -> Result<(), Failure> {
     let mut states = api.service("hypervisor").stream::<Watch>(JobRequest { id: job }).await?;
     while let Some(state) = states.next().await {
         let job = state?.job;
@@ -384,4 +430,11 @@ async fn follow(api: &Api, job: Uid) -> Result<(), Failure> {
         }
     }
     Err(Failure::unavailable("the hypervisor has ended; the disks are restored, and the system may have to be started"))
+}
+
+/// Returns a backup with a restore point of its own if it is salvaged. Its layers must never be taken for the real state.
+fn salvaged(backup: &StoredBackup, order: &JobDetail) -> StoredBackup {
+    let mut backup = backup.clone();
+    backup.state.restore_point = Uid::from_u128(backup.state.restore_point.as_u128() ^ u128::from(order.salvage));
+    backup
 }

@@ -1,5 +1,17 @@
 //! Starts the backups that schedules request for the systems of this node.
 
+use crate::{
+    api::{has_tag, identity_of, is_on, to_name},
+    repository::Repository,
+    shares, testing,
+};
+use acp_base::Uid;
+use acp_core_system::series::Series;
+use acp_wire_api::jobs::StartedJob;
+use acp_wire_model::{
+    image::is_downloadable,
+    repository::{BackupKind, CONFIGURATION, NO_BACKUP},
+};
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, WallTime};
@@ -25,7 +37,7 @@ use crate::{
 const PERIOD: Duration = Duration::from_secs(30);
 
 /// Pause before a failed backup is attempted again. A repository may be unreachable for a while.
-const RETRY_MS: u64 = 40 * 60_000;
+pub(crate) const RETRY_MS: u64 = 40 * 60_000;
 
 /// Runs until the daemon shuts down.
 pub(crate) async fn run(api: Api) {
@@ -70,63 +82,190 @@ async fn statuses(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Resu
     Ok(statuses)
 }
 
+/// Something that a schedule stores from this node.
+#[derive(Debug)]
+pub(crate) struct Item {
+    pub(crate) kind: BackupKind,
+    pub(crate) name: Name,
+    uid: Uid,
+    pub(crate) identity: Uid,
+    /// Its object, if it is a system.
+    system: Option<Object>,
+}
+
+impl Item {
+    fn new(kind: BackupKind, object: &Object, identity: Uid) -> Result<Self, Failure> {
+        let system = (kind == BackupKind::System).then(|| object.clone());
+        Ok(Self { kind, name: to_name(&object.name)?, uid: object.uid, identity, system })
+    }
+
+    pub(crate) fn start(&self, api: &Api, repository: &Repository, schedule: &Name) -> Result<StartedJob, Failure> {
+        let (kind, system, schedule) = (self.kind, self.uid, Some(schedule.clone()));
+        create::start(
+            api,
+            repository,
+            &self.name,
+            create::JobDetail { repository: repository.uid, kind, system, schedule, until_ms: None },
+        )
+    }
+}
+
+/// Returns the backups of this cluster with an identity.
+pub(crate) fn own(series: &[Series], identity: Uid) -> &[StoredBackup] {
+    series
+        .iter()
+        .find(|series| series.from.is_none() && series.system == identity)
+        .map_or(&[], |series| &series.backups)
+}
+
+/// Lists what a schedule stores from this node, the configuration last. The backup of a system includes its images.
+pub(crate) async fn items(
+    api: &Api,
+    repository: &Repository,
+    spec: &ScheduleSpec,
+    series: &[Series],
+) -> Result<Vec<Item>, Failure> {
+    let (here, users, is_all) = (api.context.node(), api.users(repository).await?, spec.systems == "*");
+    let mut selected = api.list_everywhere(Kind::System, conditions(Kind::System, &spec.systems)?).await?;
+    selected.retain(|system| !has_tag(system, NO_BACKUP));
+    let is_here = |system: &&Object| system.spec["node"] == here.as_str();
+    let is_complete = |system: &&Object| system.spec_as::<SystemSpec>().is_ok_and(|spec| !spec.is_restoring());
+    let systems = selected.iter().filter(is_here).filter(is_complete);
+    let mut items = systems
+        .map(|system| Item::new(BackupKind::System, system, identity_of(system)))
+        .collect::<Result<Vec<_>, _>>()?;
+    let is_first = |object: &Object| users.iter().find(|node| is_on(object, node)) == Some(&here);
+    for share in api.list(Kind::Share).await?.iter().filter(|share| is_on(share, &here) && !has_tag(share, NO_BACKUP)) {
+        let (identity, is_shared) = (shares::identity(api, share).await?, shares::is_shared(api, share).await?);
+        let users: Vec<&Object> =
+            selected.iter().filter(|system| !system.spec["shares"][&share.name].is_null()).collect();
+        // Files stay on a node when their system leaves it.
+        let has_files = users.iter().any(is_here) || !own(series, identity).is_empty();
+        let is_stored_here = if is_shared { is_first(share) } else { has_files || users.is_empty() };
+        if (is_all || !users.is_empty()) && is_stored_here {
+            items.push(Item::new(BackupKind::Share, share, identity)?);
+        }
+    }
+    for image in
+        api.list(Kind::Image).await?.iter().filter(|image| is_all && is_first(image) && !has_tag(image, NO_BACKUP))
+    {
+        if !image.spec["source"].as_str().is_some_and(is_downloadable) {
+            items.push(Item::new(BackupKind::Image, image, image.uid)?);
+        }
+    }
+    if users.first() == Some(&here) {
+        let (cluster, name) = (api.owner(repository).await?.cluster, to_name(CONFIGURATION)?);
+        items.push(Item { kind: BackupKind::Cluster, name, uid: cluster, identity: cluster, system: None });
+    }
+    Ok(items)
+}
+
 async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Result<(), Failure> {
     for schedule in schedules {
         let Some(name) = &schedule.spec.backup else { continue };
         let repositories = api.repositories().await?;
         // A schedule can include systems of nodes without the repository. Those are backed up as soon as their node has it.
         let Some(repository) = repositories.values().find(|repository| repository.name == *name) else { continue };
-        let Some(stored) = repository.listed() else { continue };
         // A filter that cannot be read must not stop the other schedules. The hypervisor reports it.
-        let Ok(filter) = conditions(Kind::System, &schedule.spec.systems) else { continue };
-        for system in api.systems(filter).await? {
-            let mut own = stored.iter().filter(|backup| backup.state.system == system.uid);
-            // Only the backup that was made last counts. If its time is in the future, the next one is due.
-            let previous = own.rfind(|backup| backup.state.schedule.as_ref() == Some(&schedule.name));
-            let now = wall_now();
-            let newest = last(now, previous.iter().map(|backup| WallTime(backup.state.taken_ms)));
-            // A disk can be added while the system is off.
-            let has_all = |backup: &StoredBackup| has_all_disks(backup, &system);
-            let unchanged_since = newest.filter(|_newest| previous.is_some_and(has_all));
+        let Some(stored) = repository.listed().filter(|_| conditions(Kind::System, &schedule.spec.systems).is_ok())
+        else {
+            continue;
+        };
+        let (series, generation) = (api.series(repository, stored).await?, api.owner(repository).await?.generation);
+        for item in items(api, repository, &schedule.spec, &series).await? {
+            let own = own(&series, item.identity);
             // Counted from its end: it may have waited for hours until others were done.
-            let has_failed = repository.failed_at(system.uid).is_some_and(|failed| now.0.abs_diff(failed.0) < RETRY_MS);
-            if has_failed || !is_due(&schedule.spec, now, newest) || !can_change(&system, unchanged_since) {
+            let has_failed =
+                repository.failed_at(item.uid).is_some_and(|failed| wall_now().0.abs_diff(failed.0) < RETRY_MS);
+            let started = if !has_failed && is_backup_due(schedule, &item, (&series, generation)) {
+                item.start(api, repository, &schedule.name)
+            } else if let Some(backup) =
+                backup_to_test(schedule, &item, own).filter(|_| repository.attempt("test", item.identity))
+            {
+                testing::start(api, repository, backup)
+            } else {
                 continue;
-            }
-            let Ok(system_name) = system.name.parse::<Name>() else { continue };
-            let order = create::JobDetail {
-                repository: repository.uid,
-                system: system.uid,
-                schedule: Some(schedule.name.clone()),
-                until_ms: None,
             };
-            match create::start(api, repository, &system_name, order) {
-                Ok(_started) => {}
+            match started {
                 // There are more systems than jobs can wait. The others follow when some have ended.
                 Err(failure) if failure.code == Code::ResourceExhausted => return Ok(()),
-                // Its last job is still waiting or running.
-                Err(failure) if failure.code == Code::Conflict => {}
-                Err(failure) => {
-                    tracing::info!(schedule = %schedule.name, system = %system_name, %failure, "cannot start a scheduled backup yet");
+                // Otherwise, its last job is still waiting or running.
+                Err(failure) if failure.code != Code::Conflict => {
+                    tracing::info!(schedule = %schedule.name, name = %item.name, %failure, "cannot start a scheduled backup yet");
                 }
+                Ok(_) | Err(_) => {}
             }
         }
     }
     Ok(())
 }
 
+fn is_backup_due(schedule: &DeclaredObject<ScheduleSpec>, item: &Item, (series, generation): (&[Series], u64)) -> bool {
+    let (own, now) = (own(series, item.identity), wall_now());
+    // Only the backup that was made last counts. If its time is in the future, the next one is due.
+    let previous = own
+        .iter()
+        .rfind(|backup| backup.state.system == item.uid && backup.state.schedule.as_ref() == Some(&schedule.name));
+    let newest = last(now, previous.iter().map(|backup| WallTime(backup.state.taken_ms)));
+    let is_due = is_due(&schedule.spec, now, newest);
+    match (item.kind, &item.system) {
+        (BackupKind::Image, _) => own.iter().all(|backup| backup.damage.is_some()),
+        // A recovery needs a configuration that knows each system. The old site notices its successor by it.
+        (BackupKind::Cluster, _) => {
+            let firsts =
+                series.iter().filter(|series| series.from.is_none()).filter_map(|series| series.backups.first());
+            let last_new =
+                firsts.filter(|first| first.state.kind != BackupKind::Cluster).map(|first| first.state.sequence).max();
+            is_due
+                || previous.is_some_and(|previous| {
+                    previous.state.generation != generation || Some(previous.state.sequence) < last_new
+                })
+        }
+        (_, Some(system)) => {
+            // A disk can be added while the system is off.
+            is_due
+                && !is_off_since(
+                    system,
+                    newest.filter(|_newest| previous.is_some_and(|backup| has_all_disks(backup, system))),
+                )
+        }
+        (_, None) => is_due,
+    }
+}
+
+/// Returns the newest backup if a test is due. The first one is due an interval after the schedule and the object were created.
+fn backup_to_test<'a>(
+    schedule: &DeclaredObject<ScheduleSpec>,
+    item: &Item,
+    own: &'a [StoredBackup],
+) -> Option<&'a StoredBackup> {
+    let created_ms = |uid: Uid| u64::try_from(uid.as_u128() >> 80).unwrap_or_default();
+    let tested_ms = own.iter().filter_map(|backup| Some(backup.test.as_ref()?.tested_ms)).max();
+    let due_ms = tested_ms
+        .unwrap_or(created_ms(schedule.uid).max(created_ms(item.uid)))
+        .saturating_add(schedule.spec.test_every_ms()?);
+    own.last().filter(|_| due_ms <= wall_now().0)
+}
+
 /// Returns whether a backup contains every disk that a system has now.
 fn has_all_disks(backup: &StoredBackup, system: &Object) -> bool {
     let disks = system.spec_as::<SystemSpec>().map(|spec| spec.disks.0).unwrap_or_default();
-    disks.iter().all(|(name, disk)| disk.volume.is_none() || backup.disks.0.contains_key(name))
+    disks.iter().all(|(name, disk)| disk.volume.is_none() || has_disk(backup, name, disk))
 }
 
-/// Returns whether a system has complete disks that may have changed since this time.
-pub(crate) fn can_change(system: &Object, newest: Option<WallTime>) -> bool {
-    let has_disks = system.spec_as::<SystemSpec>().is_ok_and(|spec| spec.has_volumes() && !spec.is_restoring());
-    let status = system.status_as::<SystemStatus>();
-    let is_off = status.is_some_and(|status| {
-        status.state == SystemState::Stopped && newest.is_some_and(|newest| status.since_ms < newest.0)
-    });
-    has_disks && !is_off
+/// Returns whether a backup has a disk. An empty one only counts while the disk has `backup=no`.
+pub(crate) fn has_disk(backup: &StoredBackup, name: &Name, disk: &acp_wire_model::system::DiskSpec) -> bool {
+    backup.disks.0.contains_key(name) && (disk.backup == Some(false) || !backup.state.omitted_disks.contains(name))
+}
+
+/// Returns whether a system has been off since before this time.
+fn is_off_since(system: &Object, time: Option<WallTime>) -> bool {
+    system
+        .status_as::<SystemStatus>()
+        .is_some_and(|status| status.state == SystemState::Stopped && time.is_some_and(|time| status.since_ms < time.0))
+}
+
+/// Returns whether a system has disks, and all their data.
+pub(crate) fn has_complete_disks(system: &Object) -> bool {
+    system.spec_as::<SystemSpec>().is_ok_and(|spec| spec.has_volumes() && !spec.is_restoring())
 }

@@ -1,5 +1,8 @@
 //! Finds the backup and the system that a request means.
 
+use acp_core_system::series::{find_cluster, join_nodes};
+use acp_wire_api::backup::{ListSeriesReply, ListSeriesRequest, SeriesSummary};
+use acp_wire_model::repository::BackupKind;
 use std::sync::Arc;
 
 use acp_base::{Code, Failure, Name, Uid, WallTime};
@@ -42,9 +45,10 @@ pub(crate) struct Selection {
 impl Selection {
     pub(crate) async fn find(api: &Api, request: &RestoreBackupRequest) -> Result<Self, Failure> {
         let repository = api.repository(&request.repository).await?;
-        let (identity, backups) = backups(api, &repository, &request.system, request.from.as_deref()).await?;
+        let (identity, backups) =
+            backups(api, &repository, BackupKind::System, &request.system, request.from.as_deref()).await?;
         let backup = find(&backups, request.at.as_deref().unwrap_or_default(), &request.system)?.clone();
-        let holder = api.identities().await?.remove(&identity).map(|(id, _name)| id);
+        let holder = api.identities(BackupKind::System).await?.remove(&identity).map(|(id, _name)| id);
         let (exists, system) = (request.from.is_none() && holder.is_some(), holder.unwrap_or(backup.state.system));
         let name = match &request.r#as {
             None if exists => None,
@@ -59,6 +63,9 @@ impl Selection {
             identity: Some(identity).filter(|_| request.r#as.is_none() && holder.is_none()),
             is_isolated: request.isolated,
         });
+        if request.if_empty {
+            return Err(Failure::invalid("if_empty: this applies to shares"));
+        }
         if request.isolated && request.r#as.is_none() {
             return Err(Failure::invalid("isolated: only a copy can be isolated; add a name for it with `as`"));
         }
@@ -87,16 +94,27 @@ impl Selection {
 pub(crate) async fn backups(
     api: &Api,
     repository: &Repository,
+    kind: BackupKind,
     system: &Name,
     from: Option<&str>,
 ) -> Result<(Uid, Vec<StoredBackup>), Failure> {
     repository.open().await?;
-    let (series, systems) = api.series(repository.list(None).await?).await?;
+    let series = api.series(repository, repository.list(None).await?).await?;
+    let (series, objects) =
+        (join_nodes(series.into_iter().filter(|series| series.kind == kind)), api.identities(kind).await?);
     // The id of a restored system differs from its identity.
-    let by_id = api.identities().await?.into_values().find(|(id, _name)| id.to_string() == system.as_str());
-    let system = by_id.as_ref().filter(|_| from.is_none()).map_or(system, |(_id, name)| name);
-    let (uid, mut backups) = select(&series, &systems, SeriesName { repository: &repository.name, system, from })?;
+    let by_id = objects.values().find(|(id, _name)| id.to_string() == system.as_str());
+    let system = by_id.filter(|_| from.is_none()).map_or(system, |(_id, name)| name);
+    let names = objects.iter().map(|(identity, (_id, name))| (*identity, name.clone())).collect();
+    let (uid, mut backups) = select(&series, &names, SeriesName { repository: &repository.name, kind, system, from })?;
     mark_wrong_times(&mut backups, wall_now());
+    for backup in &mut backups {
+        if let Some(damage) = &backup.damage {
+            backup.warning = format!("damaged: {}", damage.cause);
+        } else if !backup.unreadable.is_empty() {
+            backup.warning = format!("partial: it lacks {}", backup.unreadable.join("; "));
+        }
+    }
     Ok((uid, backups))
 }
 
@@ -106,7 +124,43 @@ pub(crate) fn find<'a>(backups: &'a [StoredBackup], at: &str, system: &Name) -> 
         backup.id.starts_with(at) || WallTime(backup.state.taken_ms).to_string().starts_with(at)
     };
     backups.iter().rfind(is_it).ok_or_else(|| match at {
-        "" => Failure::not_found(format!("there is no backup of system {system}")),
-        _ => Failure::not_found(format!("no backup of system {system} has an id or a time that begins with {at}")),
+        "" => Failure::not_found(format!("there is no backup of {system}")),
+        _ => Failure::not_found(format!("no backup of {system} has an id or a time that begins with {at}")),
     })
+}
+
+/// Lists what can be restored from a repository.
+pub(crate) async fn list_series(
+    api: Api,
+    ListSeriesRequest { name, from }: ListSeriesRequest,
+) -> Result<ListSeriesReply, Failure> {
+    let repository = api.repository(&name).await?;
+    repository.open().await?;
+    let all = join_nodes(api.series(&repository, repository.list(None).await?).await?);
+    let others: std::collections::BTreeSet<Uid> = all.iter().filter_map(|series| series.from).collect();
+    let (from, mut found) = (from.map(|text| find_cluster(&others, &text)).transpose()?, Vec::<SeriesSummary>::new());
+    for kind in [BackupKind::Image, BackupKind::Share, BackupKind::System] {
+        let objects = api.identities(kind).await?;
+        for series in all.iter().rev().filter(|series| series.kind == kind && series.from == from) {
+            let present = objects.get(&series.system).filter(|_| from.is_none());
+            let name = present.map_or(&series.name, |(_id, name)| name).clone();
+            // Of objects that had the same name one after the other, the last one counts.
+            let is_replaced =
+                from.is_none() && present.is_none() && objects.values().any(|(_id, other)| *other == name);
+            if !is_replaced && !found.iter().any(|other| (other.kind, &other.name) == (kind, &name)) {
+                let first_sequence = series.backups.first().map_or(0, |first| first.state.sequence);
+                found.push(SeriesSummary { kind, name, exists: present.is_some(), first_sequence });
+            }
+        }
+    }
+    if found.is_empty() && !others.is_empty() && from.is_none() {
+        let others: Vec<String> = others.iter().map(|cluster| format!("--from {cluster}")).collect();
+        let text = format!(
+            "repository {name} has no backups of this cluster; for those of another cluster, add {}",
+            others.join(" or ")
+        );
+        return Err(Failure::not_found(text));
+    }
+    found.sort_by(|one, other| (one.kind, &one.name).cmp(&(other.kind, &other.name)));
+    Ok(ListSeriesReply { series: found })
 }

@@ -32,7 +32,8 @@ pub(crate) async fn run(api: Api, known: watch::Sender<Repositories>) {
                         ended.cancel();
                         old
                     });
-                    let renamed = renamed.filter(|old| old.name != repository.name);
+                    let renamed = renamed
+                        .filter(|old| old.name != repository.name || old.spec.location != repository.spec.location);
                     api.context.spawn("repository", monitor::run(api.clone(), repository, renamed, ended));
                 }
             }

@@ -10,10 +10,9 @@ use acp_io_daemon::wall_now;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
     backup::{BackedUpState, fetched_snapshot, worker::StoredBackup},
-    cluster::{Get, GetRequest},
     storage::{NameSnapshot, NameSnapshotRequest, SetBase, SetBaseRequest},
 };
-use acp_wire_model::{Kind, image::is_downloadable, resource::Resource as _, system::SystemSpec};
+use acp_wire_model::{Kind, resource::Resource as _, system::SystemSpec};
 
 use crate::{api::Api, parents::Disk, repository::Repository, restore::fetch_all};
 
@@ -67,23 +66,11 @@ pub(crate) async fn check(api: &Api, system: Uid, backup: &StoredBackup) -> Resu
             )));
         }
     }
-    if let Some(name) = spec.image().filter(|_image| spec.is_container()) {
-        let request = GetRequest { local: Some(true), ..GetRequest::named(Kind::Image, name) };
-        let image = api.service("cluster").call::<Get>(request).await?.object.spec;
-        let is_lost =
-            image["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(|node| node == spec.node.as_str()));
-        if is_lost && !image["source"].as_str().is_some_and(is_downloadable) {
-            return Err(refuse(format!(
-                "only {} has image {name}; import the same file again: acpctl --node {here} image import {name} FILE",
-                spec.node
-            )));
-        }
-    }
     let mut disks = Vec::new();
     for (name, (pool, volume)) in spec.disks.0.iter().filter_map(|(name, disk)| Some((name, disk.place()?))) {
         let found = api.find(Kind::Pool, pool.as_str()).await?;
         let found = found.ok_or_else(|| Failure::not_found(format!("pool {pool} was deleted")))?;
-        if !backup.disks.0.contains_key(name) {
+        if !crate::schedules::has_disk(backup, name, &spec.disks.0[name]) {
             return Err(refuse(format!(
                 "the backup does not contain disk {name}; to continue without it: acpctl system set {system} --unset \
                  disk.{name} --no-wait"
@@ -118,7 +105,7 @@ pub(crate) async fn fetch(
     // The layers have a restore point of their own, because a replica on this node may contain that of the backup.
     let restore_point = Uid::from_u128(!backup.state.restore_point.as_u128());
     let backup = &StoredBackup { state: BackedUpState { restore_point, ..backup.state.clone() }, ..backup.clone() };
-    fetch_all(api, job, repository, &disks, (system, &name), backup, &[]).await?;
+    fetch_all(api, job, repository, &disks, (system, &name), (backup, false), &[]).await?;
     let (snapshot, until_ms) = (fetched_snapshot(&backup.id)?, Some(wall_now().0 + SNAPSHOT_MS));
     let request = NameSnapshotRequest { system, restore_point, snapshot, until_ms };
     api.service("storage").call::<NameSnapshot>(request).await.map(drop)

@@ -22,6 +22,7 @@ mod promotion;
 mod provisioning;
 mod publish;
 mod recovery;
+mod repositories;
 mod runtime;
 pub(crate) mod secrets;
 mod shares;

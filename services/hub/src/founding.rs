@@ -82,7 +82,7 @@ impl LogLifecycle {
             return self.local_voter.found(Some(image)).await;
         }
         self.keep_authority(&state)?;
-        self.begin_with(record, image, "recover").await
+        self.begin_with(record, image, ("recover", 0)).await
     }
 
     /// Deletes the log and the authority's key.
@@ -232,12 +232,12 @@ impl LogLifecycle {
             commands.iter().for_each(|command| Batch::follow(&mut state, command));
             state.image().map(Image::encode)
         });
-        self.begin_with(&mut record, image.await?.ok_or_else(no_log)?, "recover").await?;
+        self.begin_with(&mut record, image.await?.ok_or_else(no_log)?, ("recover", 0)).await?;
         self.finish(&mut record).await
     }
 
-    /// Starts a new epoch with the state of a backup.
-    pub(crate) async fn restore(&self, backup: &BackupReply, state: State) -> Result<(), Failure> {
+    /// Starts a new epoch with the state of a backup. Its number is higher than `above`.
+    pub(crate) async fn restore(&self, backup: &BackupReply, state: State, above: u64) -> Result<(), Failure> {
         let mut record = self.local_voter.take().await;
         if self.replica.snapshot().state.founded().is_none() {
             // A node without a cluster can have an authority for its users, whom the backup replaces.
@@ -251,7 +251,7 @@ impl LogLifecycle {
         }
         self.keep_authority(&state)?;
         let image = blocking(move || state.image().map(Image::encode)).await?.ok_or_else(no_log)?;
-        self.begin_with(&mut record, image, "restore").await?;
+        self.begin_with(&mut record, image, ("restore", above)).await?;
         point("hub.restore.begun")?;
         self.finish(&mut record).await
     }
@@ -275,10 +275,15 @@ impl LogLifecycle {
         Ok(())
     }
 
-    async fn begin_with(&self, record: &mut Record, image: Vec<u8>, reason: &str) -> Result<(), Failure> {
+    async fn begin_with(
+        &self,
+        record: &mut Record,
+        image: Vec<u8>,
+        (reason, above): (&str, u64),
+    ) -> Result<(), Failure> {
         let records = self.local_voter.records().clone();
         blocking(move || records.write_image(&image)).await??;
-        let above = self.replica.position().borrow().epoch.map_or(0, |epoch| epoch.number);
+        let above = self.replica.position().borrow().epoch.map_or(0, |epoch| epoch.number).max(above);
         let kept = Record { beginning: Some(reason.to_owned()), above, prepared: None, ..record.clone() };
         self.local_voter.keep(record, kept).await?;
         self.replace_log().await

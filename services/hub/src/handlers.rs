@@ -17,6 +17,7 @@ mod recovery;
 mod requests;
 mod secrets;
 mod session;
+mod site;
 mod upgrade;
 mod verdicts;
 mod watch;
@@ -245,6 +246,9 @@ fn quorum_methods(router: &mut Router, app: &Arc<App>) {
     routes.once::<api::Recover, _>(recovery::recover);
     routes.once::<api::Backup, _>(recovery::backup);
     routes.once::<api::Restore, _>(recovery::restore);
+    routes.once::<api::ExportKit, _>(site::export_kit);
+    routes.once::<api::SealConfiguration, _>(site::seal);
+    routes.planned::<api::RestoreSite, _>(site::restore);
 }
 
 fn membership_methods(router: &mut Router, app: &Arc<App>) {

@@ -35,6 +35,16 @@ pub(crate) fn router(service: &Service) -> Router {
     procedure::<StartStack, _>(&mut router, service, stack::prepare);
     procedure::<TestBackup, _>(&mut router, service, backup_test::prepare);
     procedure::<Balance, _>(&mut router, service, balance::prepare);
+    procedure::<acp_wire_api::orchestrator::RecoverSite, _>(
+        &mut router,
+        service,
+        crate::procedures::recover_site::prepare,
+    );
+    procedure::<acp_wire_api::orchestrator::RunSchedule, _>(
+        &mut router,
+        service,
+        crate::procedures::schedule_run::prepare,
+    );
     let mut routes = router.with(service);
     routes.planned::<StartImport, _>(|service, call| {
         let (own, is_plan) = (service.clone(), call.context.is_plan);

@@ -3,11 +3,14 @@
 
 pub(crate) mod backup_test;
 pub(crate) mod balance;
+mod copies;
 pub(crate) mod copy;
 pub(crate) mod import;
 pub(crate) mod launch;
 pub(crate) mod rebuild;
 pub(crate) mod recover;
+pub(crate) mod recover_site;
+pub(crate) mod schedule_run;
 pub(crate) mod stack;
 pub(crate) mod update;
 

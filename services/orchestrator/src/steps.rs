@@ -17,6 +17,8 @@ use crate::{
         launch::{Fetch, FirstStart, NewSystem},
         rebuild::Rebuild,
         recover::{self, Recovery},
+        recover_site,
+        schedule_run::ScheduleRun,
         stack::Stack,
         update::Update,
     },
@@ -47,7 +49,11 @@ pub(crate) enum Step {
     DeleteCopy(BackupTest),
     Migrate(Migration),
     Recover(Recovery),
-    FinishRecovery(Name),
+    RestoreRest(recover_site::Rest),
+    RemoveLostNodes(Vec<Name>),
+    /// With the advice for what is left.
+    FinishRecovery(String),
+    RunSchedule(ScheduleRun),
     ConvertDisks(Import, ImportMachineRequest),
     ReceiveDisks(NewVolumes),
     Protect(acp_base::Uid),
@@ -69,6 +75,9 @@ impl fmt::Display for Step {
             Self::SetImage(_) => "set image",
             Self::FinishUpdate(_) | Self::FinishRecovery(_) => "finish",
             Self::Recover(recovery) => return write!(f, "recover {}", recovery.row.name),
+            Self::RestoreRest(rest) => return write!(f, "recover {}", rest.source.path()),
+            Self::RemoveLostNodes(_) => "remove old nodes",
+            Self::RunSchedule(_) => "run schedule",
             Self::RestoreCopy(_) => "restore copy",
             Self::WaitForGuest(_) => "wait for guest",
             Self::DeleteCopy(_) => "delete copy",
@@ -104,7 +113,10 @@ impl Step {
             Self::DeleteCopy(test) => test.delete_copy(calls).await,
             Self::Migrate(migration) => migration.run(calls).await,
             Self::Recover(recovery) => recovery.run(calls).await,
-            Self::FinishRecovery(node) => recover::finish(calls, node),
+            Self::FinishRecovery(next) => recover::finish(calls, next),
+            Self::RestoreRest(rest) => rest.run(calls).await,
+            Self::RemoveLostNodes(nodes) => recover_site::remove_nodes(calls, nodes).await,
+            Self::RunSchedule(run) => run.run(calls).await,
             Self::ConvertDisks(import, request) => import.convert(calls, request).await,
             Self::ReceiveDisks(volumes) => volumes.receive(calls).await,
             Self::Protect(system) => crate::procedures::launch::protect(calls, *system).await,
@@ -118,6 +130,7 @@ impl Step {
         match self {
             Self::FetchImage(_) => return Fetch::cancel(calls).await.map(|()| false),
             Self::Migrate(migration) => return migration.cancel(calls).await.map(|()| false),
+            Self::RunSchedule(run) => return run.cancel(calls).await.map(|()| false),
             Self::CreateSystem(new) if !new.is_kept => return new.delete(calls).await,
             Self::ConvertDisks(import, _) => return import.volumes().undo(calls).await,
             Self::ReceiveDisks(volumes) => return volumes.undo(calls).await,
@@ -139,6 +152,8 @@ impl Step {
             | Self::WaitForGuest(_)
             | Self::DeleteUpload(_)
             | Self::Recover(_)
+            | Self::RestoreRest(_)
+            | Self::RemoveLostNodes(_)
             | Self::FinishRecovery(_)
             | Self::Protect(_)
             | Self::DeleteCopy(_) => return Ok(false),

@@ -198,7 +198,7 @@ impl Slots {
 fn pool_status(pool: &PoolView) -> PoolStatus {
     let (state, reason, identity) = match &pool.status {
         Status::Failed { reason, .. } => (PoolState::Failed, reason.clone(), String::new()),
-        Status::Ready(scan) if scan.is_read_only => (PoolState::Ready, read_only(&scan.path), scan.identity.clone()),
+        Status::Ready(scan) if scan.is_read_only => (PoolState::Failed, read_only(&scan.path), scan.identity.clone()),
         Status::Ready(scan) if scan.is_full => (PoolState::Full, full(pool), scan.identity.clone()),
         Status::Ready(scan) if scan.is_out_of_inodes => {
             let reason = format!("no new disk, image or snapshot can be made there: {OUT_OF_INODES}");
@@ -219,8 +219,8 @@ fn pool_status(pool: &PoolView) -> PoolStatus {
 /// Describes the problem of a read-only pool.
 fn read_only(path: &str) -> String {
     format!(
-        "its file system is read-only, so its systems cannot write; if the kernel did this after an error (see \
-         `dmesg` on the host), repair the file system first; then: mount -o remount,rw $(findmnt -no TARGET -T {path})"
+        "its file system is read-only, so its systems cannot write: mount -o remount,rw $(findmnt -no TARGET -T {path}); if that \
+         is refused after an error of the disk (see `dmesg`), stop its systems with --force, and umount, fsck and mount it"
     )
 }
 

@@ -52,7 +52,7 @@ pub use slots::{PendingSlots, Publication, RemoteSlot, RemoteValue, SlotId, Slot
 pub use snapshot::{Image, SnapshotError};
 pub use spec::{Nodes, Spec};
 pub use state::{
-    Effect, EntryEffects, FailoverState, Identity, LeaseRecord, LowPool, Outcome, Preview, Record, State, TrashEntry,
-    WriterLimits, check_keep, next_purge,
+    Effect, EntryEffects, FailoverState, Identity, LeaseRecord, LowPool, NewSite, Outcome, Preview, Record, State,
+    TrashEntry, WriterLimits, check_keep, next_purge,
 };
 pub use view::{RenderedView, SlotRecord, SlotView, View};

@@ -11,11 +11,8 @@ use acp_wire_model::{
     image::is_downloadable,
     notes::NOTES,
     object::Facet,
-    repository::{CONFIGURATION_SAVED, NO_BACKUP},
+    repository::{BackupTestResult, KIT_EXPORTED, NO_BACKUP},
 };
-
-/// Tag of a repository whose key somebody has exported. `acpctl repository key` sets it.
-const EXPORTED: &str = "key-exported";
 
 /// Systems, schedules and backups of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -28,22 +25,72 @@ pub(crate) struct Backups {
     pub(crate) newest: BTreeMap<(String, Uid), Newest>,
     /// Replicas, by their names: `NODE/SYSTEM`.
     pub(crate) replicas: BTreeMap<String, Newest>,
-    /// Repositories whose keys nobody has exported.
-    pub(crate) unexported: BTreeSet<Uid>,
-    /// All repositories, each with the day on which the configuration was last saved; empty: never.
-    pub(crate) repositories: BTreeMap<Uid, String>,
-    /// Objects that backups cannot contain: shares, systems without volumes, and images that cannot be downloaded again.
-    pub(crate) omitted: BTreeSet<Uid>,
+    /// All repositories.
+    pub(crate) repositories: BTreeMap<Uid, Repository>,
+    /// All systems, shares, images and volumes.
+    pub(crate) data: BTreeMap<Uid, Data>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Repository {
+    pub(crate) name: String,
+    pub(crate) has_kit: bool,
+    /// Whether it is on a disk of each node that reports it.
+    pub(crate) is_local: bool,
+    pub(crate) is_superseded: bool,
+    /// Whether nothing is written there, as during a drill.
+    pub(crate) is_read_only: bool,
+}
+
+/// An object with data.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Data {
+    pub(crate) kind: Kind,
+    pub(crate) name: String,
+    /// Whether it lacks the tag `no-backup`.
+    pub(crate) needs_backup: bool,
+    /// Whether it is an image with a URL.
+    pub(crate) is_downloadable: bool,
+    /// The shares, volumes and images that a system needs to start.
+    pub(crate) needs: Vec<(Kind, String)>,
+    /// Time since which a system has been off, if it is.
+    pub(crate) off_ms: Option<u64>,
+}
+
+impl Data {
+    fn of(object: &Object) -> Self {
+        let spec = &object.spec;
+        let disks = || spec["disks"].as_object().into_iter().flat_map(|disks| disks.values());
+        let volumes = disks().filter_map(|disk| {
+            Some((Kind::Volume, format!("{}/{}", disk["pool"].as_str()?, disk["volume"].as_str()?)))
+        });
+        let images = disks()
+            .map(|disk| &disk["image"])
+            .filter(|_| spec["type"] == "container")
+            .chain(spec["vm"]["cd"].as_array().into_iter().flatten());
+        let images = images.filter_map(|image| Some((Kind::Image, image.as_str()?.to_owned())));
+        let shares = spec["shares"]
+            .as_object()
+            .into_iter()
+            .flat_map(|shares| shares.keys())
+            .map(|share| (Kind::Share, share.clone()));
+        let status = object.status().map(|slot| &slot.data);
+        Self {
+            kind: object.kind,
+            name: object.name.clone(),
+            needs_backup: spec[NOTES]["tags"][NO_BACKUP].is_null()
+                && status.is_none_or(|status| status["is_deleted"] != true),
+            is_downloadable: spec["source"].as_str().is_some_and(is_downloadable),
+            needs: volumes.chain(images).chain(shares).collect(),
+            off_ms: status.filter(|status| status["state"] == "stopped").and_then(|status| status["since_ms"].as_u64()),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct System {
     /// Floating systems and containers have no replicas.
     pub(crate) can_replicate: bool,
-    /// Whether it lacks the tag `no-backup`.
-    pub(crate) needs_backup: bool,
-    /// Time since which it has been off, if it is.
-    pub(crate) off_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -56,6 +103,8 @@ pub(crate) struct Schedule {
     /// Nodes for replicas.
     pub(crate) nodes: Vec<String>,
     pub(crate) every_ms: u64,
+    /// Interval of its tests.
+    pub(crate) test_every_ms: Option<u64>,
     /// Systems that match the filter.
     pub(crate) systems: BTreeSet<Uid>,
 }
@@ -68,6 +117,12 @@ pub(crate) struct Newest {
     pub(crate) taken_ms: Option<u64>,
     /// Why the last attempt failed.
     pub(crate) reason: String,
+    /// Number of attempts in a row that have failed.
+    pub(crate) failures: u64,
+    /// The first files that the last backup lacks.
+    pub(crate) unreadable: Vec<String>,
+    pub(crate) verified_ms: Option<u64>,
+    pub(crate) test: Option<BackupTestResult>,
     /// Number of damaged backups.
     pub(crate) damaged: u64,
     /// ID of the reported object.
@@ -80,20 +135,13 @@ impl Backups {
         let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
         let has_volume = |disk: &serde_json::Value| disk["volume"].is_string();
         let tags = &object.spec[NOTES]["tags"];
-        let needs_backup = tags[NO_BACKUP].is_null();
+        if matches!(object.kind, Kind::System | Kind::Share | Kind::Image | Kind::Volume) {
+            self.data.insert(object.uid, Data::of(object));
+        }
         match object.kind {
             Kind::System if object.spec["disks"].as_object().is_some_and(|disks| disks.values().any(has_volume)) => {
-                let off = object.status().filter(|slot| slot.data["state"] == "stopped");
-                let system = System {
-                    can_replicate: object.spec["floating"] != true && object.spec["type"] != "container",
-                    needs_backup,
-                    off_ms: off.and_then(|slot| slot.data["since_ms"].as_u64()),
-                };
-                self.systems.insert(object.uid, system);
-            }
-            Kind::Image if object.spec["source"].as_str().is_some_and(is_downloadable) => {}
-            Kind::System | Kind::Share | Kind::Image if needs_backup => {
-                self.omitted.insert(object.uid);
+                let can_replicate = object.spec["floating"] != true && object.spec["type"] != "container";
+                self.systems.insert(object.uid, System { can_replicate });
             }
             Kind::Schedule if object.spec["backup"].is_string() || object.spec["replicate"].is_array() => {
                 let schedule = Schedule {
@@ -102,29 +150,19 @@ impl Backups {
                     repository: text(&object.spec["backup"]),
                     nodes: object.spec["replicate"].as_array().into_iter().flatten().map(text).collect(),
                     every_ms: object.spec["every_s"].as_u64().unwrap_or_default().saturating_mul(1_000),
+                    test_every_ms: object
+                        .spec_as::<acp_wire_model::schedule::ScheduleSpec>()
+                        .ok()
+                        .and_then(|spec| spec.test_every_ms()),
                     systems: BTreeSet::new(),
                 };
                 self.schedules.insert(object.uid, schedule);
             }
-            Kind::Backup => {
-                // After a migration, two nodes can report the backups of a system.
-                for slot in object.slots.iter().filter(|slot| slot.facet == Facet::Status) {
-                    let Ok(system) = text(&slot.data["system_uid"]).parse() else { continue };
-                    // Backups of another cluster say nothing about a system of this one that has the same id.
-                    let system = if slot.data["from"].is_null() { system } else { object.uid };
-                    let newest = self.newest.entry((text(&slot.data["repository"]), system)).or_default();
-                    let order = (slot.data["sequence"].as_u64().unwrap_or_default(), Reverse(slot.age_ms));
-                    if newest.uid.is_none() || order >= newest.order {
-                        *newest = Newest {
-                            order,
-                            taken_ms: slot.data["taken_ms"].as_u64(),
-                            reason: text(&slot.data["reason"]),
-                            damaged: slot.data["damaged"].as_u64().unwrap_or_default(),
-                            uid: Some(object.uid),
-                        };
-                    }
-                }
-            }
+            Kind::Backup => object
+                .slots
+                .iter()
+                .filter(|slot| slot.facet == Facet::Status)
+                .for_each(|slot| self.take_series(object.uid, slot)),
             Kind::Replica => {
                 let field = |facet, name: &str| {
                     let slots = object.slots.iter().filter(|slot| slot.facet == facet);
@@ -135,10 +173,52 @@ impl Backups {
                 self.replicas.insert(object.name.clone(), Newest { taken_ms, reason, ..Newest::default() });
             }
             Kind::Repository => {
-                self.repositories.insert(object.uid, text(&tags[CONFIGURATION_SAVED]));
-                self.unexported.extend(tags[EXPORTED].is_null().then_some(object.uid));
+                let mut ready = object.slots.iter().filter(|slot| slot.data["state"] == "ready");
+                let repository = Repository {
+                    name: object.name.clone(),
+                    has_kit: !tags[KIT_EXPORTED].is_null(),
+                    is_superseded: ready.clone().any(|slot| slot.data["is_superseded"] == true),
+                    is_local: ready.any(|slot| slot.data["is_local"] == true),
+                    is_read_only: object.spec["read_only"] == true,
+                };
+                self.repositories.insert(object.uid, repository);
             }
             _other => {}
+        }
+    }
+}
+
+impl Backups {
+    /// Adds what one node reports about some backups.
+    fn take_series(&mut self, uid: Uid, slot: &acp_wire_model::object::Slot) {
+        let (data, text) = (&slot.data, |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned());
+        let Ok(object) = text(&data["system_uid"]).parse() else { return };
+        // Backups of another cluster say nothing about an object of this one that has the same id.
+        let object = if !data["from"].is_null() {
+            uid
+        } else if data["kind"] == "cluster" {
+            crate::coverage::CONFIGURATION
+        } else {
+            object
+        };
+        let new = Newest {
+            order: (data["sequence"].as_u64().unwrap_or_default(), Reverse(slot.age_ms)),
+            taken_ms: data["taken_ms"].as_u64(),
+            reason: text(&data["reason"]),
+            failures: data["failures"].as_u64().unwrap_or_default(),
+            unreadable: data["unreadable"].as_array().into_iter().flatten().map(text).collect(),
+            verified_ms: data["verified_ms"].as_u64(),
+            test: serde_json::from_value(data["test"].clone()).ok(),
+            damaged: data["damaged"].as_u64().unwrap_or_default(),
+            uid: Some(uid),
+        };
+        // After a migration, two nodes can report the backups of a system. Of a share, each node has files of its own.
+        let newest = self.newest.entry((text(&data["repository"]), object)).or_default();
+        let problems = |one: &Newest| (one.damaged, one.failures, one.unreadable.len(), Reverse(one.taken_ms));
+        if newest.uid.is_none()
+            || if data["kind"] == "share" { problems(&new) > problems(newest) } else { new.order >= newest.order }
+        {
+            *newest = new;
         }
     }
 }

@@ -9,6 +9,7 @@
 
 mod alarms;
 mod backups;
+mod coverage;
 mod episodes;
 mod forecast;
 mod measurements;

@@ -1,5 +1,7 @@
 //! The remedies of the rules.
 
+use acp_wire_api::backup::RunScheduleRequest;
+use acp_wire_model::repository::BackupKind;
 use std::collections::BTreeSet;
 
 use acp_base::{Name, Remedy, RemedyView, Risk, Uid};
@@ -109,10 +111,21 @@ pub(crate) fn delete_volume(node: &Name, pool: &str, volume: &str) -> Remedy {
     request.on(node).remedy("Delete volume", Risk::Destructive)
 }
 
-pub(crate) fn back_up(repository: &str, system: &str) -> Option<Remedy> {
+pub(crate) fn back_up(repository: &str, kind: BackupKind, name: &str) -> Option<Remedy> {
+    let (command, kind) = (
+        format!("backup create {repository}/{}", kind.path(name)),
+        Some(kind).filter(|kind| *kind != BackupKind::System),
+    );
     let request =
-        CreateBackupRequest { repository: repository.parse().ok()?, system: system.parse().ok()?, keep_ms: None };
-    Some(Request::of::<CreateBackup>(&request).remedy("Back up now", Risk::Safe))
+        CreateBackupRequest { repository: repository.parse().ok()?, system: name.parse().ok()?, keep_ms: None, kind };
+    Some(Request::of::<CreateBackup>(&request).with_command(command).remedy("Back up now", Risk::Safe))
+}
+
+pub(crate) fn run_schedule(name: &str, test: bool) -> Option<Remedy> {
+    let request =
+        Request::of::<acp_wire_api::orchestrator::RunSchedule>(&RunScheduleRequest { name: name.parse().ok()?, test });
+    let (option, label) = if test { (" --test", "Back up and test now") } else { ("", "Back up now") };
+    Some(request.with_command(format!("schedule run {name}{option}")).remedy(label, Risk::Safe))
 }
 
 pub(crate) fn sync_replica(node: &str, system: &str) -> Option<Remedy> {
@@ -153,12 +166,17 @@ pub(crate) fn accept_no_backup(kind: Kind, name: &str) -> Remedy {
     Request::patch(kind, name, patch, &format!("--tag {NO_BACKUP}")).remedy("Needs no backup", Risk::Destructive)
 }
 
-pub(crate) fn save_configuration() -> Remedy {
-    Remedy::host("Save configuration", Risk::Safe, None, "acpctl cluster backup FILE")
+pub(crate) fn add_repository() -> Remedy {
+    Remedy::host("Add a repository", Risk::Safe, None, "acpctl repository create far --location nfs:SERVER:/PATH")
 }
 
-pub(crate) fn export_key(repository: &str) -> Remedy {
-    Remedy::host("Export key", Risk::Safe, None, format!("acpctl repository key {repository} > {repository}.key"))
+/// Declares that all backups with the ID of this cluster are its own.
+pub(crate) fn keep_site(repository: &str) -> Remedy {
+    Remedy::host("Keep this site", Risk::Destructive, None, format!("acpctl repository adopt {repository} --from this"))
+}
+
+pub(crate) fn export_kit(repository: &str) -> Remedy {
+    Remedy::host("Export kit", Risk::Safe, None, format!("acpctl repository kit {repository} > {repository}.kit"))
 }
 
 pub(crate) fn roles() -> Remedy {
@@ -333,10 +351,16 @@ pub fn examples() -> Vec<Remedy> {
         add_schedule("nightly", "web", "nas"),
         accept_no_backup(Kind::Share, "media"),
         add_replica_node("dr", &["n2".to_owned()]),
-        save_configuration(),
-        export_key("nas"),
+        add_repository(),
+        keep_site("nas"),
+        export_kit("nas"),
     ];
-    all.extend(back_up("nas", "web").into_iter().chain(sync_replica("n2", "web")));
+    all.extend(
+        back_up("nas", BackupKind::Share, "media")
+            .into_iter()
+            .chain(run_schedule("nightly", true))
+            .chain(sync_replica("n2", "web")),
+    );
     let job = Uid::from_u128(7).to_string();
     let subjects =
         [(Kind::Job, job.as_str()), (Kind::System, "web"), (Kind::Service, "storage"), (Kind::Schedule, "nightly")];

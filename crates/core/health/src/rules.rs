@@ -1,6 +1,6 @@
 //! Rules: find problems at one instant, regardless of how long they have existed.
 
-mod backups;
+pub(crate) mod backups;
 mod declared;
 mod elements;
 mod killed;
@@ -131,7 +131,7 @@ const UNPROTECTED: Rule = rule("unprotected", 600, [1, 5]);
 /// A repository contains damaged backups.
 const DAMAGED: Rule = rule("damaged", 0, [5, 40]);
 /// The key of a repository exists only in the cluster.
-const KEY: Rule = rule("key", 600, [1, 5]);
+const KEY: Rule = rule("kit", 600, [1, 5]);
 
 /// Thresholds with hysteresis: a problem begins at `raise` and is over at `end`.
 #[derive(Clone, Copy, Debug)]

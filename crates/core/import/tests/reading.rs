@@ -137,7 +137,9 @@ fn each_machine_of_a_collection_is_read_with_its_own_disks_and_processors() {
 }
 
 /// Fields that no description fills, by their reasons.
-const UNMAPPED: [&str; 4] = [
+const UNMAPPED: [&str; 5] = [
+    // The plan reports it as changed.
+    "backup",
     // They name objects or processors of this cluster.
     "shares devices placement floating cpu_set cd boot firewall forwards aliases image snapshot",
     // They need the scope admin, or the guest decides.

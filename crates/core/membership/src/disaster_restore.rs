@@ -35,6 +35,44 @@ impl State {
         Ok(commands)
     }
 
+    /// Returns the command that makes the only node of a log without members the first member of a cluster. It is never contacted.
+    pub fn init_for_restore(cluster: Uid, authority: String, uid: Uid, name: Name) -> Command {
+        let node = NewNode {
+            uid,
+            name: name.clone(),
+            address: nowhere(uid),
+            key: revoked(uid),
+            root_key: None,
+            systems: Vec::new(),
+        };
+        Command::Init { cluster, name, authority, node }
+    }
+
+    /// Revokes all members of a lost site, and ends what they had begun. Returns the commands that free their names. Only the state
+    /// of a backup may be changed in this way, before a log begins with it.
+    pub fn revoke_site(&mut self) -> Vec<Command> {
+        for (uid, member) in &mut self.members {
+            (member.address, member.key, member.parked) = (nowhere(*uid), revoked(*uid), false);
+            self.keys.remove(&crate::root_key_name(&member.name));
+        }
+        (self.tokens, self.requests, self.delegations) = Default::default();
+        self.revision += 1;
+        let renamed = self.members.iter().filter_map(|(uid, member)| Some((*uid, self.name_of_lost(&member.name)?)));
+        renamed.map(|(node, to)| Command::Rename { node, to }).collect()
+    }
+
+    /// Gives the first host of a recovered site all roles that its lost members had.
+    pub fn inherit_roles(&mut self, node: Uid) {
+        let roles: Vec<Name> = self.members.values().flat_map(|member| member.roles.clone()).collect();
+        self.members.entry(node).and_modify(|member| member.roles.extend(roles));
+    }
+
+    /// Replaces the certificate of the authority, and revokes all API keys. Like [`Self::revoke_site`], only for a backup.
+    pub fn replace_secrets(&mut self, authority: String) {
+        self.founded = self.founded.take().map(|founded| crate::state::ClusterIdentity { authority, ..founded });
+        self.keys.clear();
+    }
+
     /// Returns a free name for a lost member: `NAME-lost`, `NAME-lost-2` and so on.
     fn name_of_lost(&self, name: &Name) -> Option<Name> {
         let free = |name: &Name| !self.members().values().any(|member| member.name == *name);
@@ -51,4 +89,9 @@ fn nowhere(node: Uid) -> SocketAddr {
     const DISCARDED: u128 = 0x0100 << 112;
     let ip = Ipv6Addr::from_bits(DISCARDED | node.as_u128() & u128::from(u64::MAX));
     SocketAddr::new(ip.into(), 1)
+}
+
+/// Returns the fingerprint of a key that nobody has, different for each node.
+fn revoked(node: Uid) -> crate::Digest {
+    crate::Digest::of(format!("the revoked key of {node}").as_bytes())
 }

@@ -17,28 +17,47 @@ pub struct SystemCopy {
     pub source: RecoverySource,
     /// The nodes that can read it.
     pub nodes: Vec<Name>,
+    /// Whether the system ran when the copy was made.
+    pub was_running: bool,
 }
 
-/// Plans the recovery of the systems in `copies`, in their start order. With `only`, all go to that node.
+/// Plans the recovery of the systems in `copies`, in their start order. With `only`, all go to that node. `lost` has the
+/// lost nodes, each with the host that has its former name and is preferred for its systems.
 pub fn recover(
     mut view: View,
-    lost: &Name,
+    lost: &BTreeMap<Name, Option<Name>>,
     copies: &BTreeMap<Name, Vec<SystemCopy>>,
     only: Option<&Name>,
 ) -> Vec<RecoveredSystem> {
-    if let Some(node) = view.node_mut(lost) {
-        node.standing = NodeVerdict::Down;
+    for name in lost.keys() {
+        view.node_mut(name).into_iter().for_each(|node| node.standing = NodeVerdict::Down);
     }
     let is_wanted = |system: &&System| !system.spec.floating && copies.contains_key(&system.name);
-    let mut systems: Vec<System> = view.systems_on(lost).filter(is_wanted).cloned().collect();
+    let mut systems: Vec<System> =
+        lost.keys().flat_map(|node| view.systems_on(node)).filter(is_wanted).cloned().collect();
     // A replica is ready at once, so it does not wait for a backup with the same start order.
     let has_replica = |system: &System| copies[&system.name].iter().any(|copy| copy.source.repository.is_none());
     systems.sort_by_key(|system| (system.spec.start_order(), system.spec.has_volumes() && !has_replica(system)));
+    // Systems that have seen the same files of a share stay together.
+    let mut hosts = BTreeMap::<(Name, Name), Name>::new();
     let plan = |system: System| {
         view.take(&system.name);
         // After a restart of the whole site, nobody knows what the lost node ran.
-        let system = System { is_on: system.is_on || system.spec.autostart, ..system };
-        let row = place(&view, &system, &copies[&system.name], only);
+        let (own, shares) =
+            (&copies[&system.name], system.spec.shares.0.keys().map(|share| (system.spec.node.clone(), share.clone())));
+        let (shares, was_running) = (
+            shares.collect::<Vec<_>>(),
+            own.iter().max_by_key(|copy| copy.source.taken_ms).is_some_and(|copy| copy.was_running),
+        );
+        let system = System { is_on: system.is_on || system.spec.autostart || was_running, ..system };
+        let preferred = shares
+            .iter()
+            .find_map(|share| hosts.get(share))
+            .or(lost[&system.spec.node].as_ref())
+            .filter(|_| only.is_none());
+        let row = preferred.map(|node| place(&view, &system, own, Some(node))).filter(|row| row.target.is_some());
+        let row = row.unwrap_or_else(|| place(&view, &system, own, only));
+        hosts.extend(shares.into_iter().filter_map(|share| Some((share, row.target.clone()?))));
         if let Some(node) = &row.target {
             view.put_on(&System { is_on: row.start, ..system }, node);
         }
@@ -122,9 +141,10 @@ mod tests {
         let copy = |(taken_ms, node): &(u64, &str)| SystemCopy {
             source: RecoverySource { repository: None, restore_point: None, taken_ms: *taken_ms },
             nodes: vec![name(node)],
+            was_running: false,
         };
         let copies = BTreeMap::from([(name("db"), copies.iter().map(copy).collect())]);
-        let row = recover(view, &name("n1"), &copies, only.map(name).as_ref()).remove(0);
+        let row = recover(view, &BTreeMap::from([(name("n1"), None)]), &copies, only.map(name).as_ref()).remove(0);
         let taken_ms = row.source.map(|source| source.taken_ms).unwrap_or_default();
         row.target.map_or(row.problem, |node| format!("{node} {taken_ms} {}", row.start))
     }

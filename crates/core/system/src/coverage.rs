@@ -6,21 +6,24 @@ use acp_wire_model::{schedule::ScheduleSpec, system::SystemSpec};
 /// Maximum number of systems that a sentence names.
 const NAMED_MAX: usize = 5;
 
-/// Returns the data of a system that is not in its backups, as sentences. `local_image` is the image of a container, unless
-/// it can be downloaded again.
-pub fn omissions(spec: &SystemSpec, local_image: Option<&Name>) -> Vec<String> {
-    let shares = spec.shares.0.keys().map(|share| format!("the files of share {share} are not in the backup"));
-    let image = local_image.map(|image| {
-        format!("image {image} is not in the backup, and cannot be downloaded again: keep its file elsewhere")
-    });
+/// Returns the data of a system that is not in its backups, as sentences.
+pub fn omissions(spec: &SystemSpec) -> Vec<String> {
+    let shares = spec
+        .shares
+        .0
+        .keys()
+        .map(|share| format!("the files of share {share} have backups of their own, as share/{share}"));
+    let omitted = spec.disks.0.iter().filter(|(_name, disk)| disk.backup == Some(false));
+    let disks = omitted.map(|(name, _disk)| format!("disk {name} has backup=no, so its data is not in the backup"));
     let own_files = (spec.is_container() && !spec.has_own_disk() && !spec.container.read_only)
         .then(|| "files that the container writes outside of its disks are not in the backup".to_owned());
-    shares.chain(image).chain(own_files).collect()
+    shares.chain(disks).chain(own_files).collect()
 }
 
 /// Returns whether a schedule does something for a system.
 pub fn applies_to(schedule: &ScheduleSpec, system: &SystemSpec) -> bool {
-    system.has_volumes() && (schedule.replicate.is_none() || !(system.is_container() || system.floating))
+    (system.has_volumes() || schedule.backup.is_some())
+        && (schedule.replicate.is_none() || !(system.is_container() || system.floating))
 }
 
 /// Returns the names and patterns of a filter that is a list of several of them.
@@ -31,7 +34,9 @@ pub fn listed_names(filter: &str) -> Vec<&str> {
 
 /// Explains why a schedule does nothing at all. `systems` are those of the whole cluster that match its filter.
 pub fn idle_reason(name: &Name, schedule: &ScheduleSpec, systems: &[(String, SystemSpec)]) -> Option<String> {
-    if systems.iter().any(|(_name, system)| applies_to(schedule, system)) {
+    // It stores the configuration, and whatever is created later.
+    let stores_everything = schedule.backup.is_some() && schedule.systems == "*";
+    if stores_everything || systems.iter().any(|(_name, system)| applies_to(schedule, system)) {
         return None;
     }
     let reason = match systems.first() {
@@ -90,13 +95,13 @@ mod tests {
         let (only_app, mixed) = ([app.clone()], [app, web, proxy.clone()]);
         for (found, expected) in [
             (idle_reason(&name, &backup, &[]), "wbe-* matches no system"),
-            (idle_reason(&name, &backup, &[proxy]), "proxy has no volumes"),
             (idle_reason(&name, &replicate, &only_app), "app is a container"),
             (skip_reason(&replicate, &mixed, true), "does not replicate app:"),
             (skip_reason(&backup, &mixed, false), "repository far is not on node n1"),
         ] {
             assert!(found.as_ref().is_some_and(|found| found.contains(expected)), "{expected}: {found:?}");
         }
+        assert_eq!(idle_reason(&name, &backup, &[proxy]), None, "a system without volumes is backed up too");
         assert_eq!((idle_reason(&name, &replicate, &mixed), skip_reason(&backup, &mixed, true)), (None, None));
         assert_eq!((listed_names("web,db-*"), listed_names("name=a,b").len()), (vec!["web", "db-*"], 0));
     }

@@ -59,6 +59,21 @@ pub fn to_forget(keep: &Keep, room: u32, now: WallTime, mut own: Vec<RestorePoin
     old
 }
 
+/// Returns the bytes per second that each of several senders may use now; 0: there is no limit. `hours` is like `22:00-06:00`.
+pub fn share_of_bandwidth(
+    limit: Option<acp_base::ByteSize>,
+    hours: Option<&str>,
+    senders: usize,
+    now: WallTime,
+) -> u64 {
+    let minute = now.0 % DAY_MS / 60_000;
+    let applies = hours.and_then(acp_wire_model::schedule::hours_of_day).is_none_or(|(begin, end)| {
+        let (has_begun, has_ended) = (minute >= begin.into(), minute >= end.into());
+        if begin < end { has_begun && !has_ended } else { has_begun || !has_ended }
+    });
+    limit.filter(|_| applies).map_or(0, |limit| (limit.0 / senders.max(1) as u64).max(1))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

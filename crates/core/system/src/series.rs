@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{Failure, Name, Uid, WallTime};
 use acp_wire_api::backup::worker::StoredBackup;
-use acp_wire_model::repository::CLOCK_TOLERANCE_MS;
+use acp_wire_model::repository::{BackupKind, CLOCK_TOLERANCE_MS};
 
 /// Minimum number of characters that select a cluster by a part of its id.
 const CLUSTER_CHARS_MIN: usize = 4;
@@ -17,6 +17,8 @@ const CLUSTER_CHARS_MIN: usize = 4;
 pub struct Series {
     /// Id of the other cluster that has made them; absent: they belong to this cluster.
     pub from: Option<Uid>,
+    /// Type of the data.
+    pub kind: BackupKind,
     /// Identity of the system.
     pub system: Uid,
     /// Name of the system in the last backup.
@@ -37,27 +39,78 @@ pub fn next_sequence(all: &[StoredBackup], cluster: Uid, system: Uid) -> u64 {
     own.map(|backup| backup.state.sequence).max().unwrap_or_default().saturating_add(1)
 }
 
+/// The cluster that looks at a repository.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Owner {
+    /// Its ID.
+    pub cluster: Uid,
+    /// Number of recoveries of its site.
+    pub generation: u64,
+    /// Clusters whose backups count as its own. Its own ID stands for all its other sites.
+    pub adopted: Vec<Uid>,
+}
+
+impl Owner {
+    /// Returns whether the cluster was recovered elsewhere, and has stored backups since.
+    pub fn is_superseded(&self, all: &[StoredBackup]) -> bool {
+        let is_later =
+            |backup: &StoredBackup| backup.state.cluster == self.cluster && backup.state.generation > self.generation;
+        !self.adopted.contains(&self.cluster) && all.iter().any(is_later)
+    }
+}
+
+/// Joins the series that several nodes have for the same share.
+pub fn join_nodes(all: impl IntoIterator<Item = Series>) -> Vec<Series> {
+    let mut joined = BTreeMap::<_, Series>::new();
+    for series in all {
+        let system = series
+            .backups
+            .first()
+            .filter(|_| series.kind == BackupKind::Share)
+            .map_or(series.system, |first| first.state.system);
+        let mut series = Series { system, ..series };
+        if let Some(other) = joined.remove(&(series.from, system)) {
+            series.backups.extend(other.backups);
+            series.backups.sort_by_key(order);
+        }
+        joined.insert((series.from, system), series);
+    }
+    let mut joined: Vec<Series> = joined.into_values().collect();
+    joined.sort_by_key(|series| series.backups.last().map(order));
+    joined
+}
+
 /// Groups the backups of a repository, the series with the last backup at the end. `exists` says whether this cluster has
 /// a system with an id.
 ///
 /// A node that joins or leaves a cluster keeps the ids of its systems. The backups that such a system had before its first
 /// one in this cluster belong to this cluster, too. A system that was restored from another cluster has only the same
-/// identity, so the backups of that cluster stay foreign.
-pub fn group(mut all: Vec<StoredBackup>, cluster: Uid, exists: impl Fn(Uid) -> bool) -> Vec<Series> {
-    all.sort_by_key(order);
-    let mut first_own = BTreeMap::new();
+/// identity, so the backups of that cluster stay foreign. So do those that an old site makes after its successor has begun.
+pub fn group(mut all: Vec<StoredBackup>, owner: &Owner, exists: impl Fn(Uid) -> bool) -> Vec<Series> {
+    let cluster = owner.cluster;
+    // Sequence numbers of different clusters cannot be compared.
+    all.sort_by_key(|backup| {
+        (backup.state.cluster == cluster || !owner.adopted.contains(&backup.state.cluster), order(backup))
+    });
+    let (mut first_own, mut first_of_site) = (BTreeMap::new(), BTreeMap::new());
     for backup in all.iter().filter(|backup| backup.state.cluster == cluster) {
         first_own.entry(backup.state.system).or_insert_with(|| order(backup));
+        first_of_site.entry(backup.state.generation).or_insert(backup.state.sequence);
     }
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for backup in all {
         let system = backup.state.system;
         let is_adopted = first_own.get(&system).map_or_else(|| exists(system), |first| order(&backup) < *first);
-        let from = Some(backup.state.cluster).filter(|from| *from != cluster && !is_adopted);
+        let (state, sites) = (&backup.state, ..=owner.generation);
+        let is_replaced = |(site, first): (&u64, &u64)| *site > state.generation && *first <= state.sequence;
+        let is_of_other_site = state.generation > owner.generation || first_of_site.range(sites).any(is_replaced);
+        let is_foreign = if state.cluster == cluster { is_of_other_site } else { !is_adopted };
+        let from = Some(state.cluster).filter(|from| is_foreign && !owner.adopted.contains(from));
         groups.entry((from, backup.state.identity())).or_default().push(backup);
     }
     let series = groups.into_iter().filter_map(|((from, system), backups)| {
-        Some(Series { from, system, name: backups.last()?.state.system_name.clone(), backups })
+        let last = &backups.last()?.state;
+        Some(Series { from, kind: last.kind, system, name: last.system_name.clone(), backups })
     });
     let mut series: Vec<Series> = series.collect();
     series.sort_by_key(|series| series.backups.last().map(order));
@@ -89,7 +142,9 @@ pub fn find_cluster(clusters: &BTreeSet<Uid>, text: &str) -> Result<Uid, Failure
 pub struct SeriesName<'a> {
     /// The repository, for messages.
     pub repository: &'a Name,
-    /// Name or id of the system.
+    /// Type of the object.
+    pub kind: BackupKind,
+    /// Name or id of the object.
     pub system: &'a Name,
     /// The other cluster, as the user has written it.
     pub from: Option<&'a str>,
@@ -105,14 +160,17 @@ pub fn select(
     systems: &BTreeMap<Uid, Name>,
     wanted: SeriesName<'_>,
 ) -> Result<(Uid, Vec<StoredBackup>), Failure> {
-    let SeriesName { repository, system, from } = wanted;
+    let SeriesName { repository, kind, system, from } = wanted;
+    let noun = kind.name();
     let is_meant = |uid: Uid, name: &Name| name == system || system.as_str().parse().is_ok_and(|id: Uid| id == uid);
-    let named = |from: Option<Uid>| all.iter().filter(move |one| one.from == from && is_meant(one.system, &one.name));
+    let named = |from: Option<Uid>| {
+        all.iter().filter(move |one| one.kind == kind && one.from == from && is_meant(one.system, &one.name))
+    };
     let found = |series: &Series| (series.system, series.backups.clone());
     let clusters: BTreeSet<Uid> = all.iter().filter_map(|series| series.from).collect();
     if let Some(text) = from {
         let cluster = find_cluster(&clusters, text)?;
-        let missing = || format!("repository {repository} has no backup of a system {system} of cluster {cluster}");
+        let missing = || format!("repository {repository} has no backup of a {noun} {system} of cluster {cluster}");
         return named(Some(cluster)).next_back().map(found).ok_or_else(|| Failure::not_found(missing()));
     }
     let present = systems.iter().find(|(uid, name)| is_meant(**uid, name)).map(|(uid, _name)| *uid);
@@ -126,18 +184,19 @@ pub fn select(
     Err(Failure::not_found(match (present, deleted, renamed) {
         (None, Some(series), _) => return Ok(found(series)),
         (Some(_), Some(Series { system: earlier, .. }), _) => format!(
-            "the present system {system} has no backups yet; those of an earlier system with this name are in \
-             {repository}/{earlier}: acpctl backup restore {repository}/{earlier} --as NAME"
+            "the present {noun} {system} has no backups yet; those of an earlier {noun} with this name are in \
+             {repository}/{0}: acpctl backup restore {repository}/{0} --as NAME",
+            kind.path(earlier)
         ),
         (None, None, Some(name)) => {
-            format!("system {system} is called {name} now; its backups are {repository}/{name}")
+            format!("{noun} {system} is called {name} now; its backups are {repository}/{}", kind.path(name))
         }
         _ if !others.is_empty() => format!(
-            "repository {repository} has no backup of a system {system} of this cluster; for those of another cluster, add {}",
+            "repository {repository} has no backup of a {noun} {system} of this cluster; for those of another cluster, add {}",
             others.join(" or ")
         ),
         (Some(uid), None, _) => return Ok((uid, Vec::new())),
-        (None, None, None) => format!("repository {repository} has no backup of a system {system}"),
+        (None, None, None) => format!("repository {repository} has no backup of a {noun} {system}"),
     }))
 }
 
@@ -174,12 +233,34 @@ mod tests {
             .expect("a backup")
     }
 
+    fn owner(generation: u64) -> Owner {
+        Owner { cluster: OWN, generation, adopted: Vec::new() }
+    }
+
+    #[test]
+    fn an_old_site_and_its_successor_leave_the_later_backups_of_each_other_alone() {
+        let mut all = vec![backup(OWN, 1, 1, 1), backup(OWN, 1, 2, 2), backup(OWN, 1, 3, 3), backup(OTHER, 1, 9, 0)];
+        (all[1].state.generation, all[3].state.identity, all[3].state.system) = (1, Some(Uid::from_u128(1)), OTHER);
+        let own = |owner: &Owner| {
+            let series = group(all.clone(), owner, |_system| false).into_iter().filter(|series| series.from.is_none());
+            series.flat_map(|series| series.backups).map(|backup| backup.id).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!((own(&owner(0)).as_str(), owner(0).is_superseded(&all)), ("1.1 1.3", true));
+        assert_eq!((own(&owner(1)).as_str(), owner(1).is_superseded(&all)), ("1.1 1.2", false));
+        let adopting = Owner { adopted: vec![OWN, OTHER], ..owner(0) };
+        assert_eq!((own(&adopting).as_str(), adopting.is_superseded(&all)), ("1.9 1.1 1.2 1.3", false));
+    }
+
     /// Returns the ids of the backups that `db` means in a cluster with these systems.
     fn meant(all: &[StoredBackup], systems: &[(u128, &str)], from: Option<&str>) -> Result<String, String> {
         let name = |text: &str| text.parse::<Name>().expect("a name");
         let systems: BTreeMap<_, _> = systems.iter().map(|(uid, text)| (Uid::from_u128(*uid), name(text))).collect();
-        let series = group(all.to_vec(), OWN, |system| systems.contains_key(&system));
-        let found = select(&series, &systems, SeriesName { repository: &name("nas"), system: &name("db"), from });
+        let series = group(all.to_vec(), &owner(0), |system| systems.contains_key(&system));
+        let found = select(
+            &series,
+            &systems,
+            SeriesName { repository: &name("nas"), kind: BackupKind::System, system: &name("db"), from },
+        );
         let (_system, backups) = found.map_err(|failure| failure.message)?;
         Ok(backups.into_iter().map(|backup| backup.id).collect::<Vec<_>>().join(" "))
     }
@@ -218,7 +299,8 @@ mod tests {
         let mut restored = backup(OWN, 2, 2, 2);
         restored.state.identity = Some(Uid::from_u128(1));
         for (cluster, lengths) in [(OWN, vec![(None, 2)]), (OTHER, vec![(Some(OTHER), 1), (None, 1)])] {
-            let series = group(vec![backup(cluster, 1, 1, 1), restored.clone()], OWN, |id| id == Uid::from_u128(2));
+            let series =
+                group(vec![backup(cluster, 1, 1, 1), restored.clone()], &owner(0), |id| id == Uid::from_u128(2));
             assert_eq!(series.iter().map(|one| (one.from, one.backups.len())).collect::<Vec<_>>(), lengths);
         }
     }

@@ -9,11 +9,13 @@
 mod changes;
 mod file;
 mod header;
+mod pacer;
 mod pass;
 mod plain;
 
 pub use changes::{CHANGE_BYTES_MAX, ChangeHeader, pass_changes, read_change};
 pub use file::{next_data, send, take};
 pub use header::{PIECE_BYTES, PieceHeader, read_piece};
+pub use pacer::{PACED_BYTES, Pacer};
 pub use pass::{TransferError, deliver, pass};
 pub use plain::{PlainReader, cut};

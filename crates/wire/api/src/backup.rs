@@ -1,9 +1,14 @@
 //! `acp.backup`: repositories, the backups in them, and replicas.
 
+mod repository;
 pub mod worker;
 
 use acp_base::{ByteSize, Failure, Name, Uid};
-use acp_wire_model::resource::Secret;
+use acp_wire_model::{repository::BackupKind, resource::Secret};
+pub use repository::{
+    CoverageReply, CoverageRow, InspectReply, InspectRequest, Kit, KitConfiguration, ListSeriesReply,
+    ListSeriesRequest, RewindReply, RewindRequest, RunScheduleRequest, SeriesSummary, VerifyRepositoryRequest,
+};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -28,7 +33,7 @@ interface! {
     /// Backups of the systems on this node. Repositories are declared objects; the backups of a system in a repository are
     /// a reported object of kind `backup`.
     "acp.backup";
-    /// Backs up a system now. The backup is kept until you delete it, or for the given time.
+    /// Backs up a system now, or share/NAME, image/NAME or cluster/config. The backup is kept until you delete it, or for the given time.
     Once CreateBackup(CreateBackupRequest) -> StartedJob | crate::Empty, Operate, [], backup repository system
         => POST createBackup "/backups/{repository}/{system}/create" "backup create";
     /// Lists the complete backups of a system, in the order in which they were made.
@@ -45,6 +50,20 @@ interface! {
     /// Deletes a backup.
     Once DeleteBackup(DeleteBackupRequest) -> crate::Empty | crate::Empty, Write, [], backup repository system
         => POST deleteBackup "/backups/{repository}/{system}/delete" "--yes backup delete";
+    /// Lists everything that has backups in a repository, in the order in which it can be restored.
+    Once ListSeries(ListSeriesRequest) -> ListSeriesReply, Read, [], repository name => GET listSeries "/repositories/{name}/series";
+    /// Reads all data of a repository, and fails if a backup is damaged. Damaged files are repaired as far as possible, and new
+    /// backups store the lost data again.
+    Once VerifyRepository(VerifyRepositoryRequest) -> StartedJob | crate::Empty, Write, [], repository name
+        => POST verifyRepository "/repositories/{name}/verify" "repository verify";
+    /// Makes the files that a bucket with Object Lock had at some time current again, and hides later ones. No version is destroyed.
+    Once RewindRepository(RewindRequest) -> RewindReply | RewindReply, Admin, [], cluster;
+    /// Lists all data with its last backup, verification and test, or the reason why it has none.
+    Once ListCoverage(crate::Empty) -> CoverageReply, Read, [], cluster => GET listCoverage "/coverage" "backup coverage";
+    /// Does the work of a schedule for the data on this node now.
+    Once RunScheduleHere(RunScheduleRequest) -> StartedJob | crate::Empty, Write, [], schedule name;
+    /// Opens a repository that is not declared, and writes nothing there.
+    Once Inspect(InspectRequest) -> InspectReply, Internal, ["cluster", "hub"];
     /// Lists a directory in a backup or a snapshot. A small virtual machine reads the disks, which needs libguestfs.
     Once ListFiles(FilesRequest) -> ListFilesReply, Write, [], system system => POST listFiles "/systems/{name}/files";
     /// Sends a file of a backup or a snapshot, or a directory as a tar archive, in the format of `acp-io-sparse-transfer` for changes.
@@ -72,6 +91,9 @@ pub struct CreateBackupRequest {
     /// How long to keep the backup, in milliseconds; absent: until you delete it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_ms: Option<u64>,
+    /// Type of the object that `system` names; absent: a system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<BackupKind>,
 }
 
 /// The backups of a system in a repository.
@@ -86,6 +108,9 @@ pub struct BackupsRequest {
     /// Id of the other cluster that has made the backups, or its beginning or end; absent: this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
+    /// Type of the object that `system` names; absent: a system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<BackupKind>,
 }
 
 /// See [`FetchBackup`].
@@ -147,6 +172,15 @@ pub struct RestoreBackupRequest {
     /// ID of the new system. Only ACP's own jobs can set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<Uid>,
+    /// Type of the object that `system` names; absent: a system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<BackupKind>,
+    /// Whether damaged parts of disks are restored as zeros. The result of the job lists them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub salvage: bool,
+    /// Whether a share must be empty on this node. Otherwise, its files are replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub if_empty: bool,
 }
 
 /// Details of the plan of [`RestoreBackup`].
@@ -217,6 +251,9 @@ pub struct DeleteBackupRequest {
     /// Id of the other cluster that has made the backups, or its beginning or end; absent: this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
+    /// Type of the object that `system` names; absent: a system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<BackupKind>,
 }
 
 /// A replica.
@@ -257,6 +294,9 @@ pub struct FilesRequest {
     /// Passphrase of encrypted disks (LUKS).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub passphrase: Option<Secret>,
+    /// Type of the object that `system` names; absent: a system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<BackupKind>,
 }
 
 /// See [`ListFiles`].
@@ -323,11 +363,72 @@ pub struct BackedUpState {
     /// Name of the schedule that created it; absent: a person did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Name>,
+    /// Type of the data. `system` and `system_name` describe that object.
+    #[serde(default)]
+    pub kind: BackupKind,
+    /// Number of recoveries of the whole site before this backup.
+    #[serde(default)]
+    pub generation: u64,
+    /// Whether the system ran.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_running: bool,
+    /// Disks with `backup=no`, which are stored without their data.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub omitted_disks: Vec<Name>,
+    /// IDs of the images that the system needs to start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<Uid>,
 }
 
 impl BackedUpState {
+    /// Returns the first state of a system, with all optional fields empty.
+    pub const fn new(cluster: Uid, system: Uid, system_name: Name, restore_point: Uid, taken_ms: u64) -> Self {
+        Self {
+            cluster,
+            system,
+            identity: None,
+            system_name,
+            restore_point,
+            sequence: 0,
+            taken_ms,
+            until_ms: None,
+            schedule: None,
+            kind: BackupKind::System,
+            generation: 0,
+            was_running: false,
+            omitted_disks: Vec::new(),
+            images: Vec::new(),
+        }
+    }
+
+    /// Returns the name of these backups within their repository, like `web` or `share/media`.
+    pub fn path(&self) -> String {
+        self.kind.path(&self.system_name)
+    }
     /// Returns the identity of the system, by which its backups belong together.
     pub fn identity(&self) -> Uid {
         self.identity.unwrap_or(self.system)
+    }
+}
+
+impl RestoreBackupRequest {
+    /// Returns the request for the newest backup of a system, without any option.
+    pub const fn new(repository: Name, system: Name) -> Self {
+        Self {
+            repository,
+            system,
+            at: None,
+            from: None,
+            disk: None,
+            r#as: None,
+            pool: None,
+            restart: false,
+            start: false,
+            isolated: false,
+            uid: None,
+            kind: None,
+            salvage: false,
+            if_empty: false,
+        }
     }
 }

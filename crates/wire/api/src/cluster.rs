@@ -38,7 +38,8 @@ pub use placement::{
 };
 pub use plan::{ObjectPlan, PlanAction, PlanReply, PlanRequest, PlanStep, PlannedChange, ReplaceRequest};
 pub use recovery::{
-    ConfirmNodeOffRequest, FindCopiesRequest, RecoverNodeRequest, RecoveredSystem, RecoveryPlan, RecoverySource,
+    ConfirmNodeOffRequest, FindCopiesRequest, RecoverNodeRequest, RecoverSiteRequest, RecoveredSystem, RecoveryPlan,
+    RecoverySource,
 };
 pub use replica::{
     Checkpoint, ControllerKey, FollowReply, FollowRequest, JoinLogReply, JoinLogRequest, Lease, ListLeasesReply,

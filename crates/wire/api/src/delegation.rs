@@ -14,7 +14,9 @@ pub const LIFETIME_MS: u64 = 7 * 24 * 3_600_000;
 pub const DELEGABLE_METHODS: &[&str] = &[
     backup::FetchBackup::NAME,
     backup::ListBackups::NAME,
+    backup::ListSeries::NAME,
     backup::RestoreBackup::NAME,
+    backup::RunScheduleHere::NAME,
     cluster::ConfirmNodeOff::NAME,
     cluster::Create::NAME,
     cluster::FindCopies::NAME,
@@ -29,6 +31,7 @@ pub const DELEGABLE_METHODS: &[&str] = &[
     cluster::Watch::NAME,
     hub::Delegate::NAME,
     hub::ListNodes::NAME,
+    hub::RemoveNode::NAME,
     hypervisor::DeleteSystem::NAME,
     hypervisor::MoveSystem::NAME,
     hypervisor::RevertSystem::NAME,

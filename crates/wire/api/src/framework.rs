@@ -36,7 +36,7 @@ interface! {
     /// have ended.
     Once RemoveUnit(UnitRequest) -> RemoveUnitReply, Internal, OWNERS;
     /// Deletes the state and logs of a unit that no longer exists. Fails while the unit exists.
-    Once EraseUnit(UnitRequest) -> Empty, Internal, ["hypervisor", "telemetry"];
+    Once EraseUnit(UnitRequest) -> Empty, Internal, ["hypervisor", "telemetry", "backup"];
     /// Sends a signal to a unit's main process (`HUP`, `USR1`, `USR2`).
     Once SignalUnit(SignalUnitRequest) -> Empty, Internal, OWNERS;
     /// Changes the processor limits of running units, until the unit or the framework restarts. Other units are skipped.

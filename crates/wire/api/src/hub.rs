@@ -8,6 +8,7 @@ mod nodes;
 mod quorum;
 mod rings;
 mod session;
+mod site;
 
 pub use accounts::{
     AccessList, ChangeAccountRequest, ListAccountsReply, ListAccountsRequest, Permission, SecretReply, UserAccess,
@@ -29,6 +30,7 @@ pub use quorum::{
 pub use rings::{Liveness, MemberLiveness, ReportRingRequest, RingState, RingStateKind};
 use serde::{Deserialize, Serialize};
 pub use session::{HeldLease, LeaseAnswer, RenewSessionReply, RenewSessionRequest};
+pub use site::{ExportKitRequest, RestoreSiteReply, RestoreSiteRequest, SealedConfiguration};
 use zlink::introspect::Type;
 
 use crate::{
@@ -81,6 +83,13 @@ interface! {
     Once Backup(BackupRequest) -> BackupReply, Admin, [], cluster;
     /// Restores a backup in a new epoch, on a node without a cluster, or on the only voter of the backup's cluster.
     Once Restore(RestoreRequest) -> QuorumStatus, Admin, [], cluster;
+    /// Returns the kit of a repository, with which a new host can recover the site.
+    Once ExportKit(ExportKitRequest) -> crate::backup::Kit, Admin, [], repository name;
+    /// Returns a backup of the state that is encrypted with the site key.
+    Once SealConfiguration(Empty) -> SealedConfiguration, Internal, ["backup", "node"];
+    /// Restores the configuration of a lost site from a repository, on a host without systems. The old nodes are revoked, and keep
+    /// their systems until the orchestrator recovers them. Does nothing if this host has that configuration.
+    Once RestoreSite(RestoreSiteRequest) -> RestoreSiteReply | RestoreSiteReply, Admin, [], cluster;
     /// Renews the calling node's session and its leases. Called by each node's hypervisor. The leader keeps this in
     /// memory.
     Once RenewSession(RenewSessionRequest) -> RenewSessionReply, Internal, ["hypervisor", "node"];

@@ -38,7 +38,7 @@ interface! {
     /// Resumes a paused system. The guest agent sets the clock of the guest; without the agent, the clock is behind.
     Once ResumeSystem(SystemRequest) -> StartedJob | Empty, Operate, [], system name => POST resumeSystem "/systems/{name}/resume" "system resume";
     /// Moves a system to the recycle bin. It takes its own disks and their snapshots with it.
-    Once DeleteSystem(DeleteSystemRequest) -> StartedJob | Retention, Write, [], system name
+    Once DeleteSystem(DeleteSystemRequest) -> StartedJob | Retention, Write, ["backup"], system name
         => DELETE deleteSystem "/systems/{name}" "system delete";
     /// Takes a snapshot of all disks of a system. A running guest continues. The snapshot includes unwritten data if it
     /// contains the memory, or if the guest agent has flushed it.

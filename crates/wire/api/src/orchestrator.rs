@@ -10,7 +10,7 @@ use zlink::introspect::Type;
 
 use crate::{
     Empty,
-    cluster::{BalancePlan, RecoverNodeRequest, RecoveryPlan},
+    cluster::{BalancePlan, RecoverNodeRequest, RecoverSiteRequest, RecoveryPlan},
     jobs::{JobReply, JobRequest, StartedJob},
 };
 
@@ -45,6 +45,11 @@ interface! {
     /// Continues the systems of a lost node on other nodes, each from its newest replica or backup. Later changes are lost. The
     /// caller confirms that the node is off; otherwise its systems run twice. A recovery is never undone; repeat it after a failure.
     Once RecoverNode(RecoverNodeRequest) -> StartedJob | RecoveryPlan, Admin, [], node name => POST recoverNode "/nodes/{node}/recover";
+    /// Brings back the images, shares and systems of a lost site whose configuration was restored, and removes its old nodes.
+    Once RecoverSite(RecoverSiteRequest) -> StartedJob | RecoveryPlan, Admin, [], cluster => POST recoverSite "/site/recover";
+    /// Runs a schedule for backups or replicas now, on all nodes. It fails if any part fails.
+    Once RunSchedule(crate::backup::RunScheduleRequest) -> StartedJob | Empty, Write, [], schedule name
+        => POST runSchedule "/schedules/{name}/run";
     /// Stores a part of a file to import, whose bytes follow. The last message is an `ImportPartEnd` in JSON.
     Upgrade UploadImportPart(ImportPartRequest) -> Empty, Write, [], node;
     /// Creates a system from an uploaded virtual machine: an OVA, a backup of Proxmox VE, or a disk file. The upload is deleted

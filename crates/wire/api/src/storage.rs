@@ -83,7 +83,7 @@ interface! {
     Stream CopyLayers(CopyLayersRequest) -> CopyReply, Internal, ["hypervisor"];
     /// Opens a share: its directory, or the file with its file system if it has a size. The reply contains the file
     /// descriptor.
-    Once OpenShare(ShareRequest) -> Empty, Internal, ["hypervisor"];
+    Once OpenShare(ShareRequest) -> Empty, Internal, ["backup", "hypervisor"];
     /// Opens a file with UEFI variables or a TPM next to a volume, for writing. The reply contains the file descriptor.
     Once OpenFirmware(OpenFirmwareRequest) -> Empty, Internal, ["backup", "hypervisor"];
     /// Returns the UEFI variables and the TPM state of a volume or of one of its layers.
@@ -132,14 +132,14 @@ interface! {
     Once ImportImage(ImportImageRequest) -> StartedJob | Empty, Write, [], image name => POST importImage "/images";
     /// Uploads and imports an image in parts without holes, for callers that cannot send a file descriptor. The last
     /// message is the same as for `WriteVolume`.
-    Upgrade UploadImage(UploadImageRequest) -> Empty, Write, [], image name;
+    Upgrade UploadImage(UploadImageRequest) -> Empty, Write, ["backup"], image name;
     /// Uploads one part of an image or a volume, whose bytes follow. The job ends when all parts have arrived and are
     /// checked. The last message is an `UploadPartEnd` in JSON. All parts except the last one have 1 MiB.
     Upgrade UploadPart(UploadPartRequest) -> Empty, Write, [], node;
     /// Lists the images that this node can import by name.
     Once ReadCatalogue(Empty) -> CatalogueReply, Read, [], node => GET readCatalogue "/catalogue" "image search";
     /// Opens an image for the CD drive of a system, for reading. The reply contains the file descriptor.
-    Once OpenImage(ImageRequest) -> OpenVolumeReply, Internal, ["hypervisor"];
+    Once OpenImage(ImageRequest) -> OpenVolumeReply, Internal, ["backup", "hypervisor"];
     /// Copies an image from a node that has it, or downloads it again from its source. Does nothing if this node has it.
     Once FetchImage(FetchImageRequest) -> StartedJob | Empty, Write, ["hypervisor", "node"], image name => POST fetchImage "/images/{name}/fetch";
     /// Sends this node's copy of an image to another node, in parts without holes. Fails with `ResourceExhausted` while

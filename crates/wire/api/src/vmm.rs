@@ -52,7 +52,7 @@ interface! {
     /// Takes a screenshot. The bytes of a PNG file follow the reply. At most one per second.
     Upgrade TakeScreenshot(Empty) -> ScreenshotReply, Read, ["hypervisor"], system;
     /// Runs a program in the guest through the guest agent. Replies when it has ended, followed by its output.
-    Upgrade Execute(ExecuteRequest) -> ExecuteReply, Operate, ["hypervisor"], system;
+    Upgrade Execute(ExecuteRequest) -> ExecuteReply, Operate, ["backup", "hypervisor"], system;
     /// Reads or writes a file of a virtual machine with its guest agent. The content and the result follow in the frames of
     /// [`AttachProgram`]. The agent creates files that everybody can write, so write only into a private directory.
     Upgrade TransferFile(TransferFileRequest) -> Empty, Operate, [], system;

@@ -9,11 +9,19 @@ use zlink::introspect::Type;
 
 use crate::{
     Kind,
-    resource::{Home, Resource, Secret},
+    resource::{BoundedU32, Home, Resource, Secret},
 };
 
-/// Tag of a repository with the day on which somebody has last saved the cluster's configuration, like `2026-12-20`.
-pub const CONFIGURATION_SAVED: &str = "config-saved";
+/// Tag of a repository whose kit somebody has exported since its location, login or key last changed.
+pub const KIT_EXPORTED: &str = "kit-exported";
+/// Tag of a node that was lost with its site and is not recovered yet. The value is its former name.
+pub const LOST_SITE: &str = "lost-site";
+/// Tag of such a node, with the repository and the sequence number of the restored configuration, like `far/14`.
+pub const LOST_AFTER: &str = "lost-after";
+/// Number of epochs in a generation. Each recovery of the site begins a generation.
+pub const GENERATION_EPOCHS: u64 = 1_000;
+/// Name of the backups of the cluster's configuration.
+pub const CONFIGURATION: &str = "config";
 
 /// Tag of a share, an image or a system that needs no backup.
 pub const NO_BACKUP: &str = "no-backup";
@@ -39,9 +47,25 @@ pub struct RepositorySpec {
     /// The nodes whose systems can be backed up there. Default: every node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<Name>>,
-    /// Whether ACP never deletes backups there. Then you delete them with restic, from another machine.
+    /// Whether the server must refuse to delete backups, which ACP tests daily. Only a `rest` server can. You delete old
+    /// backups with restic, from another machine.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub append_only: bool,
+    /// Time for which nobody can destroy a backup, for example `30d`. It needs an `s3` bucket with Object Lock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub immutable_s: Option<BoundedU32<60, 315_360_000>>,
+    /// Limit for the data that all nodes together send per second, at least 64 KiB. Restores are not limited. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth_bytes: Option<ByteSize>,
+    /// Hours in UTC in which that limit applies, like `07:00-19:00`. Default: always.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth_hours: Option<String>,
+    /// Whether ACP only restores from it, and writes nothing there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// IDs of other clusters whose backups count as this cluster's, also for the retention.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub adopt: Vec<Uid>,
 }
 
 impl Resource for RepositorySpec {
@@ -49,12 +73,13 @@ impl Resource for RepositorySpec {
     const OWNER: &'static str = "backup";
     type Status = RepositoryStatus;
     type Stats = RepositoryStats;
-    const IMMUTABLE: &'static [&'static str] = &["location", "key"];
+
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("STATE", "/status/state"),
         ("LOCATION", "/spec/location"),
         ("BACKUPS", "/stats/backups"),
         ("FREE", "/stats/free_bytes"),
+        ("PROTECTION", "/status/protection"),
         ("NODES", "/spec/nodes"),
         ("REASON", "/status/reason"),
     ];
@@ -93,6 +118,18 @@ pub struct RepositoryStatus {
     /// Latest applied version of the spec.
     #[serde(default)]
     pub observed: u64,
+    /// ID that restic shows for it; empty if this node has never opened it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    /// Result of the last test: `deletable`, `append-only`, or `locked until` and a date.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub protection: String,
+    /// Whether it is on a disk of this node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_local: bool,
+    /// Whether the cluster was recovered elsewhere, and has stored backups there since. This site then deletes none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_superseded: bool,
 }
 
 /// Measurements of a repository.
@@ -104,6 +141,9 @@ pub struct RepositoryStats {
     pub free_bytes: Option<u64>,
     /// Number of complete backups.
     pub backups: u32,
+    /// When this node last sent data under the limit of the bandwidth, in milliseconds since 1970; absent: it is idle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sending_ms: Option<u64>,
 }
 
 /// Status of the backups of a system in a repository. The object's name is `<repository>/<system>`.
@@ -140,4 +180,87 @@ pub struct BackupStatus {
     /// Why the last attempt failed, as a sentence; empty if it was successful.
     #[serde(default)]
     pub reason: String,
+    /// Type of the data. `system` and `system_uid` describe that object.
+    #[serde(default)]
+    pub kind: BackupKind,
+    /// Whether the system ran at its last backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_running: bool,
+    /// Number of attempts in a row that have failed.
+    #[serde(default)]
+    pub failures: u32,
+    /// The first files that the last backup could not read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreadable: Vec<String>,
+    /// When all data of the repository was last verified, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_ms: Option<u64>,
+    /// The last test of one of these backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test: Option<BackupTestResult>,
+}
+
+/// Result of a test of a backup.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct BackupTestResult {
+    /// Time of the test in milliseconds since 1970.
+    pub tested_ms: u64,
+    /// Why it has failed; empty if it has passed.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub error: String,
+}
+
+/// Type of the data in a backup, in the order in which it is restored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum BackupKind {
+    /// The configuration of the cluster, with its users and secrets.
+    Cluster,
+    /// The file of an image.
+    Image,
+    /// The files of a share.
+    Share,
+    /// The settings and the disks of a system.
+    #[default]
+    System,
+}
+
+impl BackupKind {
+    /// Returns its name in JSON and in the names of backups.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Image => "image",
+            Self::Share => "share",
+            Self::System => "system",
+        }
+    }
+
+    /// Returns the kind with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Cluster, Self::Image, Self::Share, Self::System].into_iter().find(|kind| kind.name() == name)
+    }
+
+    /// Returns the kind of the object whose data it is.
+    pub const fn object_kind(self) -> Option<Kind> {
+        match self {
+            Self::Cluster => None,
+            Self::Image => Some(Kind::Image),
+            Self::Share => Some(Kind::Share),
+            Self::System => Some(Kind::System),
+        }
+    }
+
+    /// Returns the name of the backups of an object within their repository, like `web` or `share/media`.
+    pub fn path(self, name: impl std::fmt::Display) -> String {
+        if self == Self::System { name.to_string() } else { format!("{}/{name}", self.name()) }
+    }
+}
+
+/// Returns the identity of the backups of the files that one node has in a share. In a shared pool, it is the share's ID.
+pub const fn share_identity(share: Uid, node: Uid) -> Uid {
+    Uid::from_u128(share.as_u128() ^ node.as_u128().rotate_left(48))
 }

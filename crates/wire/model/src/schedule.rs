@@ -1,14 +1,17 @@
 //! A schedule: regular snapshots, backups or replicas of systems.
 
-use acp_base::Name;
+use acp_base::{ByteSize, Name};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 use crate::{
     Kind,
     keep::{Keep, text_or_number},
-    resource::{BoundedU32, NoStats, Resource},
+    resource::{BoundedU32, Resource},
 };
+
+/// Default interval of tests in seconds: a week.
+const TEST_EVERY_S: u32 = 7 * 86_400;
 
 /// Spec of a schedule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
@@ -36,6 +39,16 @@ pub struct ScheduleSpec {
     /// one.
     #[serde(default = "week", deserialize_with = "text_or_number")]
     pub keep: Keep,
+    /// Interval in which the newest backups are tested, or 0 for never. A copy of each system is started without networks. Default:
+    /// `7d`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test_every_s: Option<BoundedU32<0, 31_536_000>>,
+    /// Limit for the data that all nodes together send to replicas per second, at least 64 KiB. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth_bytes: Option<ByteSize>,
+    /// Hours in UTC in which that limit applies, like `07:00-19:00`. Default: always.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth_hours: Option<String>,
 }
 
 const fn day() -> BoundedU32<60, 31_536_000> {
@@ -54,6 +67,12 @@ impl ScheduleSpec {
     /// Returns whether the schedule takes snapshots, and neither backups nor replicas.
     pub const fn takes_snapshots(&self) -> bool {
         self.backup.is_none() && self.replicate.is_none()
+    }
+
+    /// Returns the interval of its tests in milliseconds, if it has any.
+    pub fn test_every_ms(&self) -> Option<u64> {
+        let seconds = self.test_every_s.map_or(TEST_EVERY_S, BoundedU32::get);
+        (seconds > 0 && self.backup.is_some()).then(|| u64::from(seconds) * 1_000)
     }
 
     /// Returns the minute of the day, if the schedule has a time.
@@ -92,7 +111,7 @@ impl Resource for ScheduleSpec {
     const OWNER: &'static str = "hypervisor";
     const IS_ADMINS: bool = false;
     type Status = ScheduleStatus;
-    type Stats = NoStats;
+    type Stats = ScheduleStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("SYSTEMS", "/spec/systems"),
         ("BACKUP", "/spec/backup"),
@@ -108,6 +127,21 @@ impl Resource for ScheduleSpec {
     fn names(&mut self, each: &mut dyn FnMut(Kind, &mut Name)) {
         self.backup.iter_mut().for_each(|repository| each(Kind::Repository, repository));
     }
+}
+
+/// Parses hours like `07:00-19:00` into the minutes of the day at which they begin and end.
+pub fn hours_of_day(hours: &str) -> Option<(u32, u32)> {
+    let (begin, end) = hours.split_once('-')?;
+    minute_of_day(begin).zip(minute_of_day(end)).filter(|(begin, end)| begin != end)
+}
+
+/// Measurements of a schedule on a node.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ScheduleStats {
+    /// When this node last sent data under the limit of the bandwidth, in milliseconds since 1970; absent: it is idle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sending_ms: Option<u64>,
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Commands for repositories and backups.
 
+use acp_wire_model::repository::BackupKind;
 use std::{fmt, path::PathBuf, str::FromStr};
 
 use acp_base::Name;
@@ -10,11 +11,113 @@ use super::{ListFilter, Span, Wait};
 /// Commands for repositories. Others are the same for all kinds.
 #[derive(Clone, Debug, Subcommand)]
 pub enum RepositoryVerb {
-    /// Print the key of a repository; keep it outside the cluster, because no backup can be read without it
+    /// Print the kit with which an empty host recovers the site; keep it elsewhere, because no backup can be read without it
+    Kit {
+        /// The repository
+        name: Name,
+    },
+    /// Make the backups of another cluster count as this cluster's, also for the retention
+    Adopt {
+        /// The repository
+        name: Name,
+        /// Id of the other cluster, or the beginning or end of it; `this` for another site of this cluster
+        #[arg(long, value_name = "CLUSTER")]
+        from: String,
+    },
+    /// Make the files that an immutable repository had at some time current again, after an intruder has overwritten or hidden them
+    Rewind {
+        /// The kit.
+        #[command(flatten)]
+        kit: KitArgs,
+        /// A time before the attack, like 2026-12-20T03:00Z
+        #[arg(long, value_name = "TIME")]
+        to: String,
+        /// Count the files, and change nothing
+        #[arg(long)]
+        plan: bool,
+    },
+    /// Print the key of a repository, which is its password for restic
     Key {
         /// The repository
         name: Name,
     },
+}
+
+/// The kit of a repository.
+#[derive(Clone, Debug, Args)]
+pub struct KitArgs {
+    /// The file from `repository kit`
+    #[arg(long, value_name = "FILE")]
+    pub kit: PathBuf,
+    /// Location of the repository [default: as in the kit]
+    #[arg(long)]
+    pub location: Option<String>,
+    /// File with the login at its server [default: as in the kit]
+    #[arg(long, value_name = "@FILE")]
+    pub login: Option<String>,
+}
+
+/// Commands for schedules. Others are the same for all kinds.
+#[derive(Clone, Debug, Subcommand)]
+pub enum ScheduleVerb {
+    /// Run a schedule for backups or replicas now, on all nodes; it fails if any part fails
+    Run {
+        /// The schedule
+        name: Name,
+        /// Test the new backups too
+        #[arg(long)]
+        test: bool,
+        /// Whether to wait.
+        #[command(flatten)]
+        wait: Wait,
+    },
+}
+
+/// Arguments of `recover site`.
+#[derive(Clone, Debug, Args)]
+pub struct SiteArgs {
+    /// The kit.
+    #[command(flatten)]
+    pub kit: KitArgs,
+    /// Use no backup after this time in UTC, like 2026-12-20 or 2026-12-20T03:00 [default: the newest ones]
+    #[arg(long, value_name = "TIME", value_parser = latest_time)]
+    pub at: Option<String>,
+    /// Number of new hosts; the others join with a command that is printed
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub hosts: u32,
+    /// Directory for a pool on the new hosts [default: beside the pool default]
+    #[arg(long = "pool", value_name = "POOL=DIRECTORY", value_parser = pair::<Name>)]
+    pub pools: Vec<(Name, String)>,
+    /// Card of the new hosts for an uplink that they lack
+    #[arg(long = "uplink", value_name = "OLD=NEW", value_parser = pair::<String>)]
+    pub uplinks: Vec<(String, String)>,
+    /// Rehearse beside the living site: nothing reaches its repositories, networks or people
+    #[arg(long)]
+    pub drill: bool,
+    /// After an intruder: replace the authority, and revoke all keys, sessions and passwords
+    #[arg(long)]
+    pub new_secrets: bool,
+    /// Address at which other hosts reach this one [default: its first address]
+    #[arg(long)]
+    pub address: Option<String>,
+    /// Leave the systems off [default: start those that ran]
+    #[arg(long)]
+    pub no_start: bool,
+    /// Check the kit and this host, show what would be restored, and change nothing
+    #[arg(long)]
+    pub plan: bool,
+}
+
+fn pair<T: FromStr<Err: fmt::Display>>(text: &str) -> Result<(T, String), String> {
+    let (old, new) = text.split_once('=').ok_or("give both, with = between them")?;
+    Ok((old.parse().map_err(|error| format!("{old}: {error}"))?, new.to_owned()))
+}
+
+fn latest_time(text: &str) -> Result<String, String> {
+    let (text, form) = (text.trim_end_matches('Z'), "0000-00-00T00:00:00");
+    let fits = |(given, wanted): (char, char)| if wanted == '0' { given.is_ascii_digit() } else { given == wanted };
+    let is_time = [10, 13, 16, 19].contains(&text.len()) && text.chars().zip(form.chars()).all(fits);
+    if is_time { Ok(text.to_owned()) } else { Err("write it like 2026-12-20 or 2026-12-20T03:00".to_owned()) }
 }
 
 /// Commands for backups. Others are declared with their methods.
@@ -140,7 +243,7 @@ pub struct TestArgs {
 /// Arguments of `backup restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
-    /// The backed up systems; 'nas/*' stands for all systems in the repository nas
+    /// The backed up systems, or like nas/share/media or nas/image/app; 'nas/*' stands for all of these in the repository nas
     #[arg(value_name = "REPOSITORY/SYSTEM", required = true)]
     pub names: Vec<BackupPattern>,
     /// Show what would happen to each disk, and change nothing
@@ -152,6 +255,9 @@ pub struct RestoreArgs {
     /// Use the backups that another cluster has made; its id, or the beginning or end of it
     #[arg(long, value_name = "CLUSTER")]
     pub from: Option<String>,
+    /// Restore damaged parts of disks as zeros, and list them
+    #[arg(long)]
+    pub salvage: bool,
     /// Restore only this disk
     #[arg(long)]
     pub disk: Option<Name>,
@@ -200,7 +306,9 @@ impl FromStr for BackupPattern {
 pub struct BackupName {
     /// Name of the repository.
     pub repository: Name,
-    /// Name of the system.
+    /// Type of the object; absent: a system.
+    pub kind: Option<BackupKind>,
+    /// Name of the object.
     pub system: Name,
 }
 
@@ -211,13 +319,23 @@ impl FromStr for BackupName {
         let Some((repository, system)) = text.split_once('/') else {
             return Err(format!("backups are named REPOSITORY/SYSTEM, like nas/{text}"));
         };
-        Ok(Self { repository: part("repository", repository)?, system: part("system", system)? })
+        let (kind, system) = match system.split_once('/') {
+            Some((kind, name)) => {
+                (Some(BackupKind::named(kind).ok_or("write it like nas/web, nas/share/media or nas/image/app")?), name)
+            }
+            None => (None, system),
+        };
+        Ok(Self {
+            repository: part("repository", repository)?,
+            kind: kind.filter(|kind| *kind != BackupKind::System),
+            system: part("system", system)?,
+        })
     }
 }
 
 impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.repository, self.system)
+        write!(f, "{}/{}", self.repository, self.kind.unwrap_or_default().path(&self.system))
     }
 }
 
@@ -228,6 +346,8 @@ fn part(what: &str, name: &str) -> Result<Name, String> {
 /// Commands for disasters.
 #[derive(Clone, Debug, Subcommand)]
 pub enum RecoverVerb {
+    /// Bring back a lost site on this empty host: its configuration, users, images, shares and systems
+    Site(SiteArgs),
     /// Continue the systems of a lost node on other nodes, each from its newest replica or backup
     Node {
         /// The node, which must be powered off

@@ -105,7 +105,10 @@ fn options(method: &MethodDescription) -> impl Iterator<Item = &'static Field<'s
             Type::Optional(inner) => inner.inner().as_object().is_some(),
             ty => ty.as_object().is_some(),
         };
-        is_given(field) && !is_struct && !words.iter().any(|word| field.name() == word.as_str())
+        is_given(field)
+            && !is_struct
+            && !is_backup_kind(field)
+            && !words.iter().any(|word| field.name() == word.as_str())
     })
 }
 
@@ -207,7 +210,13 @@ pub(super) fn read(mut matches: &ArgMatches) -> Result<Option<MethodCalls>, clap
 /// Adds the fields of a positional argument to a request.
 fn fill(method: &MethodDescription, request: &mut Value, word: &str, text: &str) -> Result<(), clap::Error> {
     let fields: Vec<&str> = word.split('/').collect();
-    let parts: Vec<&str> = text.splitn(fields.len(), '/').collect();
+    let mut parts: Vec<&str> = text.splitn(fields.len(), '/').collect();
+    // A backup can be named like `nas/share/media`.
+    if let Some((kind, name)) =
+        parts.get(1).and_then(|part| part.split_once('/')).filter(|_| method.fields().any(is_backup_kind))
+    {
+        (request["kind"], parts[1]) = (kind.into(), name);
+    }
     if parts.len() < fields.len() {
         let form = format!("{text}: use the form {}", word.to_ascii_uppercase());
         return Err(wrong(ErrorKind::ValueValidation, form));
@@ -235,4 +244,9 @@ fn check(method: &MethodDescription, mut request: Value) -> Result<(), clap::Err
         let reason = error.to_string().split(" at line ").next().unwrap_or_default().to_owned();
         wrong(ErrorKind::ValueValidation, reason)
     })
+}
+
+/// Returns whether a field has the kind of a backup, which is part of its name on the command line.
+fn is_backup_kind(field: &Field<'_>) -> bool {
+    field.name() == "kind" && field.ty().to_string().contains("share") && !field.ty().to_string().contains("pool")
 }

@@ -4,19 +4,17 @@ pub(super) mod boot_test;
 pub(super) mod files;
 mod takeover;
 
+use crate::args::Wait;
 use acp_base::{Failure, Name, Uid, WallTime};
 use acp_client::{Connection, home};
+use acp_wire_api::backup::{ListSeries, ListSeriesRequest, SeriesSummary};
 use acp_wire_api::{
     backup::{BackupsRequest, DiskAction, ListBackups, RestoreBackup, RestoreBackupRequest, RestorePlan, STEP_RUNNING},
     jobs::{JobRequest, Watch},
     plan::Plan,
 };
-use acp_wire_model::{
-    Kind, Object,
-    notes::NOTES,
-    repository::{BackupStatus, CONFIGURATION_SAVED},
-    resource::CONCEALED,
-};
+use acp_wire_model::Kind;
+use acp_wire_model::repository::BackupKind;
 use serde_json::json;
 
 use super::in_turn;
@@ -28,9 +26,6 @@ use crate::{
     session::Session,
     wait,
 };
-
-/// Tag of a repository whose key was printed. `health` reminds people until it has this tag.
-const EXPORTED: &str = "key-exported";
 
 /// Name of the service.
 const BACKUP: &str = "backup";
@@ -59,9 +54,9 @@ pub(super) async fn reader_of(session: &Session, repository: &Name, system: &Nam
 
 /// Prints all backups of a system.
 async fn list_one(session: &mut Session, name: BackupName, from: Option<String>) -> Result<u8, Failure> {
-    let BackupName { repository, system } = name;
+    let BackupName { repository, kind, system } = name;
     let acp = session.patiently(&reader_of(session, &repository, &system).await);
-    let reply = acp.call::<ListBackups>(BACKUP, BackupsRequest { repository, system, from }).await?;
+    let reply = acp.call::<ListBackups>(BACKUP, BackupsRequest { repository, system, from, kind }).await?;
     let rows = reply.backups.iter().map(to_value).collect::<Result<Vec<_>, _>>()?;
     session.out.list(&rows, &columns::of_list("backup list"))?;
     Ok(crate::DONE)
@@ -85,32 +80,52 @@ pub(super) async fn restore(session: &mut Session, arguments: RestoreArgs) -> Re
     in_turn(session, "backup", &names, restore).await
 }
 
-/// Returns the systems that have backups in a repository: those of this cluster, or of the cluster `from`.
-async fn all_in(session: &mut Session, repository: &Name, from: Option<&str>) -> Result<Vec<BackupName>, Failure> {
-    let listed = session.list(Kind::Backup, Vec::new()).await?;
-    let mut all: Vec<BackupStatus> = listed.iter().filter_map(Object::status_as).collect();
-    all.retain(|status| status.backups > 0 && status.repository == *repository);
-    let mut clusters: Vec<String> = all.iter().filter_map(|status| Some(status.from?.to_string())).collect();
-    clusters.sort();
-    clusters.dedup();
-    // The backup service refuses a text that fits several clusters.
-    all.retain(|status| match (from, status.from.map(|cluster| cluster.to_string())) {
-        (Some(text), Some(id)) => id.starts_with(text) || id.ends_with(text),
-        (from, cluster) => from.is_none() && cluster.is_none(),
-    });
-    if all.is_empty() {
-        let whose = from.map_or_else(|| "this cluster".to_owned(), |from| format!("cluster {from}"));
-        let others = clusters.join(" or --from ");
-        let hint =
-            if others.is_empty() { others } else { format!("; for those of another cluster, add --from {others}") };
-        return Err(Failure::not_found(format!("repository {repository} has no backups of {whose}{hint}")));
+/// Asks a repository what it has: from this cluster, or from the cluster `from`.
+async fn all_in(session: &Session, repository: &Name, from: Option<&str>) -> Result<Vec<BackupName>, Failure> {
+    let request = ListSeriesRequest { name: repository.clone(), from: from.map(str::to_owned) };
+    let all = session
+        .patiently(&reader_of(session, repository, repository).await)
+        .call::<ListSeries>(BACKUP, request)
+        .await?
+        .series;
+    let name = |one: SeriesSummary| BackupName {
+        repository: repository.clone(),
+        kind: Some(one.kind).filter(|kind| *kind != BackupKind::System),
+        system: one.name,
+    };
+    let names: Vec<BackupName> =
+        all.into_iter().filter(|one| !(one.kind == BackupKind::Image && one.exists)).map(name).collect();
+    if names.is_empty() {
+        Err(Failure::not_found(format!("repository {repository} has no backups to restore")))
+    } else {
+        Ok(names)
     }
-    Ok(all.into_iter().map(|status| BackupName { repository: status.repository, system: status.system }).collect())
+}
+
+/// Restores a share or an image on the node of the call.
+async fn restore_data(
+    session: &mut Session,
+    request: RestoreBackupRequest,
+    is_plan: bool,
+    wait: Wait,
+) -> Result<u8, Failure> {
+    let (acp, noun) = (session.patient(), request.kind.unwrap_or_default().name());
+    let plan = acp.service(BACKUP)?.plan::<RestoreBackup>(request.clone()).await?;
+    let (details, effect) = (plan.details::<RestoreBackup>()?, plan.effects.join("; "));
+    details.notes.iter().for_each(|note| say(note));
+    if is_plan {
+        return session.out.done(&effect, &details).map(|()| crate::DONE);
+    } else if !details.is_new {
+        session.confirm(&format!("restore the backup: {effect}, and the present ones are lost"))?;
+    }
+    let started =
+        acp.call::<RestoreBackup>(BACKUP, RestoreBackupRequest { at: Some(details.backup), ..request }).await?;
+    wait::conclude_there(session, &acp, BACKUP, started, wait, &format!("{noun} {} is restored", details.system)).await
 }
 
 async fn restore_one(session: &mut Session, name: &BackupName, arguments: RestoreArgs) -> Result<u8, Failure> {
-    let RestoreArgs { names: _, plan, at, from, disk, restart, start, new_name, on, pool, wait } = arguments;
-    let BackupName { repository, system } = name.clone();
+    let RestoreArgs { names: _, plan, at, from, disk, restart, start, new_name, on, pool, salvage, wait } = arguments;
+    let BackupName { repository, kind, system } = name.clone();
     let request = RestoreBackupRequest {
         repository,
         system: system.clone(),
@@ -120,12 +135,18 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
         restart,
         start,
         isolated: false,
+        kind,
+        salvage,
+        if_empty: false,
         uid: None,
         r#as: new_name,
         pool,
     };
     if let Some(node) = &on {
         session.go_to(node).await?;
+    }
+    if kind.is_some() {
+        return restore_data(session, request, plan, wait).await;
     }
     // A new system is created on the node of the call, and an existing one is restored on its own, unless that has failed.
     let is_free = on.is_some() || request.r#as.is_some() || request.from.is_some();
@@ -159,7 +180,9 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
         return Ok(crate::DONE);
     }
     if let (Some(failed), Some(target)) = (&planned.failed_node, &on) {
-        if wait.no_wait {
+        if salvage {
+            return Err(Failure::invalid("--salvage: this works for a copy; add --as NAME"));
+        } else if wait.no_wait {
             return Err(Failure::invalid(
                 "--no-wait: this command has to assign the system after its backup is fetched",
             ));
@@ -173,7 +196,7 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
     // Exactly the planned backup is restored, even if there is a newer one by now.
     let request = RestoreBackupRequest { at: Some(planned.backup.clone()), ..request };
     let started = acp.call::<RestoreBackup>(BACKUP, request).await?;
-    if let Some(job) = started.job.filter(|_job| start && planned.is_new && !wait.no_wait)
+    if let Some(job) = started.job.filter(|_job| start && !salvage && planned.is_new && !wait.no_wait)
         && !until_running(&acp, job).await?
     {
         let (name, follow) = (&planned.system, wait::how_to_follow(&acp, job));
@@ -187,6 +210,11 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
         false => format!("system {system} is restored"),
     };
     done.push_str(&skipped(&planned));
+    if let Some(job) = started.job.filter(|_job| salvage && !wait.no_wait) {
+        let ended = wait::follow_there(session, &acp, BACKUP, job).await?;
+        let lost = super::procedure::output(&ended, "note").as_str().unwrap_or("nothing was lost");
+        return session.out.done(&format!("{done}\n{lost}"), &ended).map(|()| crate::DONE);
+    }
     wait::conclude_there(session, &acp, BACKUP, started, wait, &done).await
 }
 
@@ -194,18 +222,6 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
 fn skipped(planned: &RestorePlan) -> String {
     let skipped = planned.disks.iter().filter(|disk| disk.action == DiskAction::Skip);
     skipped.map(|disk| format!("\ndisk {} is not restored: {}", disk.disk, disk.reason)).collect()
-}
-
-/// Records at the repositories that the configuration was saved, so that `health` stops reminding people.
-pub(super) async fn note_configuration_saved(session: &Session, time: WallTime) {
-    let day = time.to_string();
-    let patch = json!({ NOTES: { "tags": { CONFIGURATION_SAVED: day.split('T').next() } } });
-    // The file was written, so the command has succeeded. If this fails, `health` continues to remind people.
-    for repository in session.list(Kind::Repository, Vec::new()).await.unwrap_or_default() {
-        if session.acp().objects().change(Kind::Repository, repository.uid, patch.clone(), None).await.is_err() {
-            break;
-        }
-    }
 }
 
 /// Waits until the system of a restore job runs. Returns whether the job is complete.
@@ -225,24 +241,4 @@ async fn until_running(acp: &Connection, id: Uid) -> Result<bool, Failure> {
         }
     }
     Err(Failure::unavailable(format!("the backup service has restarted; {}", wait::how_to_follow(acp, id))))
-}
-
-/// Prints the key of a repository.
-pub(super) async fn key(session: &mut Session, name: &Name) -> Result<u8, Failure> {
-    let object = session.get(Kind::Repository, name.as_str()).await?;
-    match object.spec["key"].as_str() {
-        Some(key) if key != CONCEALED => {
-            session.out.done(key, &json!({ "name": name, "key": key }))?;
-            if object.spec[NOTES]["tags"][EXPORTED].is_null() {
-                // The key was printed, so the command has succeeded. If this fails, `health` continues to remind people.
-                let patch = json!({ NOTES: { "tags": { EXPORTED: "" } } });
-                drop(session.acp().objects().change(Kind::Repository, object.uid, patch, None).await);
-            }
-            Ok(crate::DONE)
-        }
-        _ => Err(Failure::new(
-            acp_base::Code::PermissionDenied,
-            "only root and keys with the scope admin can read this key",
-        )),
-    }
 }

@@ -1,6 +1,6 @@
 //! `acpctl cluster`: creates, backs up and restores the cluster, and shows its status.
 
-mod backup;
+pub(super) mod backup;
 pub(super) mod status;
 
 use acp_base::Failure;

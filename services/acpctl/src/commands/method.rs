@@ -186,7 +186,9 @@ async fn ask(
         session.acp().nodes().check_units(&units).await?;
     }
     let body = Value::Object(request.clone());
-    let system = method.target.system_field().and_then(|field| body[field].as_str());
+    // Backups of shares, images and the configuration belong to no system.
+    let is_data = method.service() == "backup" && body["kind"].as_str().is_some_and(|kind| kind != "system");
+    let system = method.target.system_field().and_then(|field| body[field].as_str()).filter(|_name| !is_data);
     let Some(system) = system.and_then(|system| system.parse::<Name>().ok()) else {
         let acp = session.acp().clone();
         let reply = call(session, &acp, method, &body).await?;
@@ -323,6 +325,7 @@ fn sentence(id: &str, kind: &str, object: &str, request: &Fields) -> String {
     let done = match verb {
         "set" | "reset" => verb.to_owned(),
         "take" => "taken".to_owned(),
+        "verify" => "verified".to_owned(),
         "revert" => "restored".to_owned(),
         "start" | "resume" => "running".to_owned(),
         "restart" => "running again".to_owned(),

@@ -98,7 +98,8 @@ fn render(system: &Object, spec: &SystemSpec, related: &RelatedObjects, now_ms: 
         .map(|it| format!("{}; latest: {}, {}", snapshots.len(), it.snapshot, ago(now_ms.saturating_sub(it.taken_ms))));
     rows.push(("Snapshots", latest.unwrap_or_else(|| "none".to_owned())));
     let backups = related.backups.iter().filter_map(|backup| {
-        let made_ms = backup.status()?.data["taken_ms"].as_u64()?;
+        // A share or an image may have the same name.
+        let made_ms = backup.status().filter(|_| backup.name.matches('/').count() == 1)?.data["taken_ms"].as_u64()?;
         Some(("Backup", format!("{}: {}", backup.name.split('/').next()?, ago(now_ms.saturating_sub(made_ms)))))
     });
     let backups: Vec<_> = backups.collect();

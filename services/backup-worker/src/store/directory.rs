@@ -15,7 +15,7 @@ use std::{
 use acp_io_daemon::new_uid;
 use bytes::Bytes;
 
-use super::{Accesses, Kind, is_id, present};
+use super::{Accesses, Kind, PacedReader, is_id, present};
 
 /// Mark in the names of temporary files, as restic has it.
 const TEMPORARY: &str = "-tmp-";
@@ -94,7 +94,8 @@ impl Directory {
         let folder = target.parent().unwrap_or(&self.path).to_owned();
         let name = target.file_name().unwrap_or_default().to_string_lossy();
         let temporary = folder.join(format!("{name}{TEMPORARY}{}", new_uid().simple()));
-        let written = write_new(&temporary, content).and_then(|()| match kind {
+        let paced = Some(&*self.accesses).filter(|accesses| kind == Kind::Pack && accesses.pacer.rate_bytes() > 0);
+        let written = write_new(&temporary, content, paced).and_then(|()| match kind {
             Kind::Config => fs::hard_link(&temporary, &target).and_then(|()| fs::remove_file(&temporary)),
             _ => fs::rename(&temporary, &target),
         });
@@ -109,7 +110,7 @@ impl Directory {
     pub(crate) fn now(&self) -> io::Result<SystemTime> {
         let _access = self.accesses.begin();
         let path = self.path.join(format!("now{TEMPORARY}{}", new_uid().simple()));
-        write_new(&path, &[])?;
+        write_new(&path, &[], None)?;
         let now = fs::metadata(&path).and_then(|metadata| metadata.modified());
         fs::remove_file(path)?;
         now
@@ -169,12 +170,13 @@ impl Directory {
     }
 
     fn file(&self, kind: Kind, name: &str) -> PathBuf {
-        let folder = self.path.join(kind.folder());
-        match kind {
-            Kind::Config => folder.join("config"),
-            Kind::Pack => folder.join(name.get(..2).unwrap_or_default()).join(name),
-            Kind::Key | Kind::Lock | Kind::Snapshot | Kind::Index => folder.join(name),
-        }
+        self.path.join(kind.path(name))
+    }
+
+    /// Returns whether it is on a disk of this node, and not on NFS, SMB, Ceph or a FUSE file system.
+    pub(crate) fn is_local(&self) -> bool {
+        let remote = [0x6969, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400, 0x6573_5546];
+        rustix::fs::statfs(&self.path).is_ok_and(|found| !remote.contains(&found.f_type))
     }
 }
 
@@ -202,9 +204,14 @@ fn entries(folder: &Path) -> io::Result<Vec<fs::DirEntry>> {
     present(fs::read_dir(folder))?.map_or_else(|| Ok(Vec::new()), Iterator::collect)
 }
 
-fn write_new(path: &Path, content: &[Bytes]) -> io::Result<()> {
+fn write_new(path: &Path, content: &[Bytes], paced: Option<&Accesses>) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    content.iter().try_for_each(|part| file.write_all(part))?;
+    for part in content {
+        match paced {
+            Some(accesses) => drop(io::copy(&mut PacedReader(part, accesses), &mut file)?),
+            None => file.write_all(part)?,
+        }
+    }
     file.sync_all()
 }
 

@@ -1,26 +1,18 @@
 //! Files of a repository on a server, through restic's REST protocol.
-//!
-//! An SFTP server keeps the first part of a file whose upload was interrupted. Such a snapshot or index file would make
-//! the whole repository unreadable. So these files are listed only after their content was compared with their name.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{io, sync::Arc, time::Duration};
 
-use acp_base::{Mutex, to_base64};
+use acp_base::to_base64;
 use backon::BlockingRetryable as _;
 use bytes::Bytes;
 use serde::Deserialize;
 use ureq::{
-    Agent,
+    Agent, AsSendBody as _, SendBody,
     http::{Method, Request},
     tls::{PemItem, RootCerts, TlsConfig, parse_pem},
 };
 
-use super::{Accesses, Kind, id_of, is_id, present, rclone::Rclone};
+use super::{Accesses, Kind, PacedReader, is_id, present, rclone::Rclone};
 
 /// Time limit for resolving the server's name, and for connecting.
 const CONNECT_LIMIT: Duration = Duration::from_secs(15);
@@ -53,8 +45,6 @@ pub(super) struct Server {
     agent: Agent,
     route: Route,
     accesses: Arc<Accesses>,
-    /// Snapshot, index and key files that were compared with their names, by their paths.
-    compared: Mutex<BTreeMap<String, Comparison>>,
 }
 
 #[derive(Debug)]
@@ -82,14 +72,6 @@ impl std::fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.url)
     }
-}
-
-#[derive(Clone, Debug)]
-enum Comparison {
-    /// The size of the file. The content of snapshot files is kept too, because they are listed every few minutes.
-    Complete(u64, Option<Bytes>),
-    /// The size of the file, and the time at which it was first seen with this size.
-    Incomplete(u64, Instant),
 }
 
 /// A request to the server.
@@ -147,7 +129,7 @@ impl Server {
             .proxy(None)
             .timeout_resolve(Some(CONNECT_LIMIT))
             .timeout_connect(Some(CONNECT_LIMIT));
-        Self { agent: config.build().into(), route, accesses, compared: Mutex::default() }
+        Self { agent: config.build().into(), route, accesses }
     }
 
     /// Returns whether there is a repository. Fails at once if the server does not work.
@@ -173,37 +155,7 @@ impl Server {
             let config = present(self.read(kind, ""))?;
             return Ok(config.into_iter().map(|content| ("config".to_owned(), content.len() as u64)).collect());
         }
-        let files = self.entries(kind)?;
-        if !matches!(kind, Kind::Snapshot | Kind::Index | Kind::Key) {
-            return Ok(files);
-        }
-        let paths: BTreeSet<String> = files.iter().map(|(name, _)| path(kind, name)).collect();
-        self.compared.lock().retain(|path, _| !path.starts_with(kind.folder()) || paths.contains(path));
-        let mut complete = Vec::new();
-        for (name, bytes) in files {
-            complete.extend(self.compare(kind, &name, bytes)?.map(|bytes| (name, bytes)));
-        }
-        Ok(complete)
-    }
-
-    /// Returns the size of a file if its content matches its name.
-    fn compare(&self, kind: Kind, name: &str, listed: u64) -> io::Result<Option<u64>> {
-        let path = path(kind, name);
-        let known = self.compared.lock().get(&path).cloned();
-        let since = match known {
-            Some(Comparison::Complete(bytes, _)) if bytes == listed => return Ok(Some(bytes)),
-            Some(Comparison::Incomplete(bytes, since)) if bytes == listed => Some(since),
-            _ => None,
-        };
-        let Some(content) = present(self.fetch(kind, name))? else { return Ok(None) };
-        let (bytes, is_complete) = (content.len() as u64, id_of(&content) == name);
-        let found = if is_complete {
-            Comparison::Complete(bytes, (kind == Kind::Snapshot).then(|| content.into()))
-        } else {
-            Comparison::Incomplete(bytes, since.unwrap_or_else(Instant::now))
-        };
-        self.compared.lock().insert(path, found);
-        Ok(is_complete.then_some(bytes))
+        self.entries(kind)
     }
 
     /// Lists the files in a folder with their sizes, including incomplete ones.
@@ -217,34 +169,17 @@ impl Server {
         Ok(files.map(|entry| (entry.name, entry.size)).collect())
     }
 
-    /// Compares all files again. Returns the paths of those that do not match their names.
-    pub(super) fn ignored(&self) -> io::Result<Vec<String>> {
-        self.compared.lock().retain(|_, found| matches!(found, Comparison::Incomplete(..)));
-        self.incomplete(Duration::ZERO)
-    }
-
-    /// Returns the paths of the files that have been incomplete for this time.
-    fn incomplete(&self, age: Duration) -> io::Result<Vec<String>> {
-        [Kind::Snapshot, Kind::Index].into_iter().try_for_each(|kind| self.list(kind).map(drop))?;
-        let is_old = |found: &Comparison| matches!(found, Comparison::Incomplete(_, since) if since.elapsed() >= age);
-        Ok(self.compared.lock().iter().filter(|(_, found)| is_old(found)).map(|(path, _)| path.clone()).collect())
-    }
-
-    pub(super) fn remove_leftovers(&self, age: Duration) -> io::Result<()> {
-        self.incomplete(age)?.into_iter().try_for_each(|path| self.delete(path))
-    }
-
-    pub(super) fn read(&self, kind: Kind, name: &str) -> io::Result<Vec<u8>> {
-        let known = self.compared.lock().get(&path(kind, name)).cloned();
-        match known {
-            Some(Comparison::Complete(_, Some(content))) => Ok(content.into()),
-            _ => self.fetch(kind, name),
+    /// Tests whether the server refuses to delete a pack that does not exist.
+    pub(super) fn refuses_deletion(&self, name: &str) -> io::Result<bool> {
+        match present(self.send(&Query::probe(Method::DELETE, &path(Kind::Pack, name)))) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(true),
+            deleted => deleted.map(|_body| false),
         }
     }
 
     /// Downloads a file. Rclone reports an unreadable file as missing, so the list of files decides. Otherwise the
     /// verification would skip the file, and prune would delete the data of a snapshot that it cannot read.
-    fn fetch(&self, kind: Kind, name: &str) -> io::Result<Vec<u8>> {
+    pub(super) fn read(&self, kind: Kind, name: &str) -> io::Result<Vec<u8>> {
         let is_listed = || self.entries(kind).map(|files| files.iter().any(|(file, _bytes)| file == name));
         match retry(|| self.send(&Query::new(Method::GET, path(kind, name)))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && kind != Kind::Config && is_listed()? => {
@@ -276,18 +211,14 @@ impl Server {
         match retry(|| self.send(&Query { body: &body, ..Query::new(Method::POST, path(kind, name)) })) {
             // REST servers refuse to replace a file. The response to an earlier attempt may have been lost.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                if self.fetch(kind, name).is_ok_and(|stored| stored == body) { Ok(()) } else { Err(error) }
+                if self.read(kind, name).is_ok_and(|stored| stored == body) { Ok(()) } else { Err(error) }
             }
             written => written.map(drop),
         }
     }
 
     pub(super) fn remove(&self, kind: Kind, name: &str) -> io::Result<()> {
-        self.delete(path(kind, name))
-    }
-
-    fn delete(&self, path: String) -> io::Result<()> {
-        let query = Query::new(Method::DELETE, path);
+        let query = Query::new(Method::DELETE, path(kind, name));
         present(retry(|| self.send(&query))).map(drop)
     }
 
@@ -301,7 +232,7 @@ impl Server {
     }
 
     fn send_to(&self, endpoint: &Endpoint, query: &Query<'_>) -> io::Result<Vec<u8>> {
-        let url = format!("{}/{}", endpoint.url, query.path);
+        let (url, mut plain) = (format!("{}/{}", endpoint.url, query.path), query.body);
         let mut request = Request::builder().method(query.method.clone()).uri(url).header("Accept", PROTOCOL);
         if let Some(authorization) = &endpoint.authorization {
             request = request.header("Authorization", authorization);
@@ -309,8 +240,19 @@ impl Server {
         if let Some((offset, length)) = query.range {
             request = request.header("Range", format!("bytes={offset}-{}", u64::from(offset) + u64::from(length) - 1));
         }
-        let request = request.body(query.body).map_err(io::Error::other)?;
-        let request = self.agent.configure_request(request).timeout_global(Some(query.limit)).build();
+        let (mut paced, rate_bytes) = (PacedReader(query.body, &self.accesses), self.accesses.pacer.rate_bytes());
+        let body = match query.path.starts_with(Kind::Pack.folder()) && !query.body.is_empty() {
+            true => {
+                request = request.header("Content-Length", query.body.len());
+                SendBody::from_reader(&mut paced)
+            }
+            false => plain.as_body(),
+        };
+        // The rate falls when other nodes begin to send.
+        let limit = query.limit
+            + Duration::from_secs((4 * query.body.len() as u64).checked_div(rate_bytes).unwrap_or_default());
+        let request = request.body(body).map_err(io::Error::other)?;
+        let request = self.agent.configure_request(request).timeout_global(Some(limit)).build();
         let mut response = self.agent.run(request).map_err(transport_error)?;
         let status = response.status();
         let (kind, text) = match status.as_u16() {

@@ -75,6 +75,7 @@ async fn a_restore_receives_only_what_differs() {
     let second = rig.back_up(Some(&first), &changes).await.expect("an increment");
     let after = fs::read(rig.disk()).expect("the disk");
     let request = |backup: &api::StoredBackup, base: Option<&api::StoredBackup>| api::ReadRequest {
+        salvage: false,
         backup: backup.id.clone(),
         disk: "root".parse().expect("a name"),
         base: base.map(|base| base.id.clone()),
@@ -175,7 +176,12 @@ mod slow {
         assert!(!found.errors.is_empty());
         let failure = rig.back_up(Some(&first), &[]).await.expect_err("its directories are lost");
         assert_eq!(failure.code, Code::DataLoss, "{failure}");
-        let request = api::ReadRequest { backup: first.id.clone(), disk: "root".parse().expect("a name"), base: None };
+        let request = api::ReadRequest {
+            salvage: false,
+            backup: first.id.clone(),
+            disk: "root".parse().expect("a name"),
+            base: None,
+        };
         assert!(rig.client().upgrade::<api::Read>(request).await.is_err(), "the disk is not empty, but lost");
         // So the service asks for a full backup.
         let second = rig.back_up(None, &data).await.expect("stored again");

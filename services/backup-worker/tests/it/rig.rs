@@ -287,6 +287,11 @@ impl Rig {
             fds.extend([socket, list.into()]);
         }
         let state = BackedUpState {
+            kind: Default::default(),
+            generation: 0,
+            was_running: false,
+            omitted_disks: Vec::new(),
+            images: Vec::new(),
             identity: None,
             cluster: Uid::from_u128(self.cluster),
             system: Uid::from_u128(2),
@@ -299,7 +304,8 @@ impl Rig {
         };
         let mut file = tempfile::tempfile().expect("a file");
         file.write_all(b"{}").expect("written");
-        let request = api::BackupRequest { state, disks, files: vec!["system.json".parse().expect("a name")] };
+        let request =
+            api::BackupRequest { parent: None, state, disks, files: vec!["system.json".parse().expect("a name")] };
         fds.push(file.into());
         let mut replies = self.client().stream_fds::<api::Backup>(request, fds).await?;
         while let Some(reply) = replies.next().await {

@@ -60,7 +60,12 @@ impl Server {
 }
 
 async fn assert_restores(rig: &Rig, backup: &api::StoredBackup) {
-    let request = api::ReadRequest { backup: backup.id.clone(), disk: "root".parse().expect("a name"), base: None };
+    let request = api::ReadRequest {
+        salvage: false,
+        backup: backup.id.clone(),
+        disk: "root".parse().expect("a name"),
+        base: None,
+    };
     let mut disk = Vec::new();
     apply(rig, request, &mut disk).await;
     assert!(disk == fs::read(rig.disk()).expect("the disk"), "the restored disk differs");

@@ -3,6 +3,7 @@
 //! **Invariants**: nothing records the last transfer; each one compares the layers of both nodes. The base of the previous
 //! state is released only when the other node has confirmed the new one.
 
+use acp_io_sparse_transfer::{PACED_BYTES, Pacer};
 use std::{io, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
@@ -46,12 +47,12 @@ pub(super) async fn perform(
     api: &Api,
     pair: Pair,
     (system, disks): (&Object, &[Disk]),
-    target: &Name,
+    (target, pacer): (&Name, &Pacer),
     job: Option<&JobHandle>,
 ) -> Result<ByteSize, Failure> {
     check(api, system, disks, target).await?;
     let name = system.name.parse().map_err(|error| Failure::internal(format!("{}: {error}", system.name)))?;
-    let round = Round { api, pair, disks, job, target, there: api.client().on(Some(target)) };
+    let round = Round { api, pair, disks, job, target, pacer, there: api.client().on(Some(target)) };
     let (theirs, base) = round.compare().await.map_err(|failure| failure.context(target))?;
     // An interrupted transfer may have left another base.
     round.set_base(base).await?;
@@ -111,6 +112,7 @@ struct Round<'a> {
     disks: &'a [Disk],
     job: Option<&'a JobHandle>,
     target: &'a Name,
+    pacer: &'a Pacer,
     /// Client for the services of the other node.
     there: Client,
 }
@@ -209,7 +211,7 @@ impl Round<'_> {
             done += bytes;
             self.step(&step, u32::try_from(done * 100 / total.max(1)).ok());
         };
-        let said = deliver(layer, END_LIMIT, |to| send_changes(source, &opened.extents, to, say)).await;
+        let said = deliver(layer, END_LIMIT, |to| send_changes(source, &opened.extents, (to, self.pacer), say)).await;
         WriteVolumeEnd::read(&said.map_err(failed)?).map(|()| total).map_err(|failure| failure.context(self.target))
     }
 }
@@ -227,7 +229,7 @@ fn below<'a>(disk: &Disk, layers: &'a [FrozenLayer], restore_point: Uid) -> Vec<
 async fn send_changes(
     source: Arc<acp_io_nbd::Client>,
     extents: &[Extent],
-    mut to: impl AsyncWrite + Unpin,
+    (mut to, pacer): (impl AsyncWrite + Unpin, &Pacer),
     mut on_sent: impl FnMut(u64),
 ) -> Result<(), TransferError> {
     for extent in extents.iter().filter(|extent| extent.bytes > 0) {
@@ -237,11 +239,13 @@ async fn send_changes(
         }
         let (mut offset, end) = (extent.offset, extent.offset + extent.bytes);
         while offset < end {
-            let (source, bytes) =
-                (Arc::clone(&source), u32::try_from(end - offset).unwrap_or(PART_BYTES).min(PART_BYTES));
+            let part =
+                if pacer.rate_bytes() > 0 { u32::try_from(PACED_BYTES).unwrap_or(PART_BYTES) } else { PART_BYTES };
+            let (source, bytes) = (Arc::clone(&source), u32::try_from(end - offset).unwrap_or(part).min(part));
             let mut data = vec![0; usize::try_from(bytes).unwrap_or_default()];
             let data =
                 blocking(move || source.read(offset, &mut data).map(|()| data)).await.map_err(TransferError::Sender)?;
+            pacer.pause(data.len()).await;
             write(&mut to, ChangeHeader { offset, zeros: 0, bytes }, &data).await?;
             offset += u64::from(bytes);
             on_sent(bytes.into());

@@ -23,7 +23,7 @@ use super::{Pair, node, report, transfer, withdraw};
 use crate::{
     api::Api,
     schedule_status::{ScheduleReports, Statuses},
-    schedules::can_change,
+    schedules::has_complete_disks,
 };
 
 /// Interval between two checks. The shortest interval of a schedule is a minute.
@@ -73,7 +73,7 @@ async fn start_due(
             if targets.is_empty() {
                 targets.extend(own().map(|replica| &replica.node).filter(|node| **node != here));
             }
-            if targets.is_empty() && status.reason.is_empty() && can_change(system, None) {
+            if targets.is_empty() && status.reason.is_empty() && has_complete_disks(system) {
                 status.reason =
                     format!("does not replicate {}: it is on the only node that the schedule names", system.name);
             }
@@ -95,7 +95,7 @@ async fn start_due(
                 }
                 let is_idle = !begun.contains_key(&pair) && api.shared.transfers.lock_of(pair).try_lock().is_ok();
                 // The disks of a system that is off can change too, for example by a revert.
-                if is_idle && is_due(&schedule.spec, now, newest) && can_change(system, None) {
+                if is_idle && is_due(&schedule.spec, now, newest) && has_complete_disks(system) {
                     begun.insert(pair, Instant::now());
                     start(api, pair);
                 }

@@ -162,7 +162,7 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
     fs::create_dir_all(run.join("backup-worker")).expect("a directory for sockets");
     let mut router = Router::new();
     router.once::<worker::Open, _, _>(|_call| {
-        std::future::ready(Ok(OpenReply { id: "1".to_owned(), is_new: false, free_bytes: Some(ByteSize(7)) }))
+        std::future::ready(Ok(OpenReply { id: "1".to_owned(), free_bytes: Some(ByteSize(7)), ..OpenReply::default() }))
     });
     let own = Arc::clone(state);
     router.once::<worker::Forget, _, _>(move |call| {
@@ -176,7 +176,7 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
     });
     let own = Arc::clone(state);
     router.stream::<worker::List, _, _>(move |_call, _sink| {
-        std::future::ready(Ok(ListReply { backups: own.lock().backups.clone() }))
+        std::future::ready(Ok(ListReply { backups: own.lock().backups.clone(), ..ListReply::default() }))
     });
     let own = Arc::clone(state);
     router.stream::<worker::Backup, _, _>(move |call, _sink| {
@@ -203,7 +203,7 @@ fn back_up(state: &mut State, request: BackupRequest) -> BackupReply {
     let disks: Named<ByteSize> = request.disks.iter().map(|disk| (disk.name.clone(), ByteSize(1 << 20))).collect();
     let id = request.state.restore_point.to_string();
     let (node, statistics) = ("test".to_owned(), worker::BackupEffort::default());
-    let done = StoredBackup { id, state: request.state, disks, node, statistics, warning: String::new() };
+    let done = StoredBackup { disks, node, statistics, ..StoredBackup::new(id, request.state) };
     state.backups.push(done.clone());
     BackupReply { percent: 100, done: Some(done), error: None }
 }

@@ -14,7 +14,9 @@ use acp_dev_wait::{seen, wait_for_async};
 use acp_io_daemon::{Context, Daemon as _};
 use acp_io_rpc::ServiceClient;
 use acp_wire_api::{
+    Empty,
     backup::{BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, ListBackups, RestoreBackup},
+    jobs,
     jobs::{Cancel, Get, JobRequest},
 };
 use acp_wire_model::{Kind, job::JobState, object::Facet};
@@ -72,7 +74,7 @@ impl World {
 
     /// Starts a backup of a system. Returns its job.
     async fn begin(&self, system: &str) -> Result<Uid, Failure> {
-        let request = CreateBackupRequest { repository: name("nas"), system: name(system), keep_ms: None };
+        let request = CreateBackupRequest { repository: name("nas"), system: name(system), keep_ms: None, kind: None };
         Ok(self.client().call::<CreateBackup>(request).await?.job.expect("a job"))
     }
 
@@ -119,7 +121,7 @@ async fn each_backup_continues_from_the_newest_state_that_both_sides_have() {
     assert_eq!(world.fakes.prunes(), 1, "others may fit after unused data was deleted");
     world.back_up().await.expect("the repository has space again");
     assert_eq!(world.fakes.take_parents().last(), Some(&Some(second.id.clone())));
-    let request = BackupsRequest { repository: name("nas"), system: name("web"), from: None };
+    let request = BackupsRequest { repository: name("nas"), system: name("web"), from: None, kind: None };
     let listed = world.client().call::<ListBackups>(request.clone()).await.expect("listed");
     assert_eq!(listed.backups.len(), 3);
 
@@ -186,7 +188,7 @@ async fn a_backup_from_the_future_does_not_hide_later_ones() {
     world.back_up().await.expect("a backup");
     let last = world.fakes.stored()[1].clone();
     world.fakes.change(|_backups| {});
-    let request = BackupsRequest { repository: name("nas"), system: name("web"), from: None };
+    let request = BackupsRequest { repository: name("nas"), system: name("web"), from: None, kind: None };
     let listed = world.client().call::<ListBackups>(request).await.expect("listed").backups;
     assert!(listed[0].warning.contains("in the future") && listed[1] == last, "{listed:?}");
     let status = || world.cluster.slot(Kind::Backup, "nas/web", Facet::Status);
@@ -199,15 +201,11 @@ async fn backup_reports_excluded_data() {
     let world = World::start().await;
     world.cluster.declare(Kind::Share, "uploads", json!({}));
     world.cluster.change(Kind::System, "web", |spec| spec["shares"] = json!({"uploads": {}}));
-    let request = CreateBackupRequest { repository: name("nas"), system: name("web"), keep_ms: None };
+    let request = CreateBackupRequest { repository: name("nas"), system: name("web"), keep_ms: None, kind: None };
     let notes = world.client().call::<CreateBackup>(request).await.expect("it begins").notes;
-    assert!(
-        notes[0].contains("share uploads are not in the backup") && notes[1].contains("configuration"),
-        "{notes:?}"
-    );
+    assert_eq!(notes, ["the files of share uploads have backups of their own, as share/uploads"]);
     world.cluster.declare(Kind::System, "proxy", json!({"node": "test"}));
-    let failure = world.begin("proxy").await.expect_err("there is nothing to store");
-    assert!(failure.message.contains("it has no volumes"), "{failure}");
+    world.begin("proxy").await.expect("the settings of a system without volumes are stored");
 }
 
 #[tokio::test]
@@ -217,6 +215,13 @@ async fn a_schedule_reports_its_last_backup_and_its_failure() {
     world.cluster.declare(Kind::Schedule, "nightly", json!({"systems": "web", "backup": "nas"}));
     let is_stored = async || seen(world.fakes.stored(), |stored| !stored.is_empty());
     let taken_ms = wait_for_async("the scheduled backup", LIMIT, is_stored).await.expect("stored")[0].state.taken_ms;
+    // No hub responds here.
+    let cancel = async || {
+        let jobs = world.client().call::<jobs::List>(Empty {}).await.map_err(|failure| failure.to_string())?.jobs;
+        let id = jobs.iter().find(|job| job.object_name == "nas/cluster/config").ok_or("there is no such job")?.id;
+        world.client().call::<Cancel>(JobRequest { id }).await.map_err(|failure| failure.to_string())
+    };
+    wait_for_async("the backup of the configuration", LIMIT, cancel).await.expect("cancelled");
     world.fakes.fail(Failure::unavailable("the server is away"));
     let fails =
         async || seen(world.back_up().await, |done| done.as_ref().is_err_and(|it| it.code == Code::Unavailable));

@@ -122,6 +122,10 @@ pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<Prepared
         app.raise_hardware(uid, &mut patch).await?;
     }
     app.check_patch(&call.caller, kind, uid, &patch).await?;
+    if kind == Kind::Repository {
+        check_declares(&call.caller, kind)?;
+        app.check_repository(uid, &mut patch).await?;
+    }
     app.prepare(call, Action::Update { kind, uid, patch, runtime, if_version }, move |caller, written| {
         reply_for(caller, kind, written)
     })
@@ -134,8 +138,12 @@ pub(super) async fn replace(app: Arc<App>, call: Call<Replace>) -> Result<Prepar
     check_spec_keys(kind, &spec)?;
     // The patch must also undo the changes that were confirmed on other nodes a moment ago.
     app.reach(Some(app.hubs.read_index().await?)).await?;
-    let patch = app.database.look(move |state| state.replacement(kind, uid, &spec)).await??;
+    let mut patch = app.database.look(move |state| state.replacement(kind, uid, &spec)).await??;
     app.check_patch(&call.caller, kind, uid, &patch).await?;
+    if kind == Kind::Repository {
+        check_declares(&call.caller, kind)?;
+        app.check_repository(uid, &mut patch).await?;
+    }
     app.prepare(call, Action::Update { kind, uid, patch, runtime: None, if_version }, move |caller, written| {
         reply_for(caller, kind, written)
     })

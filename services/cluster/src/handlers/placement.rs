@@ -164,7 +164,7 @@ pub(super) async fn ask_what_if(app: Arc<App>, call: Call<WhatIf>) -> Result<Wha
 async fn add_recovery(app: &App, thought: &mut place::Outcome) -> Result<(), Failure> {
     let Change::Lose(node) = &thought.change else { return Ok(()) };
     let systems = thought.unmovable.iter().map(|stay| stay.system.clone()).collect();
-    let request = acp_wire_api::cluster::FindCopiesRequest { node: node.clone(), systems, on: None };
+    let request = acp_wire_api::cluster::FindCopiesRequest { nodes: vec![node.clone()], systems, on: None };
     for row in app.plan_recovery(&request, false).await?.systems {
         let stay = thought.unmovable.iter_mut().find(|stay| stay.system == row.name);
         let Some((stay, target)) = stay.zip(row.target) else { continue };

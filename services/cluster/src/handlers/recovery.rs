@@ -1,5 +1,6 @@
 //! Handlers for the recovery of a lost node. Which copy is best is decided in `acp_core_placement`.
 
+use acp_wire_model::{notes::NOTES, repository::LOST_SITE};
 use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{Failure, Name, Uid};
@@ -40,7 +41,7 @@ impl App {
         may_ask: bool,
     ) -> Result<RecoveryPlan, Failure> {
         let view = self.placer.view().await?.for_failover();
-        if let Some(unknown) = request.on.iter().chain([&request.node]).find(|node| view.node(node).is_none()) {
+        if let Some(unknown) = request.on.iter().chain(&request.nodes).find(|node| view.node(node).is_none()) {
             return Err(Failure::not_found(format!("there is no node {unknown}; see: acpctl node list")));
         }
         let names = request.systems.clone();
@@ -49,40 +50,44 @@ impl App {
             names.into_iter().filter_map(with_id).collect::<BTreeMap<Uid, Name>>()
         });
         let (ids, (objects, _index)) =
-            (ids.await?, self.database.list(vec![Kind::Repository, Kind::Backup, Kind::Replica]).await?);
+            (ids.await?, self.database.list(vec![Kind::Repository, Kind::Backup, Kind::Replica, Kind::Node]).await?);
         let objects: Vec<Object> = objects.iter().map(|object| object.to_object(boot_now())).collect();
         let mut copies: BTreeMap<Name, Vec<SystemCopy>> = ids.values().map(|name| (name.clone(), Vec::new())).collect();
         for (system, copy) in copies_in(&objects) {
             ids.get(&system).and_then(|name| copies.get_mut(name)).into_iter().for_each(|all| all.push(copy.clone()));
         }
         let is_reader = |node: &Name| {
-            *node != request.node && view.node(node).is_some_and(|node| node.standing == NodeVerdict::Online)
+            !request.nodes.contains(node) && view.node(node).is_some_and(|node| node.standing == NodeVerdict::Online)
         };
         for repository in objects.iter().filter(|object| may_ask && object.kind == Kind::Repository) {
             let nodes: Vec<Name> = readers(repository).into_iter().filter(is_reader).collect();
             let Ok(repository) = repository.name.parse::<Name>() else { continue };
-            for (system, all) in
-                copies.iter_mut().filter(|(name, _all)| view.system(name).is_some_and(|one| one.spec.has_volumes()))
-            {
+            for (system, all) in &mut copies {
                 if all.iter().all(|copy| copy.source.repository.as_ref() != Some(&repository)) {
                     all.extend(self.ask_repository(&repository, system, &nodes).await);
                 }
             }
         }
-        Ok(RecoveryPlan { systems: recover(view, &request.node, &copies, request.on.as_ref()) })
+        let successor = |lost: &Name| {
+            let node = objects.iter().find(|object| object.kind == Kind::Node && object.name == lost.as_str())?;
+            node.spec[NOTES]["tags"][LOST_SITE].as_str()?.parse().ok().filter(is_reader)
+        };
+        let lost = request.nodes.iter().map(|node| (node.clone(), successor(node))).collect();
+        Ok(RecoveryPlan { systems: recover(view, &lost, &copies, request.on.as_ref()) })
     }
 
-    /// Returns the newest backup of a system, as the first of these nodes reads it.
+    /// Returns the newest backup of a system, if this node is one of those that can read it.
     async fn ask_repository(&self, repository: &Name, system: &Name, nodes: &[Name]) -> Option<SystemCopy> {
-        let there = self.maintainer.client.on(Some(nodes.first()?).filter(|node| **node != self.here()));
-        let request = BackupsRequest { repository: repository.clone(), system: system.clone(), from: None };
+        // A node may not read the backups of another one.
+        let there = nodes.contains(&self.here()).then(|| self.maintainer.client.on(None))?;
+        let request = BackupsRequest { repository: repository.clone(), system: system.clone(), from: None, kind: None };
         let newest = there.service("backup").call::<ListBackups>(request).await.ok()?.backups.pop()?;
         let source = RecoverySource {
             repository: Some(repository.clone()),
             restore_point: None,
             taken_ms: newest.state.taken_ms,
         };
-        Some(SystemCopy { source, nodes: nodes.to_vec() })
+        Some(SystemCopy { source, nodes: nodes.to_vec(), was_running: newest.state.was_running })
     }
 }
 
@@ -93,7 +98,7 @@ fn copies_in(objects: &[Object]) -> Vec<(Uid, SystemCopy)> {
         let status: ReplicaStatus = replica.status_as()?;
         let source =
             RecoverySource { repository: None, restore_point: Some(status.restore_point?), taken_ms: status.taken_ms? };
-        Some((status.system_uid, SystemCopy { source, nodes: vec![status.node] }))
+        Some((status.system_uid, SystemCopy { source, nodes: vec![status.node], was_running: false }))
     });
     let backups = of_kind(Kind::Backup).filter_map(|series| {
         // The lost node may have reported them too.
@@ -103,7 +108,7 @@ fn copies_in(objects: &[Object]) -> Vec<(Uid, SystemCopy)> {
         let nodes = readers(of_kind(Kind::Repository).find(|one| one.name == status.repository.as_str())?);
         let source =
             RecoverySource { repository: Some(status.repository), restore_point: None, taken_ms: status.taken_ms? };
-        Some((status.system_uid, SystemCopy { source, nodes }))
+        Some((status.system_uid, SystemCopy { source, nodes, was_running: status.was_running }))
     });
     replicas.chain(backups).collect()
 }

@@ -82,7 +82,7 @@ pub(crate) fn check_declares(caller: &Caller, kind: Kind) -> Result<(), Failure>
     if (kind.owner() == Some(daemon) && kind != Kind::Ingress)
         || matches!(
             (daemon, kind),
-            ("backup", Kind::System | Kind::Firewall | Kind::Network) | ("storage", Kind::Volume)
+            ("backup", Kind::System | Kind::Firewall | Kind::Network | Kind::Share) | ("storage", Kind::Volume)
         )
     {
         return Ok(());

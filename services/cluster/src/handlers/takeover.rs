@@ -47,9 +47,9 @@ async fn prepare(app: &App, request: &TakeOverSystemRequest) -> Result<(Name, Ac
         is_migration: false,
         reason,
     };
-    let Some(snapshot) = snapshot else {
+    let Some(snapshot) = snapshot.filter(|_snapshot| spec.has_volumes()) else {
         // Its old node starts it without asking the cluster, so for a moment it may run twice.
-        if spec.has_volumes() || !spec.shares.is_empty() {
+        if spec.has_volumes() || (!spec.shares.is_empty() && backup.is_none()) {
             return Err(Failure::invalid(format!("backup: system {name} has data; give the backup to use")));
         }
         // No disk refers to this restore point.

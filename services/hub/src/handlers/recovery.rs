@@ -41,7 +41,13 @@ pub(super) async fn recover(app: Arc<App>, call: Call<api::Recover>) -> Result<Q
 }
 
 pub(super) async fn backup(app: Arc<App>, call: Call<api::Backup>) -> Result<BackupReply, Failure> {
-    let deadline = call.context.deadline.min(Instant::now() + LINEAR_LIMIT);
+    tracing::info!(actor = call.caller.actor(), "creating a backup");
+    export(&app, call.context.deadline).await
+}
+
+/// Returns the state with the key of the authority.
+pub(super) async fn export(app: &App, deadline: Instant) -> Result<BackupReply, Failure> {
+    let deadline = deadline.min(Instant::now() + LINEAR_LIMIT);
     if let Err(failure) = app.linear(deadline).await {
         tracing::warn!(reason = %failure, "there is no quorum: the backup contains the state of this hub only");
     }
@@ -51,7 +57,7 @@ pub(super) async fn backup(app: Arc<App>, call: Call<api::Backup>) -> Result<Bac
     let authority = blocking(move || Authority::export(&directory)).await?.map_err(|error| pki_failure(&error))?;
     let image = to_base64(&blocking(move || image.encode()).await?);
     let snapshot = app.snapshot();
-    tracing::info!(actor = call.caller.actor(), index, "backup created");
+
     Ok(BackupReply {
         version: BACKUP_VERSION,
         cluster: app.replica.position().borrow().cluster.ok_or_else(no_log)?,
@@ -75,7 +81,7 @@ pub(super) async fn restore(app: Arc<App>, call: Call<api::Restore>) -> Result<Q
         index = backup.index,
         "starting a new epoch with the state of a backup"
     );
-    app.founding.restore(&backup, state).await?;
+    app.founding.restore(&backup, state, 0).await?;
     Ok(app.quorum())
 }
 
@@ -117,22 +123,7 @@ impl App {
     /// Returns in one sentence what a restore would do, and the state with which the log would start. Fails if a
     /// restore is impossible.
     async fn restorable(&self, backup: &BackupReply, introduce: IntroduceRequest) -> Result<(String, State), Failure> {
-        if backup.version > BACKUP_VERSION {
-            let text = format!(
-                "the backup has format {}, but this version reads formats up to {BACKUP_VERSION}",
-                backup.version
-            );
-            return Err(Failure::precondition(text));
-        }
-        self.may_begin_with(backup).await?;
-        let here = self.replica.here().ok_or_else(no_log)?;
-        let (_image, mut state) = read_image(&backup.image)?;
-        let is_whole = state.index() == backup.index
-            && state.hash().to_string() == backup.hash
-            && state.identity().is_some_and(|identity| identity.cluster == backup.cluster);
-        if !is_whole {
-            return Err(Failure::invalid("the backup is damaged: its image does not match its index and hash"));
-        }
+        let (mut state, here) = (self.read_backup(backup).await?, self.replica.here().ok_or_else(no_log)?);
         let (members, objects) = (state.members().members().len(), state.len());
         let (index, name) = (backup.index, &backup.name);
         if state.members().founded().is_none() && state.get(here).is_some() {
@@ -140,7 +131,8 @@ impl App {
             return Ok((said, state));
         }
         if state.members().founded().is_none() {
-            let text = "the backup is from a single node without a cluster, and can only be restored on that node";
+            let text = "the backup is from a single node without a cluster, and can only be restored on that node; on another host: \
+                acpctl recover site --kit FILE";
             return Err(Failure::precondition(text));
         }
         let mut said = format!(
@@ -160,10 +152,34 @@ impl App {
         Ok((said, state))
     }
 
+    /// Returns the state in a backup, if it is whole and this node may begin with it.
+    pub(super) async fn read_backup(&self, backup: &BackupReply) -> Result<State, Failure> {
+        if backup.version > BACKUP_VERSION {
+            let text = format!(
+                "the backup has format {}, but this version reads formats up to {BACKUP_VERSION}",
+                backup.version
+            );
+            return Err(Failure::precondition(text));
+        }
+        self.may_begin_with(backup).await?;
+        let (_image, state) = read_image(&backup.image)?;
+        let is_whole = state.index() == backup.index
+            && state.hash().to_string() == backup.hash
+            && state.identity().is_some_and(|identity| identity.cluster == backup.cluster);
+        if !is_whole {
+            return Err(Failure::invalid("the backup is damaged: its image does not match its index and hash"));
+        }
+        Ok(state)
+    }
+
     /// Adds this node to a backup that does not contain it, before anyone reads the state. Otherwise, if the backup
     /// contains another node with the same name, this node would take the objects of that one. Returns the new name of
     /// the other node, if there was one.
-    async fn take_in(&self, backup: &mut State, introduce: IntroduceRequest) -> Result<Option<Name>, Failure> {
+    pub(super) async fn take_in(
+        &self,
+        backup: &mut State,
+        introduce: IntroduceRequest,
+    ) -> Result<Option<Name>, Failure> {
         let joining_node = self.founding.introduced(introduce).await?;
         if let Some(first) = joining_node.systems.first() {
             let text = format!(
@@ -219,7 +235,7 @@ impl App {
 }
 
 /// Applies a command to the state of a backup, as the log would have done.
-fn decide(backup: &mut State, command: &Command) -> Result<(), Failure> {
+pub(super) fn decide(backup: &mut State, command: &Command) -> Result<(), Failure> {
     let Draft { actor, request, action, .. } = membership("hub", "restore", command)?;
     let epoch = backup.epoch().ok_or_else(no_log)?;
     let entry = Entry { index: backup.index() + 1, epoch, time: wall_now().max(backup.time()), actor, request, action };

@@ -123,7 +123,9 @@ impl Handlers {
         let DeleteSystemRequest { name, force, purge } = request;
         // A job only deletes the systems that it has created.
         if purge && !caller.is_delegated() {
-            caller.check("a deletion without the recycle bin", Access { scope: Scope::Admin, callers: &[] })?;
+            // A scheduled test of a backup deletes its copy.
+            let callers: &[&str] = if name.as_str().starts_with("test-") { &["backup"] } else { &[] };
+            caller.check("a deletion without the recycle bin", Access { scope: Scope::Admin, callers })?;
         }
         let (uid, ..) = self.ask_hold(&name).await?;
         let (cluster, request) =

@@ -9,15 +9,9 @@ use acp_wire_api::{
     backup::{RestoreBackup, RestoreBackupRequest, STEP_RUNNING},
     jobs::{JobRequest, Watch},
     orchestrator::TestBackupRequest,
-    vmm::{ReadConsole, ReadConsoleRequest},
 };
-use acp_wire_model::{
-    Kind,
-    job::JobState,
-    system::{SystemState, SystemStatus},
-};
+use acp_wire_model::{Kind, job::JobState};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, interval};
 
 use super::Procedure;
 use crate::{
@@ -36,22 +30,6 @@ const SCREENSHOT_BYTES_MAX: usize = 4 << 20;
 /// Default time that the guest gets.
 const WITHIN: Duration = Duration::from_secs(300);
 
-/// Interval between two checks of the guest, and the time limit for its agent.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-const AGENT_LIMIT: Duration = Duration::from_secs(5);
-
-/// Size of the end of the console output that is searched.
-const CONSOLE_BYTES: u32 = 256 << 10;
-
-/// Text that most guests print on their console when they have booted.
-const LOGIN: &str = "login:";
-
-/// Ends of the prompts of shells.
-const PROMPTS: [&str; 2] = ["# ", "$ "];
-
-/// Time for which the program of a container must run.
-const STEADY: Duration = Duration::from_secs(10);
-
 pub(crate) async fn prepare(acp: Connection, request: TestBackupRequest) -> Result<Procedure, Failure> {
     let TestBackupRequest { repository, system, at, from, expect, within_ms, screenshot } = request;
     if within_ms.is_some_and(|within_ms| Duration::from_millis(within_ms) > WITHIN_MAX) {
@@ -59,19 +37,9 @@ pub(crate) async fn prepare(acp: Connection, request: TestBackupRequest) -> Resu
     }
     let (name, copy) = (format!("{repository}/{system}"), to_name(&format!("{system}-test"))?);
     let r#as = Some(copy.clone());
-    let mut restore = RestoreBackupRequest {
-        repository,
-        system,
-        at,
-        from,
-        disk: None,
-        r#as,
-        pool: None,
-        restart: false,
-        start: true,
-        isolated: true,
-        uid: Some(acp_io_daemon::new_uid()),
-    };
+    let (start, isolated, uid) = (true, true, Some(acp_io_daemon::new_uid()));
+    let mut restore =
+        RestoreBackupRequest { at, from, r#as, start, isolated, uid, ..RestoreBackupRequest::new(repository, system) };
     let mut plan =
         acp.service(BACKUP)?.plan::<RestoreBackup>(restore.clone()).await.map_err(|failure| match failure.code {
             Code::AlreadyExists => {
@@ -118,7 +86,15 @@ impl BackupTest {
         if !self.is_copy(&System::read(&calls.acp, &self.copy).await?) {
             return Err(Failure::precondition(format!("{} is now the name of another system", self.copy)));
         }
-        let sign = calls.run.wait(sign_of_life(&calls.acp, &self.copy, self)).await;
+        let sign = calls
+            .run
+            .wait(acp_client::sign_of_life(
+                &calls.acp,
+                &self.copy,
+                self.expect.as_deref(),
+                self.within_ms.map_or(WITHIN, Duration::from_millis),
+            ))
+            .await;
         let seconds = calls.run.job.job().map_or(0, |job| wall_now().0.saturating_sub(job.started_ms) / 1_000);
         if self.screenshot {
             match calls.acp.systems().screenshot(&self.copy).await {
@@ -158,56 +134,4 @@ impl BackupTest {
     fn is_copy(&self, system: &System) -> bool {
         Some(system.object.uid) == self.restore.uid
     }
-}
-
-/// Waits for a sign of life, and describes it.
-async fn sign_of_life(acp: &Connection, copy: &Name, test: &BackupTest) -> Result<String, Failure> {
-    let (within, text) =
-        (test.within_ms.map_or(WITHIN, Duration::from_millis), test.expect.as_deref().unwrap_or(LOGIN));
-    let (until, mut ticks) = (Instant::now() + within.min(WITHIN_MAX), interval(LOOK_EVERY));
-    let steady = Instant::now() + STEADY;
-    while ticks.tick().await < until {
-        let printed = console(acp, copy).await?;
-        if printed.contains(text) {
-            return Ok(format!("its guest printed {text:?}"));
-        }
-        let last = printed.lines().next_back().unwrap_or_default();
-        if test.expect.is_none() && PROMPTS.iter().any(|prompt| last.split('\x1b').any(|part| part.ends_with(prompt))) {
-            return Ok("its guest shows the prompt of a shell".to_owned());
-        }
-        if test.expect.is_none() && Instant::now() > steady && is_container_running(acp, copy).await? {
-            return Ok("its program keeps running".to_owned());
-        }
-        if test.expect.is_none()
-            && acp.systems().execute(copy, "hostname".into(), Vec::new(), AGENT_LIMIT).await.is_ok()
-        {
-            return Ok("its guest agent answered".to_owned());
-        }
-    }
-    Err(Failure::precondition(format!(
-        "the guest did not print {text:?} within {} s; give it more time with --within, choose another text with --expect, \
-         or look at its screen with --screenshot",
-        within.as_secs()
-    )))
-}
-
-async fn is_container_running(acp: &Connection, copy: &Name) -> Result<bool, Failure> {
-    let system = acp.systems().get(copy).await?;
-    let runs = |status: SystemStatus| status.state == SystemState::Running && status.reason.is_empty();
-    Ok(system.spec["type"] == "container" && system.status_as().is_some_and(runs))
-}
-
-async fn console(acp: &Connection, copy: &Name) -> Result<String, Failure> {
-    let mut replies = acp
-        .systems()
-        .monitor(copy)
-        .await?
-        .stream::<ReadConsole>(ReadConsoleRequest { bytes: CONSOLE_BYTES, follow: false })
-        .await?
-        .bounded();
-    let mut text = String::new();
-    while let Some(reply) = replies.next().await {
-        text.push_str(&reply?.text);
-    }
-    Ok(text)
 }

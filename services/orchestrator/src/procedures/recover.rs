@@ -2,6 +2,16 @@
 //!
 //! **Invariants**: a recovery is never undone. A system that fails does not stop the others; the last step names it.
 
+use crate::calls::spec_of;
+use acp_base::WallTime;
+use acp_wire_api::cluster::RecoveryPlan;
+use acp_wire_model::{
+    image::is_downloadable,
+    notes::NOTES,
+    object::Slot,
+    repository::{BackupKind, NO_BACKUP},
+    system::SystemSpec,
+};
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Retry, Uid};
@@ -10,13 +20,12 @@ use acp_io_daemon::wall_now;
 use acp_io_rpc::Backoff;
 use acp_wire_api::{
     Empty,
-    backup::{BackupsRequest, FetchBackup, FetchBackupRequest, ListBackups},
+    backup::{FetchBackup, FetchBackupRequest},
     cluster::{
         FindCopies, FindCopiesRequest, GetStatus, PromoteReplica, PromoteReplicaRequest, RecoverNodeRequest,
         RecoveredSystem, TakeOverSystem, TakeOverSystemRequest,
     },
     hypervisor::StartSystem,
-    jobs,
     orchestrator::RecoverNode,
     plan::Plan,
 };
@@ -27,9 +36,12 @@ use acp_wire_model::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Procedure;
+use super::{
+    Procedure,
+    copies::{Copies, Source, run_job},
+};
 use crate::{
-    calls::{StepCalls, result_of, to_name},
+    calls::{StepCalls, to_name},
     steps::Step,
 };
 
@@ -38,15 +50,15 @@ const BACKUP: &str = "backup";
 /// Time for which a system is tried again after a temporary error, while the others wait, and the pause between attempts.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Number of backups that are tried for a system.
+const ATTEMPTS_MAX: usize = 5;
 
 pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Result<Procedure, Failure> {
     let RecoverNodeRequest { name: node, systems: filter, on, no_start } = request;
     let selectors = filter.as_deref().map(|filter| conditions(Kind::System, filter)).transpose()?;
     let mut systems = acp.objects().list(Kind::System, selectors.unwrap_or_default()).await?;
     systems.retain(|system| system.spec["node"] == node.as_str());
-    let names = systems.iter().map(|system| to_name(&system.name)).collect::<Result<_, _>>()?;
-    let mut found =
-        acp.call::<FindCopies>("cluster", FindCopiesRequest { node: node.clone(), systems: names, on }).await?;
+    let mut found = find_copies(&acp, vec![node.clone()], &systems, on).await?;
     if !acp.nodes().offline().await.contains(&node) {
         return Err(Failure::precondition(format!(
             "node {node} is not known to be offline; to move its systems without losing data: acpctl node drain {node}; to see what a \
@@ -55,28 +67,9 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
     } else if let Some(filter) = filter.filter(|_| systems.is_empty()) {
         return Err(Failure::not_found(format!("no system of node {node} matches {filter}")));
     }
-    let (mut plan, mut steps, mut objects) = (Plan::default(), Vec::new(), Vec::new());
-    for row in &mut found.systems {
-        let Some(system) = systems.iter().find(|system| system.name == row.name.as_str()) else { continue };
-        row.start &=
-            !no_start && system.status_as::<SystemStatus>().is_none_or(|status| status.intent == PowerIntent::On);
-        if let Some(share) = lost_share(&acp, system).await?.filter(|_| row.start) {
-            row.start = false;
-            row.problem = format!(
-                "it stays off, because the files of share {share} are not recovered; when they are back: acpctl start {}",
-                row.name
-            );
-        }
-        let backup = newest_backup(&acp, row).await.unwrap_or_else(|failure| {
-            (row.target, row.start, row.problem) = (None, false, failure.message);
-            None
-        });
-        if row.target.is_some() {
-            plan.effects.push(format!("system {} {}", row.name, describe(row)));
-        }
-        objects.push(system.uid);
-        steps.push(Step::Recover(Recovery { system: system.uid, lost: node.clone(), row: row.clone(), backup }));
-    }
+    let (mut plan, mut steps) = (Plan::default(), Vec::new());
+    let objects =
+        add_steps(&Copies::new(&acp, None).await?, &mut found, (&systems, no_start), &mut plan, &mut steps).await?;
     let status = acp.call::<GetStatus>("cluster", Empty {}).await?;
     plan.warnings.extend(
         (!status.degraded.is_empty()).then(|| format!("there is no quorum, so {} becomes the only voter", status.node)),
@@ -85,26 +78,105 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
     plan.warnings.extend(
         floating.map(|one| format!("{} is floating, and fails over by itself; see: acpctl ha status", one.name)),
     );
-    steps.extend((!steps.is_empty()).then(|| Step::FinishRecovery(node.clone())));
+    steps.extend((!steps.is_empty()).then(|| {
+        Step::FinishRecovery(format!("to continue with those that are still on {node}: acpctl recover node {node}"))
+    }));
     let plan = plan.with_details::<RecoverNode>(&found).without_checking("the data in the copies");
     Ok(Procedure { verb: "node-recover", object: (Kind::Node, node.to_string()), objects, steps, undone: None, plan })
 }
 
-/// Returns the id of the backup that a system continues from, after the checks of its new node.
-async fn newest_backup(acp: &Connection, row: &mut RecoveredSystem) -> Result<Option<String>, Failure> {
-    let (Some(target), Some(source)) = (&row.target, &mut row.source) else { return Ok(None) };
-    let Some(repository) = source.repository.clone() else { return Ok(None) };
-    let (there, system) = (acp.on(Some(target)), row.name.clone());
-    let request = BackupsRequest { repository: repository.clone(), system: system.clone(), from: None };
-    let newest = there.call::<ListBackups>(BACKUP, request).await?.backups.pop().ok_or_else(|| {
-        Failure::not_found(format!("{target} finds no backup of it in {repository}; choose another node with --on"))
-    })?;
-    source.taken_ms = newest.state.taken_ms;
-    there
-        .service(BACKUP)?
-        .plan::<FetchBackup>(FetchBackupRequest { repository, system, backup: newest.id.clone() })
-        .await?;
-    Ok(Some(newest.id))
+pub(super) async fn find_copies(
+    acp: &Connection,
+    nodes: Vec<Name>,
+    systems: &[Object],
+    on: Option<Name>,
+) -> Result<RecoveryPlan, Failure> {
+    let systems = systems.iter().map(|system| to_name(&system.name)).collect::<Result<_, _>>()?;
+    acp.call::<FindCopies>("cluster", FindCopiesRequest { nodes, systems, on }).await
+}
+
+/// Completes the rows of a plan, and adds a step for each. Returns the ids of their systems.
+pub(super) async fn add_steps(
+    copies: &Copies<'_>,
+    found: &mut RecoveryPlan,
+    (systems, no_start): (&[Object], bool),
+    plan: &mut Plan,
+    steps: &mut Vec<Step>,
+) -> Result<Vec<Uid>, Failure> {
+    let mut objects = Vec::new();
+    for row in &mut found.systems {
+        let Some(system) = systems.iter().find(|system| system.name == row.name.as_str()) else { continue };
+        row.start &=
+            !no_start && system.status_as::<SystemStatus>().is_none_or(|status| status.intent == PowerIntent::On);
+        let spec = spec_of(system)?;
+        let (backups, data) = sources(copies, row, &spec).await.unwrap_or_else(|failure| {
+            (row.target, row.start, row.problem) = (None, false, failure.message);
+            Default::default()
+        });
+        if row.target.is_some() {
+            plan.effects.push(format!("system {} {}", row.name, describe(row)));
+            plan.effects.extend(data.iter().map(|one| format!("{} is restored for it", one.path())));
+        }
+        objects.push(system.uid);
+        steps.push(Step::Recover(Recovery { system: system.uid, lost: spec.node, row: row.clone(), backups, data }));
+    }
+    Ok(objects)
+}
+
+/// Returns the backups of a system, the best one first, and those of its images and shares. Its new node checks the first one.
+async fn sources(
+    copies: &Copies<'_>,
+    row: &mut RecoveredSystem,
+    spec: &SystemSpec,
+) -> Result<(Vec<Source>, Vec<Source>), Failure> {
+    let Some(target) = row.target.clone() else { return Ok(Default::default()) };
+    let (mut backups, mut data) = (Vec::new(), Vec::new());
+    if let Some(source) = row.source.as_mut().filter(|source| source.repository.is_some()) {
+        backups = copies.of(&target, BackupKind::System, &row.name).await?;
+        backups.truncate(ATTEMPTS_MAX);
+        let none = || Failure::not_found(format!("{target} finds no intact backup of it; see: acpctl backup coverage"));
+        let Source { repository, id, taken_ms, .. } = backups.first().ok_or_else(none)?.clone();
+        (source.repository, source.taken_ms) = (Some(repository.clone()), taken_ms);
+        if spec.has_volumes() {
+            let request = FetchBackupRequest { repository, system: row.name.clone(), backup: id };
+            copies.acp.on(Some(&target)).service(BACKUP)?.plan::<FetchBackup>(request).await?;
+        }
+    }
+    let offline = copies.acp.nodes().offline().await;
+    for name in spec.images_to_start() {
+        let image = copies.acp.objects().get(Kind::Image, name.as_str()).await?;
+        let is_online = |slot: &Slot| slot.node().is_some_and(|node| offline.iter().all(|one| one.as_str() != node));
+        if !image.slots.iter().any(|slot| slot.data["present"] == true && is_online(slot)) {
+            let source = copies.of(&target, BackupKind::Image, &name).await?.into_iter().next();
+            if source.is_none() && spec.is_container() && !image.spec["source"].as_str().is_some_and(is_downloadable) {
+                let command = format!("acpctl --node {target} image import {name} FILE");
+                return Err(Failure::precondition(format!(
+                    "image {name} is lost; import the same file again: {command}"
+                )));
+            }
+            data.extend(source);
+        }
+    }
+    for name in spec.shares.0.keys() {
+        let share = copies.acp.objects().get(Kind::Share, name.as_str()).await?;
+        if copies.acp.objects().get(Kind::Pool, share.spec["pool"].as_str().unwrap_or_default()).await?.spec["shared"]
+            == true
+        {
+            continue;
+        }
+        match copies.of_share(&target, &share, &spec.node).await? {
+            Some(source) => data.push(source),
+            None if share.spec[NOTES]["tags"][NO_BACKUP].is_null() => {
+                row.start = false;
+                row.problem = format!(
+                    "it stays off, because share {name} has no backup; when its files are back: acpctl start {}",
+                    row.name
+                );
+            }
+            None => {}
+        }
+    }
+    Ok((backups, data))
 }
 
 fn describe(row: &RecoveredSystem) -> String {
@@ -113,26 +185,16 @@ fn describe(row: &RecoveredSystem) -> String {
     format!("{verb} on {target}{}", source.unwrap_or_default())
 }
 
-/// Returns a share of a system whose files are only on its own node.
-async fn lost_share(acp: &Connection, system: &Object) -> Result<Option<String>, Failure> {
-    for name in system.spec["shares"].as_object().into_iter().flat_map(|shares| shares.keys()) {
-        let share = acp.objects().get(Kind::Share, name).await?;
-        if acp.objects().get(Kind::Pool, share.spec["pool"].as_str().unwrap_or_default()).await?.spec["shared"] != true
-        {
-            return Ok(Some(name.clone()));
-        }
-    }
-    Ok(None)
-}
-
 /// The recovery of one system.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Recovery {
     system: Uid,
     lost: Name,
     pub(crate) row: RecoveredSystem,
-    /// Id of the backup.
-    backup: Option<String>,
+    /// Its backups. The next one is used if one is damaged.
+    backups: Vec<Source>,
+    /// Backups of its images and shares.
+    data: Vec<Source>,
 }
 
 impl Recovery {
@@ -153,10 +215,37 @@ impl Recovery {
                 break failure.message;
             }
         };
-        let (output, text) = if problem.is_empty() { ("recovered", describe(&self.row)) } else { ("failed", problem) };
-        let mut rows = calls.run.output(output).as_object().cloned().unwrap_or_default();
-        rows.insert(self.row.name.to_string(), text.into());
-        calls.run.set_output(output, rows);
+        let remarks = calls.run.output(&self.system.to_string());
+        let text = format!("{}{}", describe(&self.row), remarks.as_str().unwrap_or_default());
+        record(calls, self.row.name.as_str(), if problem.is_empty() { Ok(text) } else { Err(problem) });
+        Ok(())
+    }
+
+    /// Adds a remark to the result of this system.
+    fn remark(&self, calls: &StepCalls<'_>, text: &str) {
+        let key = self.system.to_string();
+        let known = calls.run.output(&key).as_str().unwrap_or_default().to_owned();
+        calls.run.set_output(&key, if known.contains(text) { known } else { format!("{known}; {text}") });
+    }
+
+    /// Restores the images and shares of the system. If the target has other files in a share, the system gets a new share.
+    async fn restore_data(&self, calls: &StepCalls<'_>, target: &Name) -> Result<(), Failure> {
+        for source in &self.data {
+            let system = calls.acp.objects().get_consistent(Kind::System, &self.system.to_string()).await?;
+            let attached = &system.spec["shares"][source.name.as_str()];
+            if source.kind == BackupKind::Share && attached.is_null() {
+                continue;
+            }
+            if let Some(other) = source.restore(calls, target, &self.lost).await? {
+                let patch = serde_json::json!({ "shares": { source.name.as_str(): null, other.as_str(): attached } });
+                calls.acp.objects().change(Kind::System, self.system, patch, None).await?;
+                self.remark(
+                    calls,
+                    &format!("{target} has other files in share {}, so it has share {other} instead", source.name),
+                );
+            }
+            source.gap().inspect(|gap| self.remark(calls, gap));
+        }
         Ok(())
     }
 
@@ -165,10 +254,11 @@ impl Recovery {
         let mut system = read().await?;
         if system.spec["node"] == self.lost.as_str() {
             // In a new epoch, the hub needs a moment to find out.
-            if self.backup.is_some() && !calls.acp.nodes().offline().await.contains(&self.lost) {
+            if !self.backups.is_empty() && !calls.acp.nodes().offline().await.contains(&self.lost) {
                 return Err(Failure::unavailable(format!("node {} is not known to be offline", self.lost)));
             }
-            self.take_over(calls, to_name(&system.name)?, target).await?;
+            self.restore_data(calls, target).await?;
+            self.take_over(calls, to_name(&system.name)?, target, spec_of(&system)?.has_volumes()).await?;
             system = read().await?;
         }
         calls.applied(self.system, system.version).await?;
@@ -186,7 +276,13 @@ impl Recovery {
         Ok(())
     }
 
-    async fn take_over(&self, calls: &StepCalls<'_>, name: Name, target: &Name) -> Result<(), Failure> {
+    async fn take_over(
+        &self,
+        calls: &StepCalls<'_>,
+        name: Name,
+        target: &Name,
+        has_volumes: bool,
+    ) -> Result<(), Failure> {
         let (source, target) = (self.row.source.as_ref(), target.clone());
         if let Some(restore_point) = source.and_then(|source| source.restore_point) {
             let powered_off = vec![self.lost.clone()];
@@ -194,26 +290,40 @@ impl Recovery {
                 PromoteReplicaRequest { target, system: name, restore_point: Some(restore_point), powered_off };
             return calls.acp.call::<PromoteReplica>("cluster", request).await.map(drop);
         }
-        if let Some((repository, backup)) = source.and_then(|source| source.repository.clone()).zip(self.backup.clone())
-        {
-            let (there, object) = (calls.acp.on(Some(&target)), format!("{repository}/{name}"));
-            // An earlier attempt may still be fetching. What it has fetched is not fetched again.
-            let jobs = there.call::<jobs::List>(BACKUP, Empty {}).await?.jobs;
-            if let Some(job) = jobs.iter().find(|job| job.object_name == object && !job.state.is_final()) {
-                calls.follow(&there, BACKUP, job.id).await?;
-            }
-            let request = FetchBackupRequest { repository, system: name.clone(), backup };
-            if let Some(job) = there.call::<FetchBackup>(BACKUP, request).await?.job {
-                result_of(&calls.follow(&there, BACKUP, job).await?)?;
+        let (mut backups, there) = (self.backups.iter().peekable(), calls.acp.on(Some(&target)));
+        while let Some(Source { repository, id, .. }) = backups.peek().filter(|_| has_volumes).copied() {
+            let request =
+                FetchBackupRequest { repository: repository.clone(), system: name.clone(), backup: id.clone() };
+            match run_job::<FetchBackup>(calls, &there, &format!("{repository}/{name}"), request).await {
+                Err(failure) if failure.code == Code::DataLoss => {
+                    backups.next();
+                    let older = backups.peek().ok_or(failure)?;
+                    self.remark(
+                        calls,
+                        &format!("that one is damaged, so it has the one of {}", WallTime(older.taken_ms)),
+                    );
+                }
+                fetched => {
+                    fetched?;
+                    break;
+                }
             }
         }
-        let request = TakeOverSystemRequest { name, target, backup: self.backup.clone() };
+        let request = TakeOverSystemRequest { name, target, backup: backups.peek().map(|source| source.id.clone()) };
         calls.acp.call::<TakeOverSystem>("cluster", request).await.map(drop)
     }
 }
 
+/// Records the result for a system, a share or an image.
+pub(super) fn record(calls: &StepCalls<'_>, name: &str, result: Result<String, String>) {
+    let (output, text) = result.map_or_else(|problem| ("failed", problem), |text| ("recovered", text));
+    let mut rows = calls.run.output(output).as_object().cloned().unwrap_or_default();
+    rows.insert(name.to_owned(), text.into());
+    calls.run.set_output(output, rows);
+}
+
 /// Sums the recovery up. Fails if a system is left.
-pub(crate) fn finish(calls: &StepCalls<'_>, node: &Name) -> Result<(), Failure> {
+pub(crate) fn finish(calls: &StepCalls<'_>, next: &str) -> Result<(), Failure> {
     let lines = |output: &str, joint: &str| -> Vec<String> {
         let rows = calls.run.output(output).as_object().cloned().unwrap_or_default();
         rows.iter().map(|(name, text)| format!("{name}{joint}{}", text.as_str().unwrap_or_default())).collect()
@@ -224,9 +334,8 @@ pub(crate) fn finish(calls: &StepCalls<'_>, node: &Name) -> Result<(), Failure> 
         return Ok(());
     }
     let (done, all) = (recovered.len(), recovered.len() + failed.len());
-    let text = format!(
-        "{done} of {all} systems are back; the others are not:\n  {}\nto continue with those that are still on {node}: acpctl recover node {node}",
-        failed.join("\n  ")
-    );
+    let has_data = recovered.iter().chain(&failed).any(|line| line.starts_with("share/") || line.starts_with("image/"));
+    let noun = if has_data { "systems, shares and images" } else { "systems" };
+    let text = format!("{done} of {all} {noun} are back; the others are not:\n  {}\n{next}", failed.join("\n  "));
     Err(Failure { retry: Retry::Never, ..Failure::precondition(text) })
 }

@@ -5,14 +5,17 @@ use acp_wire_model::{
     resource::Secret,
 };
 
-use super::Subject;
-use crate::{limits::PATH_BYTES_MAX, refusal::Refusal, spec::Spec};
+use crate::{limits::PATH_BYTES_MAX, refusal::Refusal};
 
 /// Minimum length of a key. Its data can be copied by everyone who has access to the repository, and then be attacked
 /// for years.
 const KEY_BYTES_MIN: usize = 12;
 
-pub(super) fn admit(subject: Subject<'_>, spec: RepositorySpec) -> Result<RepositorySpec, Refusal> {
+/// Lowest limit of the bandwidth. With less, a pack would need more time than servers allow.
+const BANDWIDTH_BYTES_MIN: u64 = 64 << 10;
+
+/// The cluster service checks that a new location or key opens the same repository.
+pub(super) fn admit(spec: RepositorySpec) -> Result<RepositorySpec, Refusal> {
     if spec.location.len() > PATH_BYTES_MAX {
         return Err(Refusal::invalid(format!("location: it is longer than {PATH_BYTES_MAX} bytes")));
     }
@@ -23,17 +26,23 @@ pub(super) fn admit(subject: Subject<'_>, spec: RepositorySpec) -> Result<Reposi
     if length < KEY_BYTES_MIN {
         return Err(Refusal::invalid(format!("key: it has {length} characters; it needs at least {KEY_BYTES_MIN}")));
     }
-    match subject.old {
-        Some(Spec::Repository(old)) if (&old.location, key(old)) != (&spec.location, key(&spec)) => {
-            let name = subject.name.as_str();
-            Err(Refusal::precondition(format!(
-                "location and key of repository {name:?} cannot change, because its backups would be lost; create another one"
-            )))
-        }
-        _ => Ok(spec),
+    if spec.immutable_s.is_some() && !matches!(location, Location::S3(_)) {
+        return Err(Refusal::invalid(
+            "immutable_s: only an s3 bucket with Object Lock can keep backups from being destroyed",
+        ));
     }
+    check_bandwidth(spec.bandwidth_bytes, spec.bandwidth_hours.as_deref()).map(|()| spec)
 }
 
-fn key(spec: &RepositorySpec) -> Option<&str> {
-    spec.key.as_ref().map(Secret::reveal)
+/// Checks the limit of a repository or a schedule.
+pub(super) fn check_bandwidth(limit: Option<acp_base::ByteSize>, hours: Option<&str>) -> Result<(), Refusal> {
+    let text = match (limit, hours) {
+        (Some(limit), _) if limit.0 < BANDWIDTH_BYTES_MIN => "bandwidth_bytes: give at least 64 KiB",
+        (None, Some(_)) => "bandwidth_hours: give the limit too, with --bandwidth",
+        (_, Some(hours)) if acp_wire_model::schedule::hours_of_day(hours).is_none() => {
+            "bandwidth_hours: write them like 07:00-19:00"
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal::invalid(text))
 }

@@ -10,6 +10,14 @@ const REPLICAS_MAX: usize = 4;
 
 /// Checks the nodes for replicas. They are not references, so that a failed node can be removed from the cluster.
 pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &ScheduleSpec) -> Result<(), Refusal> {
+    super::repository::check_bandwidth(spec.bandwidth_bytes, spec.bandwidth_hours.as_deref())?;
+    if spec.bandwidth_bytes.is_some() && spec.replicate.is_none() {
+        return Err(Refusal::invalid(
+            "bandwidth_bytes: this limits replicas; for backups, give the repository a limit",
+        ));
+    } else if spec.test_every_s.is_some() && spec.backup.is_none() {
+        return Err(Refusal::invalid("test_every_s: only backups are tested"));
+    }
     let Some(nodes) = &spec.replicate else { return Ok(()) };
     if spec.backup.is_some() {
         return Err(Refusal::invalid("replicate: a schedule makes either backups or replicas; create one for each"));

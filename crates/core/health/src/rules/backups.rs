@@ -1,30 +1,42 @@
-//! Backups: systems whose newest backup is too old, or that no schedule backs up, damaged backups, and keys that nobody has
-//! exported.
-//!
-//! The rules compare the repositories with the schedules, and ignore results of jobs. So they also detect a schedule that
-//! is stuck, a node that was parked, and a backup that never ends.
+//! Backups: the problems that [`crate::coverage`] finds, damaged backups, and repositories that would not help after a fire.
 
+use super::rule;
+use crate::coverage::{Entry, Problem};
 use acp_base::{Uid, WallTime};
+use acp_wire_model::repository::BackupKind;
 use acp_wire_model::{Kind, repository::CLOCK_TOLERANCE_MS};
 
 use super::{DAMAGED, Finding, KEY, LATE, Rule, RuleInput, Strength, UNPROTECTED};
-use crate::{
-    Subject,
-    backups::{Newest, Schedule},
-    remedy,
-};
+use crate::{Subject, remedy};
+
+/// A backup has failed, and so has its first repetition.
+const FAILED: Rule = rule("backup-failed", 0, [5, 40]);
+/// The last backup of a share lacks files.
+const PARTIAL: Rule = rule("partial", 0, [3, 20]);
+/// The last test of a backup has failed.
+const TEST_FAILED: Rule = rule("test-failed", 0, [5, 40]);
+/// No backup was tested for two intervals.
+const UNTESTED: Rule = rule("untested", 3_600, [1, 5]);
+/// Two sites with the same ID use a repository.
+const SUPERSEDED: Rule = rule("superseded", 0, [20, 40]);
+/// All backups would be lost with the node whose data they contain.
+const SAME_HOST: Rule = rule("same-host", 3_600, [1, 2]);
 
 /// Maximum number of systems that a remedy names. If there are more, the next remedy names the next ones.
 const NAMED_MAX: usize = 20;
 
 /// Returns the findings about backups.
 pub(super) fn backups(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
-    let mut found = late(now, known);
+    let entries = known.measured.backups.entries(now);
+    let mut found: Vec<Finding> = entries.iter().filter_map(|entry| scheduled(known, entry)).collect();
+    // If several repositories lack a backup, the one that has waited longest counts.
+    found.sort_by_key(|finding| (finding.uid, finding.rule.name.clone(), finding.since_ms));
+    found.dedup_by_key(|finding| (finding.uid, finding.rule.name.clone()));
     found.extend(super::replicas::late(now, known));
-    found.extend(unprotected(known));
-    found.extend(super::omitted::omitted(now, known));
+    found.extend(unprotected(known, &entries));
+    found.extend(super::omitted::detached(known));
     found.extend(damaged(known));
-    found.extend(keys(known));
+    found.extend(repositories(known));
     found
 }
 
@@ -44,66 +56,47 @@ pub(super) fn finding(rule: Rule, subject: &Subject, text: String) -> Finding {
     }
 }
 
-/// Finds systems without a backup of the last two intervals. If several repositories lack one, the one that has waited
-/// longest counts.
-fn late(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
-    let backups = &known.measured.backups;
-    let is_due = |(system, system_uid, schedule, schedule_uid): &(&Subject, Uid, &Schedule, Uid)| {
-        let newest = backups.newest.get(&(schedule.repository.clone(), *system_uid));
-        let (taken, about) = (newest.and_then(|newest| newest.taken_ms), backups.systems.get(system_uid)?);
-        let is_ahead = taken.is_some_and(|taken| is_in_future(now, taken));
-        let has_changed = is_ahead || about.off_ms.is_none_or(|off| taken.is_none_or(|taken| off >= taken));
-        // The first backup is expected from the time at which both exist.
-        let from = taken.unwrap_or_else(|| created_ms(*system_uid).max(created_ms(*schedule_uid)));
-        let due = if is_ahead { now.0 } else { from.saturating_add(schedule.every_ms.saturating_mul(2)) };
-        (has_changed && due <= now.0).then(|| {
-            let found = finding(LATE, system, describe(now, schedule, newest));
-            let mut lies_on = found.lies_on.clone();
-            lies_on.push((Kind::Repository, schedule.repository.clone()));
-            let remedy = Vec::from_iter(remedy::back_up(&schedule.repository, &system.name));
-            (due, Finding { since_ms: Some(due).filter(|_due| !is_ahead), lies_on, remedy, ..found })
-        })
+/// Returns the problem of data that a schedule should store. The repository stands for the configuration.
+fn scheduled(known: &RuleInput<'_>, entry: &Entry<'_>) -> Option<Finding> {
+    let (schedule, kind, all) = (entry.schedule?, entry.kind?, &known.measured.backups.repositories);
+    let (rule, since_ms) = match entry.problem? {
+        Problem::Late(since_ms) => (LATE, since_ms),
+        Problem::Failed => (FAILED, None),
+        Problem::Partial => (PARTIAL, None),
+        Problem::TestFailed => (TEST_FAILED, None),
+        Problem::Untested => (UNTESTED, None),
+        Problem::Damaged | Problem::Unprotected => return None,
     };
-    let own = backups.schedules.iter().filter(|(_uid, schedule)| schedule.nodes.is_empty());
-    let pairs = own.flat_map(|(uid, schedule)| {
-        let systems = schedule.systems.iter().filter_map(|system| known.subjects.get(system));
-        systems.map(move |system| (system, system.uid, schedule, *uid))
-    });
-    let mut all: Vec<(u64, Finding)> = pairs.filter_map(|pair| is_due(&pair)).collect();
-    all.sort_by_key(|(due, finding)| (finding.uid, *due));
-    all.dedup_by_key(|(_due, finding)| finding.uid);
-    all.into_iter().map(|(_due, finding)| finding).collect()
-}
-
-fn describe(now: WallTime, schedule: &Schedule, newest: Option<&Newest>) -> String {
-    let repository = &schedule.repository;
-    let text = match newest.and_then(|newest| newest.taken_ms) {
-        Some(taken) if is_in_future(now, taken) => {
-            format!(
-                "its last backup in {repository} has a time in the future, {}: check the clock of its node",
-                WallTime(taken)
-            )
+    let mut found = match kind {
+        BackupKind::Cluster => {
+            let (uid, _repository) = all.iter().find(|(_uid, one)| one.name == schedule.repository)?;
+            finding(rule, known.subjects.get(uid)?, format!("the configuration of the cluster: {}", entry.reason))
         }
-        Some(taken) => format!("its newest backup in {repository} is {} old", age(now.0.saturating_sub(taken))),
-        None => format!("it has no backup in {repository} yet"),
+        BackupKind::Image | BackupKind::Share | BackupKind::System => {
+            finding(rule, known.subjects.get(&entry.uid)?, entry.reason.clone())
+        }
     };
-    match newest.map_or("", |newest| newest.reason.as_str()) {
-        "" => text,
-        reason => format!("{text}; the last attempt failed: {reason}"),
-    }
+    found.lies_on.extend((kind != BackupKind::Cluster).then(|| (Kind::Repository, schedule.repository.clone())));
+    let remedy = match entry.problem {
+        Some(Problem::TestFailed | Problem::Untested) => remedy::run_schedule(&schedule.name, true),
+        // Each node has files of its own.
+        _ if kind == BackupKind::Share => remedy::run_schedule(&schedule.name, false),
+        _ => remedy::back_up(&schedule.repository, kind, entry.name),
+    };
+    Some(Finding { since_ms, remedy: remedy.into_iter().collect(), ..found })
 }
 
 /// Returns whether a time comes from a clock that was ahead. The age of such a backup or replica is unknown.
-pub(super) const fn is_in_future(now: WallTime, taken_ms: u64) -> bool {
+pub(crate) const fn is_in_future(now: WallTime, taken_ms: u64) -> bool {
     taken_ms > now.0.saturating_add(CLOCK_TOLERANCE_MS)
 }
 
 /// Returns when an object was created, which its ID contains.
-pub(super) fn created_ms(uid: Uid) -> u64 {
+pub(crate) fn created_ms(uid: Uid) -> u64 {
     u64::try_from(uid.as_u128() >> 80).unwrap_or_default()
 }
 
-pub(super) fn age(ms: u64) -> String {
+pub(crate) fn age(ms: u64) -> String {
     match ms / 3_600_000 {
         ..2 => format!("{} min", ms / 60_000),
         hours @ 2..48 => format!("{hours} h"),
@@ -111,30 +104,31 @@ pub(super) fn age(ms: u64) -> String {
     }
 }
 
-/// Finds systems that no schedule backs up. Without any repository, nobody expects backups.
-fn unprotected(known: &RuleInput<'_>) -> Vec<Finding> {
+/// Finds data that no schedule backs up. Without a repository to write to, nobody expects backups.
+fn unprotected(known: &RuleInput<'_>, entries: &[Entry<'_>]) -> Vec<Finding> {
     let backups = &known.measured.backups;
     let schedules = || backups.schedules.values().filter(|schedule| schedule.nodes.is_empty());
     let first = schedules().min_by_key(|schedule| &schedule.name);
-    let repository = backups.repositories.keys().find_map(|uid| known.subjects.get(uid)).map(|found| &found.name);
+    let repository = backups.repositories.values().find(|one| !one.is_read_only).map(|one| &one.name);
     let Some(repository) = first.map(|first| &first.repository).or(repository) else { return Vec::new() };
-    let needed = backups.systems.iter().filter(|(_uid, system)| system.needs_backup).map(|(uid, _system)| uid);
-    let is_covered = |uid: &&Uid| schedules().any(|schedule| schedule.systems.contains(uid));
-    let others: Vec<_> = needed.filter(|uid| !is_covered(uid)).filter_map(|uid| known.subjects.get(uid)).collect();
+    let others = entries.iter().filter(|entry| entry.problem == Some(Problem::Unprotected) && entry.kind.is_some());
+    let others: Vec<_> = others.filter_map(|entry| known.subjects.get(&entry.uid)).collect();
     let names: Vec<&str> = others.iter().map(|system| system.name.as_str()).collect();
     // The same command for each of them, so that nobody undoes one with the next.
     let systems = names[..names.len().min(NAMED_MAX)].join(",");
+    // Only `*` includes shares and images without a system.
+    let systems = if others.iter().all(|one| one.kind == Kind::System) { systems } else { "*".to_owned() };
     // A filter cannot say "this condition, or these names", and replacing it would change what is backed up.
     let lists = schedules().filter(|schedule| !schedule.filter.contains([' ', '=', '>', '<']));
     let remedy = if let Some(list) = lists.min_by_key(|schedule| &schedule.name) {
-        remedy::protect(&list.name, Some(&format!("{},{systems}", list.filter)))
+        remedy::protect(&list.name, Some(&if systems == "*" { systems } else { format!("{},{systems}", list.filter) }))
     } else {
         let name = first.map_or_else(|| "nightly".to_owned(), |first| format!("{}-2", first.name));
         remedy::add_schedule(&name, &systems, repository)
     };
     let others = others.into_iter().map(|system| {
         let found = finding(UNPROTECTED, system, "no schedule backs it up".to_owned());
-        Finding { remedy: vec![remedy.clone()], ..found }
+        Finding { remedy: vec![remedy.clone(), remedy::accept_no_backup(system.kind, &system.name)], ..found }
     });
     others.collect()
 }
@@ -152,15 +146,42 @@ fn damaged(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
                 }
             },
         );
-        let remedy = known.subjects.get(system).and_then(|system| remedy::back_up(repository, &system.name));
+        let remedy = known
+            .subjects
+            .get(system)
+            .and_then(|one| remedy::back_up(repository, BackupKind::named(one.kind.name())?, &one.name));
         Some(Finding { remedy: remedy.into_iter().collect(), ..found })
     })
 }
 
-fn keys(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
-    let repositories = known.measured.backups.unexported.iter().filter_map(|uid| known.subjects.get(uid));
-    repositories.map(|repository| {
-        let text = "nobody has exported its key: if the cluster is lost, its backups cannot be read".to_owned();
-        Finding { remedy: vec![remedy::export_key(&repository.name)], ..finding(KEY, repository, text) }
-    })
+fn repositories(known: &RuleInput<'_>) -> Vec<Finding> {
+    let (backups, mut found) = (&known.measured.backups, Vec::new());
+    let is_local = |name: &String| backups.repositories.values().any(|one| one.name == *name && one.is_local);
+    let is_all_local =
+        backups.schedules.values().filter(|one| one.nodes.is_empty()).all(|schedule| is_local(&schedule.repository));
+    for (uid, repository) in backups.repositories.iter().filter(|(_uid, one)| !one.is_read_only) {
+        let (Some(subject), name) = (known.subjects.get(uid), &repository.name) else { continue };
+        let mut add = |rule, text: &str, remedy| {
+            found.push(Finding { remedy: vec![remedy], ..finding(rule, subject, text.to_owned()) })
+        };
+        if !repository.has_kit {
+            add(
+                KEY,
+                "nobody has exported its present kit: if the cluster is lost, its backups cannot be read",
+                remedy::export_kit(name),
+            );
+        }
+        if repository.is_superseded {
+            let text = "this cluster was recovered at another site, which stores backups here; this site deletes none: shut one of them down";
+            add(SUPERSEDED, text, remedy::keep_site(name));
+        }
+        if is_all_local && backups.schedules.values().any(|schedule| schedule.repository == *name) {
+            add(
+                SAME_HOST,
+                "it is on a disk of the node whose data it protects, and no other repository has a copy",
+                remedy::add_repository(),
+            );
+        }
+    }
+    found
 }

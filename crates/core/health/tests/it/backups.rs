@@ -1,6 +1,5 @@
 //! Rules about backups, on simulated time.
 
-use acp_base::WallTime;
 use acp_wire_model::Kind;
 use serde_json::{Value, json};
 
@@ -19,8 +18,7 @@ fn schedule(world: &mut World, systems: &str) {
 }
 
 fn repository(world: &mut World, is_exported: bool) {
-    let mut tags = if is_exported { json!({"key-exported": ""}) } else { json!({}) };
-    tags["config-saved"] = json!(WallTime(START).to_string().split('T').next());
+    let tags = if is_exported { json!({"kit-exported": ""}) } else { json!({}) };
     let spec = json!({"location": "/srv/backup", "key": "***", "notes": {"tags": tags}});
     let status = json!({"state": "ready", "observed": 7});
     world.put(Kind::Repository, created(START, 2), "nas", spec, "backup@n1", status);
@@ -41,6 +39,13 @@ fn backup(world: &mut World, hour: u64, reason: &str) {
     let taken = START + hour * HOUR * 1_000;
     let status = json!({"repository": "nas", "system": "web", "system_uid": web, "taken_ms": taken, "reason": reason});
     world.put(Kind::Backup, created(START, 3), "nas/web", Value::Null, "backup@n1", status);
+}
+
+fn configuration_backup(world: &mut World, hour: u64) {
+    let (uid, taken) = (acp_base::Uid::from_u128(0), START + hour * HOUR * 1_000);
+    let status =
+        json!({"repository": "nas", "kind": "cluster", "system": "config", "system_uid": uid, "taken_ms": taken});
+    world.put(Kind::Backup, created(START, 4), "nas/cluster/config", Value::Null, "backup@n1", status);
 }
 
 /// Changes the world at an hour.
@@ -108,6 +113,7 @@ fn a_system_without_a_recent_backup_is_reported_regardless_of_its_jobs() {
         let mut found = None;
         for hour in 2..100 {
             story(&mut world, hour);
+            configuration_backup(&mut world, hour);
             world.second = hour * HOUR;
             let score = world.after(1);
             let late = score.groups.iter().find(|line| line.rule == "late");
@@ -175,7 +181,7 @@ fn an_old_replica_is_reported_in_both_directions() {
 }
 
 #[test]
-fn damaged_backups_and_unexported_keys_are_reported() {
+fn damaged_backups_and_unexported_kits_are_reported() {
     let mut world = World::new(1);
     system(&mut world, "web", "vm", "running", START);
     repository(&mut world, false);
@@ -187,7 +193,7 @@ fn damaged_backups_and_unexported_keys_are_reported() {
     assert!(said.contains("-5 damaged backup | nas/web; 2 backups are damaged"), "{said}");
     assert!(said.contains("; acpctl backup create nas/web"), "{said}");
     assert!(
-        said.contains("-1 key repository | nas; ") && said.contains("; acpctl repository key nas > nas.key"),
+        said.contains("-1 kit repository | nas; ") && said.contains("; acpctl repository kit nas > nas.kit"),
         "{said}"
     );
     repository(&mut world, true);
@@ -210,7 +216,11 @@ fn data_that_no_backup_contains_is_named() {
         }
     };
     let named = |world: &mut World, seconds| {
-        let lines = world.after(seconds).groups.into_iter().filter(|line| line.rule == "omitted");
+        let lines = world
+            .after(seconds)
+            .groups
+            .into_iter()
+            .filter(|line| ["omitted", "unprotected"].contains(&line.rule.as_str()));
         let mut names: Vec<String> = lines.flat_map(|line| line.problems).map(|problem| problem.name).collect();
         names.sort();
         names.join(" ")
@@ -219,11 +229,15 @@ fn data_that_no_backup_contains_is_named() {
     world.put(Kind::Volume, 15, "bulk/spare", Value::Null, "storage@n1", json!({}));
     assert_eq!(named(&mut world, 60), "", "nobody makes backups");
     repository(&mut world, true);
-    assert_eq!(named(&mut world, 60), "app media proxy");
+    assert_eq!(named(&mut world, 700), "app bulk/spare media proxy");
     assert!(world.says(1).contains("acpctl share set media --tag no-backup"));
     put(&mut world, json!({"no-backup": ""}));
     assert_eq!(named(&mut world, 600), "bulk/spare");
-    world.second += 31 * 24 * HOUR;
-    assert_eq!(named(&mut world, 60), "bulk/spare nas", "the saved configuration is outdated");
-    assert!(world.says(1).contains("acpctl cluster backup FILE"));
+    schedule(&mut world, "*");
+    configuration_backup(&mut world, 0);
+    assert!(!world.says(1).contains("cluster/config"));
+    world.second += 3 * 24 * HOUR;
+    world.after(1);
+    world.second += HOUR;
+    assert!(world.says(60).contains("acpctl backup create nas/cluster/config"), "the stored configuration is outdated");
 }

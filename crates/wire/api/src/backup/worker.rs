@@ -3,12 +3,14 @@
 use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{
     job::JobError,
+    repository::BackupTestResult,
     resource::{Named, Secret},
+    volume::Extent,
 };
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use super::BackedUpState;
+use super::{BackedUpState, ListFilesReply, ReadFilesReply, RewindReply};
 use crate::Empty;
 
 /// Maximum number of backups in one reply of [`List`].
@@ -29,7 +31,7 @@ interface! {
     /// Backs up disks of a system and reports the progress. The call contains two file descriptors for each disk: a
     /// connected NBD socket, and a file with its changes as a JSON list of [`acp_wire_model::volume::Extent`]. Those of
     /// the other files follow. If something cannot be read or written, the last reply says so, and the process ends with
-    /// status 75; there is no backup then.
+    /// status 75; there is no backup then. For a share, the only descriptor is a connection to the unit `backup-files@`.
     Stream Backup(BackupRequest) -> BackupReply, Internal, ["backup"];
     /// Sends the content of a disk, or the differences between two backups of it, in the format of `acp-io-sparse-transfer` for
     /// changes.
@@ -45,6 +47,22 @@ interface! {
     Once Prune(Empty) -> PruneReply, Internal, ["backup"];
     /// Reads a part of the repository and verifies it. Reports the backups that are damaged.
     Once Check(CheckRequest) -> CheckReply, Internal, ["backup"];
+    /// Restores the files of a share. The call contains a connection to the unit `backup-files@`.
+    Once RestoreTree(RestoreTreeRequest) -> Empty, Internal, ["backup"];
+    /// Lists a directory in the backup of a share.
+    Once ListTree(TreeRequest) -> ListFilesReply, Internal, ["backup"];
+    /// Sends a file in the backup of a share, or a directory as a tar archive, like [`super::ReadFiles`].
+    Upgrade ReadTree(TreeRequest) -> ReadFilesReply, Internal, ["backup"];
+    /// Reads up to 100 random files of a backup.
+    Once ReadSample(ReadSampleRequest) -> Empty, Internal, ["backup"];
+    /// Records the result of a test in the repository.
+    Once RecordTest(RecordTestRequest) -> Empty, Internal, ["backup"];
+    /// Limits the data that backups send per second, also a running one.
+    Once SetRate(SetRateRequest) -> Empty, Internal, ["backup"];
+    /// Extends the locks of all files of an immutable repository, if that is due.
+    Once ExtendLocks(Empty) -> Empty, Internal, ["backup"];
+    /// Does the work of [`super::RewindRepository`]. The repository need not be open.
+    Once Rewind(RewindBucketRequest) -> RewindReply, Internal, ["backup"];
 }
 
 /// See [`Open`].
@@ -68,10 +86,16 @@ pub struct OpenRequest {
     /// Whether the worker must not delete anything.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub append_only: bool,
+    /// Whether the worker must not write anything, not even locks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// Time for which the server must lock the files, in seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub immutable_s: Option<u32>,
 }
 
 /// See [`Open`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 pub struct OpenReply {
     /// Id that restic shows for the repository.
     pub id: String,
@@ -81,6 +105,12 @@ pub struct OpenReply {
     /// Free space of its file system; absent if the server does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub free_bytes: Option<ByteSize>,
+    /// Whether the server has refused to delete a file at the last test.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_append_only: bool,
+    /// Whether it is on a disk of this node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_local: bool,
 }
 
 /// See [`List`].
@@ -93,10 +123,16 @@ pub struct ListRequest {
 }
 
 /// See [`List`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 pub struct ListReply {
     /// Oldest first.
     pub backups: Vec<StoredBackup>,
+    /// When all data was last verified, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_ms: Option<u64>,
+    /// Time until which all files are locked, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locked_until_ms: Option<u64>,
 }
 
 /// A complete backup in a repository.
@@ -115,9 +151,18 @@ pub struct StoredBackup {
     /// Effort of this backup.
     #[serde(default)]
     pub statistics: BackupEffort,
-    /// Why its time cannot be trusted, as a sentence; empty if it can.
+    /// Why it is incomplete, or why its time cannot be trusted, as a sentence; empty if there is no problem.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub warning: String,
+    /// The first files of a share that could not be read, and that it lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreadable: Vec<String>,
+    /// Its damage; absent: none is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<Damage>,
+    /// Its last test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test: Option<BackupTestResult>,
 }
 
 /// Effort of a backup.
@@ -130,6 +175,9 @@ pub struct BackupEffort {
     pub stored_bytes: ByteSize,
     /// Duration in milliseconds.
     pub duration_ms: u64,
+    /// Size of all its data, without empty parts of disks.
+    #[serde(default)]
+    pub data_bytes: ByteSize,
 }
 
 /// See [`Backup`].
@@ -142,6 +190,9 @@ pub struct BackupRequest {
     pub disks: Vec<BackupDisk>,
     /// Other files that are stored with the disks, such as `system.json`, in the order of the file descriptors.
     pub files: Vec<Name>,
+    /// The earlier backup of a share, whose unchanged files are not read again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
 }
 
 /// See [`Backup`].
@@ -180,6 +231,9 @@ pub struct ReadRequest {
     /// Another backup of this disk, whose content the receiver has; absent: it has an empty disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub base: Option<String>,
+    /// Whether data that the repository has lost is sent as zeros.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub salvage: bool,
 }
 
 /// See [`Read`].
@@ -189,6 +243,9 @@ pub struct ReadReply {
     pub size_bytes: ByteSize,
     /// Data that is sent, at most.
     pub changed_bytes: ByteSize,
+    /// The parts that are lost. Of more than 1,000, the last one covers all others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<Extent>,
 }
 
 /// See [`ServeDisk`].
@@ -234,7 +291,7 @@ pub struct PruneReply {
 pub struct CheckRequest {
     /// Number of the part, from 0.
     pub part: u32,
-    /// Number of parts; 1: everything.
+    /// Number of parts; 1: everything; 0: only the files that were read last.
     pub parts: u32,
 }
 
@@ -245,4 +302,85 @@ pub struct CheckReply {
     pub damaged: Vec<String>,
     /// The first errors, as sentences.
     pub errors: Vec<String>,
+}
+
+impl StoredBackup {
+    /// Returns a backup without disks, about which nothing else is known.
+    pub fn new(id: String, state: BackedUpState) -> Self {
+        let (disks, node, statistics, warning, unreadable) = Default::default();
+        Self { id, state, disks, node, statistics, warning, unreadable, damage: None, test: None }
+    }
+
+    /// Whether its time begins with this text, like `2026-12-20T03`, or is earlier. Every time fits the empty text.
+    pub fn is_not_after(&self, at: &str) -> bool {
+        acp_base::WallTime(self.state.taken_ms).to_string().bytes().take(at.len()).le(at.bytes())
+    }
+}
+
+/// Damage of a backup.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Damage {
+    /// The files of the repository that are affected, as a sentence.
+    pub cause: String,
+    /// When it was found, in milliseconds since 1970.
+    pub found_ms: u64,
+}
+
+/// See [`RestoreTree`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreTreeRequest {
+    /// Id of the backup.
+    pub backup: String,
+    /// Whether the call fails with `AlreadyExists` if the share has files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub if_empty: bool,
+}
+
+/// A path in the backup of a share.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct TreeRequest {
+    /// Id of the backup.
+    pub backup: String,
+    /// Absolute path in the share.
+    pub path: String,
+}
+
+/// See [`ReadSample`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ReadSampleRequest {
+    /// Id of the backup.
+    pub backup: String,
+}
+
+/// See [`RecordTest`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct RecordTestRequest {
+    /// Id of the backup.
+    pub backup: String,
+    /// The result.
+    pub result: BackupTestResult,
+}
+
+/// See [`SetRate`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct SetRateRequest {
+    /// Bytes per second; 0: no limit.
+    pub rate_bytes: ByteSize,
+}
+
+/// See [`Rewind`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct RewindBucketRequest {
+    /// The request of the user.
+    pub request: super::RewindRequest,
+    /// Whether the files are only counted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub plan: bool,
 }

@@ -26,8 +26,8 @@ pub struct RecoverNodeRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
 pub struct FindCopiesRequest {
-    /// The lost node.
-    pub node: Name,
+    /// The lost nodes.
+    pub nodes: Vec<Name>,
     /// The systems to recover.
     pub systems: Vec<Name>,
     /// The node for all of them; absent: the best one for each.
@@ -97,4 +97,17 @@ impl RecoverySource {
 pub struct ConfirmNodeOffRequest {
     /// The node.
     pub node: Name,
+}
+
+/// Recovery of the data of a site.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RecoverSiteRequest {
+    /// Beginning of the latest time that backups may have, like `2026-12-20T03`; absent: the newest ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
+    /// Whether the systems stay off.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_start: bool,
 }

@@ -86,6 +86,9 @@ pub struct DiskSpec {
     /// Pool to which `system move-disk` is copying the volume. Only the move changes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moving_to: Option<Name>,
+    /// Whether backups contain its data. Otherwise, a system that is recovered from a backup gets it empty. Default: yes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<bool>,
 }
 
 impl DiskSpec {
@@ -158,5 +161,12 @@ impl VolumeOwner {
     pub fn new(system: Uid, image: Option<&Name>, snapshot: Option<&FrozenVolume>) -> Self {
         let origin = snapshot.map(ToString::to_string).or_else(|| image.map(ToString::to_string));
         Self { system, origin: origin.unwrap_or_default(), has_files: false }
+    }
+}
+
+impl super::SystemSpec {
+    /// Returns the images without which it cannot start, even with all its disks: that of a container, and those in CD drives.
+    pub fn images_to_start(&self) -> Vec<Name> {
+        self.image().filter(|_image| self.is_container()).into_iter().chain(&self.vm.cd).cloned().collect()
     }
 }

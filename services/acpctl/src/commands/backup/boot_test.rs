@@ -12,6 +12,9 @@ use crate::{
 
 pub(crate) async fn run(session: &mut Session, arguments: TestArgs) -> Result<u8, Failure> {
     let TestArgs { name, at, from, expect, within, screenshot, no_wait, on } = arguments;
+    if name.kind.is_some() {
+        return Err(Failure::invalid("this tests systems; for everything else: acpctl schedule run NAME --test"));
+    }
     if let Some(node) = &on {
         session.go_to(node).await?;
     }

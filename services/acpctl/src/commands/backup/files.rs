@@ -28,6 +28,7 @@ const LIMIT: Duration = Duration::from_secs(960);
 /// Lists or downloads files.
 pub(crate) async fn run(session: &mut Session, arguments: FilesArgs) -> Result<u8, Failure> {
     let FilesArgs { source, path, to, at, from, filesystem, passphrase_file } = arguments;
+    let kind = if let FilesSource::Backup(name) = &source { name.kind } else { None };
     let (system, repository, snapshot) = match source {
         FilesSource::Backup(name) => (name.system, Some(name.repository), None),
         FilesSource::Snapshot(system, snapshot) => (system, None, Some(snapshot)),
@@ -38,7 +39,8 @@ pub(crate) async fn run(session: &mut Session, arguments: FilesArgs) -> Result<u
         None => session.home_of(&system).await,
     };
     let backup = acp.service(BACKUP)?.deadline(session.timeout().unwrap_or(LIMIT));
-    let request = FilesRequest { system, repository, at, from, snapshot, path: path.clone(), filesystem, passphrase };
+    let request =
+        FilesRequest { system, repository, at, from, snapshot, path: path.clone(), filesystem, passphrase, kind };
     let Some(to) = to else {
         let reply = backup.call::<ListFiles>(request).await?;
         reply.notes.iter().for_each(|note| say(note));

@@ -24,7 +24,7 @@ const DISKS_LIMIT: Duration = Duration::from_secs(600);
 /// Fetches the planned backup to the target, and assigns the system to it. The session is directed to the target.
 pub(super) async fn run(
     session: &mut Session,
-    BackupName { repository, system }: &BackupName,
+    BackupName { repository, system, .. }: &BackupName,
     planned: &RestorePlan,
     (failed, target): (&Name, &Name),
     start: bool,

@@ -56,10 +56,6 @@ pub(super) async fn make(session: &mut Session, file: &Path, force: bool) -> Res
         "hash": backup.hash, "time_ms": backup.time_ms,
     });
     session.out.done(&sentence, &fields)?;
-    // The file of a node without a cluster is useless once that node is lost.
-    if !backup.name.is_empty() {
-        crate::commands::backup::note_configuration_saved(session, WallTime(backup.time_ms)).await;
-    }
     if session.out.is_for_people() {
         error::say("keep this file secret: it contains the keys of the cluster");
     }
@@ -123,7 +119,7 @@ pub(super) async fn restore(
 
 /// Makes this node a member of the restored cluster, unless it is one already. Returns whether root of this node has
 /// rights on the other nodes, as far as that is known.
-async fn become_member(session: &Session, name: &str) -> Result<bool, Failure> {
+pub(crate) async fn become_member(session: &Session, name: &str) -> Result<bool, Failure> {
     let before = session.call::<GetStatus>(AGENT, Empty {}).await?;
     if before.cluster.is_some() {
         return Ok(true);
@@ -143,7 +139,7 @@ async fn become_member(session: &Session, name: &str) -> Result<bool, Failure> {
 }
 
 /// Waits until this node's database has switched to the new epoch, so that the next read returns the restored state.
-async fn wait_followed(session: &Session, epoch: &str) -> Result<(), Failure> {
+pub(crate) async fn wait_followed(session: &Session, epoch: &str) -> Result<(), Failure> {
     let look = || async {
         let status = session.daemon(CLUSTER)?.call::<cluster::GetStatus>(Empty {}).await?;
         if status.epoch == epoch {

@@ -8,7 +8,7 @@ import { useResources } from "../../api/resources";
 import { type StoredBackup, toStoredBackup } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { ask, FormButton } from "../../forms/FormDialog";
-import { type Copies, copiesOf, DAYS } from "./backups";
+import { type Copies, copiesOf, DAYS, isOfSystem } from "./backups";
 
 /** A bar for each of the last days; filled: there is a backup. `chosen`: a day, counted from the first. */
 export function Days({ days, chosen }: { days: boolean[]; chosen?: number }) {
@@ -48,7 +48,7 @@ export function BackUpNow({
 /** The backups of a system in each repository; `undefined`: not read yet. */
 export function useCopies(): Copies[] | undefined {
   const { resources: backups, ready } = useResources("backup");
-  return ready ? backups.map((backup) => copiesOf(backup)) : undefined;
+  return ready ? backups.filter(isOfSystem).map((backup) => copiesOf(backup)) : undefined;
 }
 
 /** A complete backup, as its repository lists it. */

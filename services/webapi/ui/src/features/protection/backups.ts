@@ -11,7 +11,19 @@ export const DAYS = 30;
 /** Problems that leave a system without a recent backup. */
 const EXPOSED = ["late", "unprotected"];
 /** Problems with backups. */
-const RULES = [...EXPOSED, "damaged", "key", "omitted", "replica"];
+const RULES = [
+  ...EXPOSED,
+  "backup-failed",
+  "partial",
+  "damaged",
+  "test-failed",
+  "untested",
+  "kit",
+  "same-host",
+  "superseded",
+  "omitted",
+  "replica",
+];
 
 export const backupLines = (score: Score | undefined): Score["groups"] =>
   (score?.groups ?? []).filter((line) => RULES.includes(line.rule));
@@ -47,6 +59,9 @@ export interface Copies {
   /** Why the last attempt failed. */
   reason: string;
 }
+
+/** Whether the backups are those of a system. The others have names like `nas/share/media`. */
+export const isOfSystem = (backup: Resource<"backup">): boolean => backup.name.split("/").length === 2;
 
 /** After a migration, two nodes can report the backups of a system: the one with the later backup counts. */
 export function copiesOf(backup: Resource<"backup">, now = Date.now()): Copies {
@@ -154,7 +169,7 @@ export function protectedSystems(
   // Until the repository is read again, another cluster can seem to have the name of a new system.
   for (const one of copies.filter((one) => !one.from || !known.has(one.system)))
     of.set(one.system, [...(of.get(one.system) ?? []), one]);
-  const own = systems.filter((system) => hasVolumes(system) || of.has(system.name));
+  const own = systems.filter((system) => hasVolumes(system) || of.has(system.name) || exposed.has(system.name));
   const rows = own.map((system): Protected => {
     const copies = of.get(system.name) ?? [];
     const failure = checks.failure?.(system, copies) ?? "";

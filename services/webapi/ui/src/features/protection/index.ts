@@ -1,6 +1,6 @@
 //! The parts of this feature that others use.
 
-export { copiesOf, exposedOf } from "./backups";
+export { copiesOf, exposedOf, isOfSystem } from "./backups";
 export { Protection } from "./Protection";
 export { NodeDown, Replicas, useReplicas } from "./ReplicaList";
 export { Restoring } from "./Restoring";

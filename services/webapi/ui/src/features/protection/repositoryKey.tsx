@@ -1,13 +1,8 @@
-//! The dialog that shows the key of a repository, and records that somebody has stored it.
+//! The dialog that shows the key of a repository, and how to get its kit.
 
-import { change } from "../../api/actions";
 import type { Resource } from "../../api/resource";
 import type { Question } from "../../forms/FormDialog";
 import { CONCEALED } from "../../forms/values";
-import { notesOf, tagPatch } from "../../lib/tags";
-
-/** Tag of a repository whose key somebody has stored. The health report reminds people until it has this tag. */
-const EXPORTED = "key-exported";
 
 export const showKey = (repository: Resource<"repository">): Question => ({
   title: "Show key",
@@ -16,12 +11,11 @@ export const showKey = (repository: Resource<"repository">): Question => ({
       "Only administrators can read the key."
     ) : (
       <>
-        Without this key, no backup can be read. Store it outside the cluster, for example in a password manager.
+        With this key, restic reads the backups of systems, shares and images.
         <code className="cmd">{repository.spec.key}</code>
+        To recover a lost site, you need the kit. Store it outside the cluster:
+        <code className="cmd">{`acpctl repository kit ${repository.name} > ${repository.name}.kit`}</code>
       </>
     ),
-  make: () =>
-    EXPORTED in notesOf(repository).tags
-      ? "Somebody has stored it already."
-      : { ...change(repository, tagPatch(EXPORTED)), label: "I have stored it" },
+  make: () => "The key alone does not bring back users and settings.",
 });

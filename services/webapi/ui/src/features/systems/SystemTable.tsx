@@ -22,7 +22,7 @@ import { memoryShare } from "../../lib/memory";
 import { addressOf, type Group, type Grouping, nextSort, type Row, rowKey } from "../../lib/rows";
 import { type StatusStyle, systemStyle } from "../../lib/states";
 import { notesOf } from "../../lib/tags";
-import { copiesOf } from "../protection";
+import { copiesOf, isOfSystem } from "../protection";
 
 const ROW = 32;
 const GROUP = 40;
@@ -52,7 +52,10 @@ interface Props {
 function useBackupTimes(): Map<string, number> {
   const backups = useResources("backup", { refetchInterval: 60_000 }).resources;
   return useMemo(() => {
-    const all = backups.map((backup) => copiesOf(backup)).filter((one) => one.taken && !one.from);
+    const all = backups
+      .filter(isOfSystem)
+      .map((backup) => copiesOf(backup))
+      .filter((one) => one.taken && !one.from);
     return new Map(all.sort((a, b) => a.taken! - b.taken!).map((one) => [one.system, one.taken!]));
   }, [backups]);
 }

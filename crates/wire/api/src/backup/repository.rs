@@ -1,0 +1,183 @@
+//! Requests that concern a whole repository or schedule, and the kit.
+
+use acp_base::{ByteSize, Name, Uid};
+use acp_wire_model::{repository::BackupKind, resource::Secret};
+use serde::{Deserialize, Serialize};
+use zlink::introspect::Type;
+
+/// Everything that a new host needs to recover a site from a repository. All of it is secret.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct Kit {
+    /// Instructions for people.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub instructions: Vec<String>,
+    /// Version of this format.
+    pub format: u32,
+    /// ID of the cluster.
+    pub cluster: Uid,
+    /// Name of the repository.
+    pub repository: Name,
+    /// Its location.
+    pub location: String,
+    /// Login at its server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<Secret>,
+    /// Its key, which is also its password for restic.
+    pub key: Secret,
+    /// Key of the backups of the configuration, 64 hexadecimal digits.
+    pub site_key: Secret,
+    /// Time for which its files are locked, in seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub immutable_s: Option<u32>,
+}
+
+impl Kit {
+    /// The format that this version writes and reads.
+    pub const FORMAT: u32 = 1;
+}
+
+/// See [`ListSeries`](super::ListSeries).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ListSeriesRequest {
+    /// The repository.
+    pub name: Name,
+    /// Id of the other cluster that has made the backups, or its beginning or end; absent: this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+}
+
+/// See [`ListSeries`](super::ListSeries).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ListSeriesReply {
+    /// Images, then shares, then systems.
+    pub series: Vec<SeriesSummary>,
+}
+
+/// The backups of one object.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SeriesSummary {
+    /// Type of the object.
+    pub kind: BackupKind,
+    /// Name under which requests find them.
+    pub name: Name,
+    /// Whether this cluster has the object.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exists: bool,
+    /// Sequence number of the first backup.
+    pub first_sequence: u64,
+}
+
+/// See [`VerifyRepository`](super::VerifyRepository).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct VerifyRepositoryRequest {
+    /// The repository.
+    pub name: Name,
+}
+
+/// See [`RunScheduleHere`](super::RunScheduleHere).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RunScheduleRequest {
+    /// The schedule.
+    pub name: Name,
+    /// Whether to test the new backups too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub test: bool,
+}
+
+/// See [`RewindRepository`](super::RewindRepository).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct RewindRequest {
+    /// The kit of the repository.
+    pub kit: Kit,
+    /// The time, like `2026-12-20T03:00Z`.
+    pub to: String,
+}
+
+/// See [`RewindRepository`](super::RewindRepository).
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+pub struct RewindReply {
+    /// Number of files that get their earlier content again.
+    pub restored: u64,
+    /// Number of later files that are hidden.
+    pub hidden: u64,
+}
+
+/// See [`Inspect`](super::Inspect).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct InspectRequest {
+    /// Location of the repository.
+    pub location: String,
+    /// Login at its server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<Secret>,
+    /// Its key.
+    pub key: Secret,
+    /// The cluster whose configuration is wanted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<Uid>,
+    /// Beginning of the latest time that the configuration may have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
+}
+
+/// See [`Inspect`](super::Inspect).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct InspectReply {
+    /// ID that restic shows for the repository.
+    pub id: String,
+    /// The newest intact configuration, if one was wanted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub configuration: Option<KitConfiguration>,
+}
+
+/// A backup of the configuration of a cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct KitConfiguration {
+    /// The content, encrypted with the site key, in base64.
+    pub sealed: Secret,
+    /// Its sequence number.
+    pub sequence: u64,
+    /// Highest generation of all backups of the cluster.
+    pub generation: u64,
+    /// Space that the newest backups of the cluster need, at most.
+    pub data_bytes: ByteSize,
+}
+
+/// See [`ListCoverage`](super::ListCoverage).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CoverageReply {
+    /// A row for each object and repository.
+    pub rows: Vec<CoverageRow>,
+}
+
+/// The protection of some data.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CoverageRow {
+    /// The data, like `web`, `share/media` or `cluster/config`.
+    pub name: String,
+    /// The repository; empty if no schedule stores the data.
+    pub repository: String,
+    /// Time of the last backup in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taken_ms: Option<u64>,
+    /// Time of the last verification.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_ms: Option<u64>,
+    /// Time of the last test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tested_ms: Option<u64>,
+    /// The problem, or why it needs no backup; empty if it is protected.
+    pub reason: String,
+}

@@ -1,0 +1,179 @@
+//! The job `backup-restore-data`: restores a share or an image on this node.
+
+use acp_base::{Failure, Name, Uid, WallTime};
+use acp_io_daemon::PreparedCall;
+use acp_io_jobs::JobHandle;
+use acp_wire_api::{
+    backup::{RestoreBackup, RestoreBackupRequest, RestorePlan, worker::StoredBackup},
+    cluster::{Create, CreateRequest},
+    jobs::StartedJob,
+    plan::Plan,
+};
+use acp_wire_model::{Kind, repository::BackupKind};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::{
+    api::{Api, unless_cancelled},
+    images,
+    repository::Repository,
+    selection::{backups, find},
+    shares,
+};
+
+pub(crate) const VERB: &str = "backup-restore-data";
+
+/// Stored detail of the job.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct JobDetail {
+    pub(crate) repository: Uid,
+    pub(crate) backup: StoredBackup,
+    /// The share or the image to restore. It is created if it does not exist.
+    pub(crate) name: Name,
+    pub(crate) pool: Option<Name>,
+    pub(crate) if_empty: bool,
+    /// Whether it is enough that the share was restored from this backup earlier.
+    pub(crate) may_have_it: bool,
+    pub(crate) by: String,
+}
+
+/// Selects the backup that a request means. Of a share with files on several nodes, it is that of this node.
+pub(crate) async fn select(
+    api: &Api,
+    repository: &Repository,
+    request: &RestoreBackupRequest,
+) -> Result<StoredBackup, Failure> {
+    let (kind, at) = (request.kind.unwrap_or_default(), request.at.as_deref().unwrap_or_default());
+    let (_identity, all) = backups(api, repository, kind, &request.system, request.from.as_deref()).await?;
+    let newest = find(&all, at, &request.system)?.clone();
+    if kind == BackupKind::Image {
+        return Ok(all.into_iter().rfind(|one| one.damage.is_none()).unwrap_or(newest));
+    }
+    // Nodes without files have backups too.
+    let has_files =
+        |series: Uid| all.iter().any(|one| one.state.identity() == series && one.statistics.data_bytes.0 > 0);
+    let matching = all
+        .iter()
+        .filter(|one| find(std::slice::from_ref(one), at, &request.system).is_ok() && has_files(one.state.identity()));
+    let candidates: std::collections::BTreeMap<Uid, &StoredBackup> =
+        matching.map(|one| (one.state.identity(), one)).collect();
+    let share = api.find(Kind::Share, request.system.as_str()).await?;
+    let own = if let Some(share) = &share { Some(shares::identity(api, share).await?) } else { None };
+    let found = match (own.and_then(|own| candidates.get(&own)), Vec::from_iter(candidates.values()).as_slice()) {
+        (Some(own), _) | (None, &[own]) => (*own).clone(),
+        (None, []) => newest,
+        (None, several) => {
+            let choices: Vec<String> =
+                several.iter().map(|one| format!("--at {:.8} for those of {}", one.id, one.node)).collect();
+            return Err(Failure::invalid(format!(
+                "several nodes had files in share {}: add {}",
+                request.system,
+                choices.join(", or ")
+            )));
+        }
+    };
+    Ok(found)
+}
+
+pub(crate) async fn prepare(
+    api: Api,
+    request: RestoreBackupRequest,
+    by: String,
+) -> Result<PreparedCall<StartedJob>, Failure> {
+    let Some(kind) = request.kind.and_then(BackupKind::object_kind) else {
+        return Err(Failure::invalid("the configuration is restored on an empty host: acpctl recover site --kit FILE"));
+    };
+    if request.disk.is_some()
+        || request.restart
+        || request.start
+        || request.isolated
+        || request.salvage
+        || request.uid.is_some()
+    {
+        return Err(Failure::invalid(format!(
+            "disk, restart, start, salvage: these apply to systems, not to {}",
+            kind.one()
+        )));
+    }
+    let repository = api.repository(&request.repository).await?;
+    let (backup, here) = (select(&api, &repository, &request).await?, api.context.node());
+    let name = request.r#as.clone().unwrap_or_else(|| {
+        if request.system.as_str().parse::<Uid>().is_ok() {
+            backup.state.system_name.clone()
+        } else {
+            request.system.clone()
+        }
+    });
+    let present = api.find(kind, name.as_str()).await?;
+    let if_empty = request.if_empty || present.is_none() || request.r#as.is_some();
+    if present.is_some() && request.pool.is_some() && kind == Kind::Share {
+        return Err(Failure::invalid("pool: only a new share can be in another pool; add --as NAME"));
+    } else if let Some(share) = present.as_ref().filter(|_| kind == Kind::Share && !if_empty) {
+        shares::check_unused(&api, share).await?;
+    }
+    let effect = match kind {
+        Kind::Share if !if_empty => {
+            format!("the files of share {name} on {here} are replaced by those of {}", WallTime(backup.state.taken_ms))
+        }
+        Kind::Image if images::is_here(&api, &name).await? => format!("{here} already has image {name}"),
+        _ => format!("{kind} {name} is restored on {here}"),
+    };
+    let notes: Vec<String> = Some(backup.warning.clone()).filter(|warning| !warning.is_empty()).into_iter().collect();
+    let (id, taken_ms, is_new) = (backup.id.clone(), backup.state.taken_ms, if_empty || kind == Kind::Image);
+    let details = RestorePlan {
+        backup: id,
+        taken_ms,
+        system: name.clone(),
+        is_new,
+        disks: Vec::new(),
+        failed_node: None,
+        notes: notes.clone(),
+    };
+    let plan = Plan { warnings: notes, ..Plan::effect(effect) }.with_details::<RestoreBackup>(&details);
+    let object = format!("{}/{}", repository.name, backup.state.kind.path(&name));
+    let order = JobDetail {
+        repository: repository.uid,
+        backup,
+        name,
+        pool: request.pool,
+        if_empty,
+        may_have_it: request.if_empty,
+        by,
+    };
+    Ok(PreparedCall::new(plan.without_checking("the data in the repository"), async move {
+        // Its backup may be running.
+        api.start((VERB, Kind::Backup, &format!("{object} (restore)")), order, run)
+    }))
+}
+
+pub(crate) async fn run(api: Api, job: JobHandle, order: JobDetail) {
+    let work = async {
+        let repository = api.repository_by_id(order.repository).await?;
+        job.step("waiting for another restore", None);
+        let _turn = repository.shared.restoring.lock().await;
+        job.step("fetching the files", None);
+        repository.open().await?;
+        perform(&api, &repository, &order).await.inspect_err(|_failure| repository.shared.changed.notify_one())
+    };
+    job.finish(unless_cancelled(&job, work).await);
+}
+
+pub(crate) async fn perform(api: &Api, repository: &Repository, order: &JobDetail) -> Result<(), Failure> {
+    let JobDetail { backup, name, pool, .. } = order;
+    if backup.state.kind == BackupKind::Image {
+        return images::restore(api, repository, backup, name, pool.clone()).await;
+    }
+    if api.find(Kind::Share, name.as_str()).await?.is_none() {
+        // A copy has the pool and the size of the original.
+        let original = api.find(Kind::Share, backup.state.system_name.as_str()).await?;
+        let mut spec = original.and_then(|share| share.spec.as_object().cloned()).unwrap_or_default();
+        spec.remove("nodes");
+        spec.extend(pool.as_ref().map(|pool| ("pool".to_owned(), json!(pool))));
+        let spec = spec.into();
+        api.service("cluster")
+            .by(&order.by)
+            .call::<Create>(CreateRequest::new(Kind::Share, name.clone(), None, spec))
+            .await?;
+    }
+    shares::restore(api, repository, name, &backup.id, (order.if_empty, order.may_have_it)).await
+}
