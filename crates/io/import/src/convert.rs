@@ -27,12 +27,31 @@ pub(crate) struct Image {
     /// The file. For a disk with extents, a descriptor is written instead.
     part: Part,
     extents: Vec<(VmdkExtent, Part)>,
+    /// NBD socket with the raw content, if that is on a server.
+    socket: Option<String>,
     pub(crate) size_bytes: u64,
 }
 
 impl Image {
     pub(crate) fn raw(part: Part) -> Self {
-        Self { driver: "raw", size_bytes: part.length, part, extents: Vec::new() }
+        Self { driver: "raw", size_bytes: part.length, part, extents: Vec::new(), socket: None }
+    }
+
+    /// Reads the descriptor of a disk on a server. The data is not touched, because a running machine locks it.
+    pub(crate) fn remote(machine: &crate::RemoteMachine, path: &str, scratch: &Scratch) -> Result<Self, Failure> {
+        let part = machine.fetch(path, scratch)?;
+        let extents = match recognise_disk(&part.name, &part.head()?, &part.tail()?, part.length, false) {
+            Ok(DiskFile::Extents(extents)) => extents,
+            Ok(_) => Vec::new(),
+            Err(error) => return Err(invalid(error).context(path)),
+        };
+        let [VmdkExtent { file, sectors, flat_offset: Some(0) }] = extents.as_slice() else {
+            return Err(Failure::invalid(format!(
+                "{path} is not one flat file; export the machine as an OVA, and import that"
+            )));
+        };
+        let socket = machine.serve(&std::path::Path::new(path).with_file_name(file).to_string_lossy())?;
+        Ok(Self { socket: Some(socket), size_bytes: sectors.saturating_mul(512), ..Self::raw(part) })
     }
 
     /// Recognises and checks a disk file. `location` has the files of its extents.
@@ -80,6 +99,11 @@ impl Image {
     /// Returns a command for `qemu-img` that has inherited the files, and the options that open the disk.
     fn command(&self, scratch: &Scratch) -> Result<(Command, Value), Failure> {
         let mut command = Command::new("qemu-img").time_limit(TIME_LIMIT);
+        if let Some(socket) = &self.socket {
+            // With the size, a file that is too short is an error.
+            let file = json!({ "driver": "nbd", "server": { "type": "unix", "path": socket } });
+            return Ok((command, json!({ "driver": "raw", "size": self.size_bytes, "file": file })));
+        }
         let mut file = if self.extents.is_empty() {
             let is_device = self.part.file.metadata().is_ok_and(|found| found.file_type().is_block_device());
             let driver = if is_device { "host_device" } else { "file" };
@@ -181,7 +205,9 @@ impl Image {
             progress.count(&what, percent.unwrap_or(0), 100);
         };
         progress.say("");
-        let command = command.args(["convert", "-p", "-O", "qcow2", &format!("json:{node}"), &target]);
+        // nbdkit repeats each failed request for 30 s, one after the other.
+        let requests = if self.socket.is_some() { "2" } else { "8" };
+        let command = command.args(["convert", "-p", "-m", requests, "-O", "qcow2", &format!("json:{node}"), &target]);
         match command.run_lines(show).await.and_then(acp_io_command::Output::success) {
             Ok(_output) => Ok(()),
             Err(error)
@@ -197,6 +223,9 @@ impl Image {
         let failure = match error {
             ProcessError::NotInstalled { .. } => {
                 return Failure::precondition("converting disks requires qemu-img: apt install qemu-utils");
+            }
+            _ if self.socket.is_some() => {
+                Failure::unavailable(format!("cannot read all of it from the server: {}", reason(error)))
             }
             _ if error.stderr().contains("\" lock") => {
                 Failure::precondition("it is in use; shut down the virtual machine first")

@@ -67,7 +67,7 @@ impl Scratch {
     }
 
     /// Copies a stream to a temporary file, with holes for zeros.
-    fn store(&self, name: &str, mut from: impl Read) -> Result<Part, Failure> {
+    pub(crate) fn store(&self, name: &str, mut from: impl Read) -> Result<Part, Failure> {
         let (file, progress) = (self.file()?, &self.progress);
         let (mut buffer, zeros, mut length) = (vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES], 0);
         loop {

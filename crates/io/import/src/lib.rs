@@ -9,11 +9,13 @@ mod guest;
 mod reading;
 mod source;
 mod unit;
+mod vsphere;
 mod vzdump;
 
 pub use files::Scratch;
 pub use reading::OpenMachine;
 pub use unit::main;
+pub use vsphere::{RemoteMachine, Vsphere};
 
 /// Receives the progress of long steps.
 pub trait Progress: std::fmt::Debug + Sync {

@@ -52,6 +52,15 @@ impl OpenMachine {
         Self::survey(Source::open(Part::open(path)?, Location::next_to(path), scratch)?.select(only)?, given, scratch)
             .await
     }
+    /// Opens a machine on ESXi or vCenter. It may still be running.
+    pub async fn open_remote(
+        machine: &crate::RemoteMachine,
+        given: &[(String, Option<PathBuf>)],
+        scratch: &Scratch,
+    ) -> Result<Self, Failure> {
+        Self::survey(Source::of_server(machine, scratch)?, given, scratch).await
+    }
+
     /// Opens and checks the disks. `given` has other files for disks, or none for those that are left out.
     pub(crate) async fn survey(
         mut source: Source,

@@ -99,6 +99,8 @@ pub(crate) struct Source {
     /// The file itself, if it is a disk without a description.
     pub(crate) bare_disk: Option<Part>,
     backup: Option<Backup>,
+    /// The machine on a server, which has the disks.
+    remote: Option<crate::RemoteMachine>,
     manifest: Vec<ManifestEntry>,
     /// Files that were looked up for disks, by their names, with the disks.
     used: BTreeMap<String, String>,
@@ -188,7 +190,24 @@ impl Source {
     fn new(machines: Vec<Machine>, location: Location) -> Self {
         let machine = machines.first().cloned().unwrap_or_default();
         let machines = if machines.len() > 1 { machines } else { Vec::new() };
-        Self { machine, machines, location, bare_disk: None, backup: None, manifest: Vec::new(), used: BTreeMap::new() }
+        Self {
+            machine,
+            machines,
+            location,
+            bare_disk: None,
+            backup: None,
+            remote: None,
+            manifest: Vec::new(),
+            used: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn of_server(machine: &crate::RemoteMachine, scratch: &Scratch) -> Result<Self, Failure> {
+        let mut source =
+            Self::of_description(&machine.description(scratch)?, None, Location::Archive(Vec::new()), scratch)?;
+        // The file may still have an earlier name.
+        (source.machine.name, source.remote) = (machine.name.clone(), Some(machine.clone()));
+        Ok(source)
     }
 
     fn of_disk(part: Part, location: Location) -> Self {
@@ -236,6 +255,9 @@ impl Source {
         };
         if let Some(part) = &self.bare_disk {
             return Content::of_part(part.clone(), false, &self.location, scratch).await;
+        }
+        if let Some(machine) = &self.remote {
+            return Image::remote(machine, &reference.path, scratch).map(Content::Image);
         }
         if let Some(backup) = &self.backup {
             let (number, size_bytes) =

@@ -14,7 +14,8 @@ const NONE: &str = "none";
 /// Options of `system import`.
 #[derive(Clone, Debug, Args)]
 pub struct ImportArgs {
-    /// A file of `acpctl export`; an .ova, .ovf or .vmx file; a .vma backup or a .conf file of Proxmox VE; the XML of libvirt; or a disk file
+    /// A file of `acpctl export`; an .ova, .ovf or .vmx file; a .vma backup or a .conf file of Proxmox VE; the XML of libvirt; a disk file;
+    /// or machines on ESXi or vCenter, like vsphere://root@esx1/shop-* (without the last part, they are listed)
     pub file: PathBuf,
     /// Name of the new system [default: derived from its old name]
     pub name: Option<Name>,
@@ -63,6 +64,18 @@ pub struct ImportArgs {
     /// Do not change the disks [default: a Linux guest gets a udev rule that keeps the names of its interfaces]
     #[arg(long, alias = "untouched")]
     pub keep_guest_unchanged: bool,
+    /// File with the password for ESXi or vCenter
+    #[arg(long, value_name = "@FILE")]
+    pub login: Option<String>,
+    /// SHA-256 fingerprint of the certificate of that server, if this host does not trust it
+    #[arg(long)]
+    pub fingerprint: Option<String>,
+    /// Shut each running machine down there after its plan has passed; it is started again if its import fails
+    #[arg(long)]
+    pub shutdown: bool,
+    /// Start each system after its import
+    #[arg(long)]
+    pub start: bool,
     /// Directory for temporary files, with room for the data of all disks
     #[arg(long, value_name = "DIRECTORY", env = "TMPDIR", default_value = "/var/tmp")]
     pub scratch: PathBuf,

@@ -13,31 +13,115 @@ use acp_core_import::{
     plan::{macs_for_guest, spec},
     reader::{Conversion, GuestOrder},
 };
-use acp_io_import::{OpenMachine, Scratch};
+use acp_io_import::{OpenMachine, RemoteMachine, Scratch, Vsphere};
 use acp_wire_api::{
     Empty,
-    hypervisor::GetNode,
+    hypervisor::{GetNode, StartSystem},
     jobs::{Cancel, JobRequest},
     orchestrator::{
         ImportConverted, ORCHESTRATOR,
         import::{ImportConvertedRequest, ImportPlan},
     },
 };
-use acp_wire_model::{job::JobState, system::Clock};
+use acp_wire_model::{Kind, job::JobState, system::Clock};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::procedure;
 use crate::{args::ImportArgs, output::to_value, progress::Progress, session::Session};
 
+const VSPHERE: &str = "vsphere://";
 const INTERRUPTED: &str = "interrupted";
 
 pub(super) async fn run(session: &mut Session, args: ImportArgs) -> Result<u8, Failure> {
-    import(session, &args).await.map_err(|failure| failure.context(format!("cannot import {}", args.file.display())))
+    let result = match args.file.to_str().and_then(|file| file.strip_prefix(VSPHERE)) {
+        Some(place)
+            if place
+                .split('/')
+                .next()
+                .and_then(|server| server.rsplit_once('@'))
+                .is_some_and(|(user, _)| user.contains(':')) =>
+        {
+            return Err(Failure::invalid(
+                "other users could see a password in the command; put it into a file, and add --login @FILE",
+            ));
+        }
+        Some(place) => import_from_server(session, &args, place).await,
+        None if args.login.is_some() || args.fingerprint.is_some() || args.shutdown => {
+            Err(Failure::invalid("--login, --fingerprint and --shutdown are for vsphere://USER@HOST/MACHINE"))
+        }
+        None => import(session, &args, None).await,
+    };
+    result.map_err(|failure| failure.context(format!("cannot import {}", args.file.display())))
 }
 
-/// Imports each machine of a file. One that fails does not stop the others.
-async fn import_all(session: &mut Session, args: &ImportArgs, names: &[String]) -> Result<u8, Failure> {
+/// Lists the machines of `USER@HOST`, or imports those of `USER@HOST/PATTERN`.
+async fn import_from_server(session: &mut Session, args: &ImportArgs, place: &str) -> Result<u8, Failure> {
+    let (server, pattern) = place.split_once('/').unwrap_or((place, ""));
+    let usage = || Failure::invalid("write vsphere://USER@HOST/MACHINE, and add --login @FILE with the password");
+    let ((user, host), file) = (server.rsplit_once('@').ok_or_else(usage)?, args.login.as_ref().ok_or_else(usage)?);
+    let file = file.strip_prefix('@').ok_or_else(usage)?;
+    let password = std::fs::read_to_string(file)
+        .map_err(|error| Failure::invalid(format!("--login: cannot read {file}: {error}")))?;
+    let scratch = Scratch::open(&args.scratch, Box::new(Progress::new()))?;
+    let mut machines =
+        Vsphere::list(host, (user, password.trim_end_matches(['\r', '\n'])), args.fingerprint.as_deref(), &scratch)?;
+    machines.sort_by(|one, other| one.name.cmp(&other.name));
+    if pattern.is_empty() {
+        let width = machines.iter().map(|one| one.name.len()).max().unwrap_or_default().max(4);
+        let rows = machines.iter().map(|one| [one.name.as_str(), &one.state, &one.file]);
+        let lines = std::iter::once(["NAME", "STATE", "FILE"])
+            .chain(rows)
+            .map(|[name, state, file]| format!("{name:width$}  {state:10}  {file}"));
+        let fields: Vec<_> =
+            machines.iter().map(|one| json!({ "name": one.name, "state": one.state, "file": one.file })).collect();
+        return session.out.done(&lines.collect::<Vec<_>>().join("\n"), &fields).map(|()| crate::DONE);
+    } else if args.only.is_some() {
+        return Err(Failure::invalid("--only is for files; write vsphere://USER@HOST/MACHINE"));
+    }
+    machines.retain(|one| match pattern.split_once('*') {
+        Some((start, end)) => one.name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => one.name == pattern,
+    });
+    match machines.as_slice() {
+        [] => Err(Failure::not_found(format!("no machine matches; to list them, leave out /{pattern}"))),
+        [machine] => import_remote(session, args, machine).await,
+        _ => {
+            import_all(session, args, &machines.iter().map(|one| (one.name.clone(), Some(one))).collect::<Vec<_>>())
+                .await
+        }
+    }
+}
+
+/// Imports a machine from a server. If it was shut down in vain, it is started again.
+async fn import_remote(session: &mut Session, args: &ImportArgs, machine: &RemoteMachine) -> Result<u8, Failure> {
+    import(session, args, Some(machine)).await.map_err(|failure| match machine.finish(false) {
+        Ok(false) => failure,
+        Ok(true) => {
+            Failure { message: format!("{}; the machine runs again on its server", failure.message), ..failure }
+        }
+        Err(other) => Failure {
+            message: format!("{}; start the machine on its server: {}", failure.message, other.message),
+            ..failure
+        },
+    })
+}
+
+async fn open(args: &ImportArgs, only: Option<&str>, remote: Option<&RemoteMachine>) -> Result<OpenMachine, Failure> {
+    let scratch = Scratch::open(&args.scratch, Box::new(Progress::new()))?;
+    match remote {
+        Some(machine) => OpenMachine::open_remote(machine, &args.disks, &scratch).await,
+        None => OpenMachine::open(&args.file, only, &args.disks, &scratch).await,
+    }
+}
+
+/// Imports each machine of a file or a server. One that fails does not stop the others.
+async fn import_all(
+    session: &mut Session,
+    args: &ImportArgs,
+    machines: &[(String, Option<&RemoteMachine>)],
+) -> Result<u8, Failure> {
+    let names: Vec<&str> = machines.iter().map(|(name, _remote)| name.as_str()).collect();
     if args.options().r#as.is_some() || !args.disks.is_empty() {
         return Err(Failure::invalid(format!(
             "a name and --disk apply to one machine; add --only with one of {}",
@@ -45,10 +129,11 @@ async fn import_all(session: &mut Session, args: &ImportArgs, names: &[String]) 
         )));
     }
     let mut each = Vec::new();
-    for name in names {
-        let scratch = Scratch::open(&args.scratch, Box::new(Progress::new()))?;
-        let (survey, mut own) = (OpenMachine::open(&args.file, Some(name), &[], &scratch).await?.survey, args.clone());
-        own.only = Some(name.clone());
+    for (name, remote) in machines {
+        // One that cannot be opened fails below.
+        let (survey, mut own) =
+            (open(args, Some(name), *remote).await.map(|open| open.survey).unwrap_or_default(), args.clone());
+        own.only = remote.is_none().then(|| name.clone());
         own.accept.retain(|key| survey.differences.iter().any(|one| one.is_covered_by(key)));
         own.networks
             .retain(|choice| choice.from.as_ref().is_none_or(|old| survey.nics.iter().any(|nic| nic.network == *old)));
@@ -65,8 +150,12 @@ async fn import_all(session: &mut Session, args: &ImportArgs, names: &[String]) 
         )));
     }
     let mut failed = Vec::new();
-    for (name, own) in names.iter().zip(&each) {
-        match Box::pin(import(session, own)).await {
+    for ((name, remote), own) in machines.iter().zip(&each) {
+        let result = match remote {
+            Some(machine) => Box::pin(import_remote(session, own, machine)).await,
+            None => Box::pin(import(session, own, None)).await,
+        };
+        match result {
             Err(failure) if failure.message.contains(INTERRUPTED) => return Err(failure),
             result => failed.extend(result.err().map(|failure| format!("machine {name}: {}", failure.message))),
         }
@@ -74,12 +163,26 @@ async fn import_all(session: &mut Session, args: &ImportArgs, names: &[String]) 
     if failed.is_empty() { Ok(crate::DONE) } else { Err(Failure::precondition(failed.join("\n"))) }
 }
 
-async fn import(session: &mut Session, args: &ImportArgs) -> Result<u8, Failure> {
+async fn import(session: &mut Session, args: &ImportArgs, remote: Option<&RemoteMachine>) -> Result<u8, Failure> {
     // Each one clears its line of progress when it is dropped.
     let (scratch, acp) = (|| Scratch::open(&args.scratch, Box::new(Progress::new())), session.acp().clone());
-    let machine = OpenMachine::open(&args.file, args.only.as_deref(), &args.disks, &scratch()?).await?;
+    let machine = open(args, args.only.as_deref(), remote).await?;
     if args.only.is_none() && !machine.survey.machines.is_empty() {
-        return import_all(session, args, &machine.survey.machines).await;
+        return import_all(
+            session,
+            args,
+            &machine.survey.machines.iter().map(|name| (name.clone(), None)).collect::<Vec<_>>(),
+        )
+        .await;
+    } else if let Some(identity) = machine.survey.settings.identity.filter(|_| remote.is_some() && !args.new_macs)
+        && let Some(system) = session
+            .list(Kind::System, Vec::new())
+            .await?
+            .iter()
+            .find(|system| system.spec["identity"] == json!(identity))
+    {
+        let text = format!("machine {} is already imported, as system {}", machine.survey.name, system.name);
+        return session.out.done(&text, &json!({ "name": system.name, "uid": system.uid })).map(|()| crate::DONE);
     }
     let mut request = ImportConvertedRequest {
         uid: Uid::from(uuid::Uuid::now_v7()),
@@ -97,9 +200,14 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<u8, Failure>
         session.out.done(&text(&plan), &fields)?;
     }
     planned.check(|all| Failure::precondition(all.join("\n  also: ")))?;
-    if args.plan {
+    let running =
+        remote.map(|machine| machine.is_off().map(|is_off| (!is_off).then_some(machine))).transpose()?.flatten();
+    if running.is_some() && !args.shutdown {
+        return Err(Failure::precondition("it is not powered off; shut it down, or add --shutdown"));
+    } else if args.plan {
         return Ok(crate::DONE);
     }
+    running.map(RemoteMachine::shut_down).transpose()?;
     let here = acp.on(None).call::<GetNode>("hypervisor", Empty {}).await;
     let has_kvm = here.is_ok_and(|node| node.status.accelerator == "kvm");
     let guest = GuestOrder { macs: macs_for_guest(&mut plan, &request.options, request.uid), has_kvm };
@@ -107,6 +215,9 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<u8, Failure>
     let files =
         plan.disks.iter().filter(|disk| !disk.is_empty).map(|_disk| scratch.file()).collect::<Result<Vec<_>, _>>()?;
     let mut conversion = machine.convert(&files, &guest, &scratch, |_step| {}).await?;
+    if remote.map(RemoteMachine::is_off).transpose()? == Some(false) {
+        return Err(Failure::precondition("somebody has started it while its disks were copied; repeat the import"));
+    }
     let files = (files, std::mem::take(&mut conversion.firmware_state));
     request.conversion = Some(to_value(&conversion)?);
     drop(scratch);
@@ -116,8 +227,18 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<u8, Failure>
     let job = started.job.ok_or_else(|| Failure::internal("the import has started no job"))?;
     send(session, job, &plan, uid, files).await?;
     procedure::succeeded(procedure::follow(session, &acp, job).await?)?;
+    remote.map(|machine| machine.finish(true)).transpose()?;
+    if args.start {
+        let started = session.patiently(&acp).call::<StartSystem>("hypervisor", name.clone().into()).await;
+        let on_error = |failure: Failure| failure.context(format!("system {name} is imported, but not started"));
+        if let Some(job) = started.map_err(on_error)?.job {
+            procedure::succeeded(until_end(&acp.service("hypervisor")?, job, |_news| {}).await?).map_err(on_error)?;
+        }
+    }
     let remarks: Vec<&String> = started.notes.iter().skip(plan.omitted.len()).collect();
-    let done = format!("system {name} is imported; to start it: acpctl system start {name}");
+    let next =
+        if args.start { " and running".to_owned() } else { format!("; to start it: acpctl system start {name}") };
+    let done = format!("system {name} is imported{next}");
     let lines: Vec<String> = remarks.iter().map(|remark| format!("  {remark}")).chain([done]).collect();
     let fields = json!({ "name": name, "uid": uid, "job": job, "omitted": plan.omitted, "remarks": remarks });
     session.out.done(&lines.join("\n"), &fields).map(|()| crate::DONE)

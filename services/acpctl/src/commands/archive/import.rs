@@ -81,6 +81,7 @@ async fn import_archive(session: &mut Session, args: &ImportArgs) -> Result<u8, 
             ..Default::default()
         })
         || !args.disks.is_empty()
+        || (args.start || args.shutdown || args.login.is_some() || args.fingerprint.is_some())
     {
         return Err(Failure::invalid(
             "an exported system only accepts a name, --pool and --trust; change the system afterwards",
