@@ -76,5 +76,5 @@ step "The original is gone, so nothing can heal. --salvage returns the rest, and
 run acpctl --yes system delete app --force
 rot "$(largest data)"
 run not acpctl backup restore far/app --as broken
-eventually prints 'damaged' acpctl health
+eventually prints 'backups? (is|are) damaged' acpctl health
 run prints 'zeros' acpctl backup restore far/app --as rest --salvage
