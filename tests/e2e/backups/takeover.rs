@@ -48,8 +48,9 @@ fn prepare(cluster: &Cluster) -> Result<Vec<Vec<u8>>> {
     let disk = file(cluster, NodeId::N2, "ledger-root")?;
     containers::tool(&image, "qemu-io", &["-c", "write -P 7 1M 1M", disk.to_str().context("UTF-8")?])?;
     eventually(cluster, "system exec wiki -- busybox touch /data/saved")?;
-    let said = run("backup create spare/wiki")?;
-    ensure!(said.contains("image wiki is not in the backup"), "{said}");
+    run("backup create spare/wiki")?;
+    let images = run("backup list spare/image/wiki")?;
+    ensure!(images.lines().count() == 2, "its image is stored too: {images}");
     run("backup create spare/ledger")?;
     run("system exec wiki -- busybox touch /data/lost")?;
     let saved = contents(cluster, [disk])?;

@@ -338,6 +338,9 @@ fn sentence(id: &str, kind: &str, object: &str, request: &Fields) -> String {
         .and_then(Value::as_str)
         .map(|to| format!(" to {to}"))
         .unwrap_or_default();
+    // The backups of a share are `nas/share/media`.
+    let part = request.get("kind").and_then(Value::as_str).filter(|part| kind == "backup" && *part != "system");
+    let object = part.map_or_else(|| object.to_owned(), |part| object.replacen('/', &format!("/{part}/"), 1));
     match request.get(&noun).and_then(Value::as_str) {
         _ if kind.is_empty() => format!("{noun} is {done}"),
         Some(part) if noun != kind => format!("{noun} {part} of {object} is {done}{to}"),
