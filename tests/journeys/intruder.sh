@@ -69,8 +69,10 @@ s3.put_object(Bucket='locked', Key='acp/snapshots/' + 'f' * 64, Body=b'forged')"
 run prints "^error: .*(repository|key)" acpctl --yes recover site --kit far.kit
 
 step "Two commands bring everything back, and the stolen key is worthless"
+run prints "keeps no earlier versions" acpctl --yes repository rewind --kit far.kit --to "$safe" --location s3:http://$router:9000/plain/acp
 run acpctl --yes repository rewind --kit far.kit --to "$safe"
 run acpctl --yes recover site --kit far.kit --new-secrets
+run prints "it is no drill" acpctl --yes recover site --kit far.kit --drill
 run checksum | cmp before -
 run prints 401 rest GET systems
 run acpctl repository verify far
