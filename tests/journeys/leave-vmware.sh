@@ -1,6 +1,6 @@
 #!/bin/bash
 # Two running machines leave an ESXi host, which is govmomi's simulator. One is a Debian router with four cards and without virtio.
-# packages: golang-go golang-github-vmware-govmomi-dev python3-pyvmomi nbdkit libnbd-bin guestfish
+# packages: golang-go golang-github-vmware-govmomi-dev python3-pyvmomi nbdkit libnbd-bin guestfish virt-v2v linux-image-amd64
 # fixtures: foreign-disk
 . "$(dirname "$0")/lib.sh"
 
@@ -37,8 +37,13 @@ for name in ens192 ens224 ens256 ens161; do
 done >interfaces
 mkdir root
 offset=$(sfdisk --json "${gateway%/*}/$disk-flat.vmdk" | jq '.partitiontable.partitions[1].start * 512')
-unshare --mount sh -c "mount -o loop,offset=$offset '${gateway%/*}/$disk-flat.vmdk' root && cp interfaces root/etc/network && umount root"
+unshare --mount sh -c "mount -o loop,offset=$offset '${gateway%/*}/$disk-flat.vmdk' root && cp interfaces root/etc/network &&
+    echo '/dev/sdb /etc/second ext4 defaults 0 2' >>root/etc/fstab && umount root"
 describe "$gateway" 0 192 224 256 1184
+mkdir second && echo mounted >second/note
+mke2fs -q -t ext4 -d second "${gateway%/*}/second-flat.vmdk" 16M
+printf '%s\n' 'createType="vmfs"' 'RW 32768 VMFS "second-flat.vmdk"' >"${gateway%/*}/second.vmdk"
+printf '%s\n' 'scsi0:1.present = "TRUE"' 'scsi0:1.fileName = "second.vmdk"' >>"$gateway"
 head --bytes 512M /dev/urandom >"${data%/*}/$disk-flat.vmdk"
 describe "$data" 1
 
@@ -59,7 +64,7 @@ rm down
 
 step "One machine is imported, although a connection is cut"
 touch cut
-time run import "$esx/ha-data/old 1" data --shutdown
+time run import "$esx/ha-data/old 1" data --shutdown --untouched
 run test ! -e cut
 run prints 'old 1 +poweredOff' import $esx
 run acpctl volume download default/data-root "$work/copy.qcow2"
@@ -67,8 +72,11 @@ run qemu-img compare -F raw copy.qcow2 "${data%/*}/$disk-flat.vmdk"
 time run at client nbdcopy -- [ nbdkit -r curl sslverify=false cookie=vmware_soap_session=1 \
     "https://$router:8443/folder/ha-host_VM1/disk%20%231%20%26b-flat.vmdk?dcPath=ha-datacenter&dsName=LocalDS_0" ] peer.raw
 
-step "The batch skips it. The router responds at each of its old addresses"
-run prints 'already imported, as system data' import "$esx/ha-*" --shutdown --start
+step "The batch skips it. The router gets the virtio drivers, and responds at each of its old addresses"
+run prints 'already imported, as system data' import "$esx/ha-*" --shutdown --start | tee batch.log
+run grep 'the guest has the virtio drivers' batch.log
+run not prints 'sata|e1000e' acpctl system show ha-host-vm0 --output json
 for card in 0 1 2 3; do
     eventually on n1 curl --fail --silent --show-error --max-time 5 http://10.55.$card.17/
 done
+run prints mounted on n1 curl --silent --max-time 60 http://10.55.0.17/second/note

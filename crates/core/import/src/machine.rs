@@ -59,6 +59,8 @@ pub struct Disk {
     pub bus: Option<DiskBus>,
     /// Its limits.
     pub limits: DiskLimits,
+    /// Whether backups leave it out.
+    pub skips_backups: bool,
     /// The file of the firmware state that it contains; absent: the guest sees it as a disk.
     pub firmware: Option<FirmwareFile>,
 }
@@ -66,7 +68,14 @@ pub struct Disk {
 impl Disk {
     /// Returns a disk without further settings.
     pub fn new(id: &str, source: DiskSource) -> Self {
-        Self { id: id.to_owned(), source, bus: None, limits: DiskLimits::default(), firmware: None }
+        Self {
+            id: id.to_owned(),
+            source,
+            bus: None,
+            limits: DiskLimits::default(),
+            skips_backups: false,
+            firmware: None,
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use acp_wire_model::{
 };
 
 use crate::{
-    reader::{Conversion, Survey, SurveyedDisk, SurveyedNic},
+    reader::{Conversion, Drivers, Survey, SurveyedDisk, SurveyedNic},
     to_name,
 };
 
@@ -42,6 +42,7 @@ pub fn plan(survey: &Survey, options: &ImportOptions, node: Name) -> Result<Impo
         nics: Vec::new(),
         settings: (*survey.settings).clone(),
         machines: survey.machines.clone(),
+        installs_drivers: false,
         differences: survey.differences.clone(),
         omitted: survey.omitted.clone(),
         problems: Vec::new(),
@@ -75,7 +76,24 @@ pub fn plan(survey: &Survey, options: &ImportOptions, node: Name) -> Result<Impo
                 .to_owned(),
         );
     }
+    plan_drivers(&mut plan, survey.drivers, options);
     Ok(plan)
+}
+
+/// Decides whether a guest that has only SATA disks gets the virtio drivers.
+fn plan_drivers(plan: &mut ImportPlan, available: Drivers, options: &ImportOptions) {
+    let has_only_sata = !plan.disks.is_empty() && plan.disks.iter().all(|disk| disk.bus == DiskBus::Sata);
+    if options.keep_guest_unchanged || !has_only_sata || plan.disks.iter().all(|disk| disk.is_empty) {
+        return;
+    }
+    let is_windows = plan.clock == Clock::Local || plan.settings.vm.os == Some(Os::Windows);
+    match available {
+        Drivers::None => plan.omitted.push("virtio drivers; to install them: apt install virt-v2v".to_owned()),
+        Drivers::Linux if is_windows => {
+            plan.omitted.push("virtio drivers for Windows; to install them, add --drivers virtio-win.iso".to_owned());
+        }
+        Drivers::Linux | Drivers::All => plan.installs_drivers = true,
+    }
 }
 
 /// Adds a problem for each difference that is not accepted, and for a choice of the machine that is missing.
@@ -155,6 +173,7 @@ fn add_disk(plan: &mut ImportPlan, disk: &SurveyedDisk, options: &ImportOptions)
         size_bytes: disk.size_bytes.map(ByteSize),
         bus: disk.bus.unwrap_or(if options.virtio { DiskBus::Virtio } else { DiskBus::Sata }),
         limits: disk.limits,
+        skips_backups: disk.skips_backups,
         is_empty: disk.is_empty,
         files: disk.files.clone(),
     });
@@ -226,7 +245,9 @@ pub fn spec(plan: &ImportPlan, conversion: &Conversion) -> SystemSpec {
             pool: Some(plan.pool.clone()),
             volume: Some(disk.volume.clone()),
             size_bytes: conversion.sizes_bytes.get(&disk.id).copied().map(ByteSize).or(disk.size_bytes),
-            bus: Some(disk.bus).filter(|bus| is_explicit || *bus != DiskBus::Virtio),
+            bus: Some(if conversion.has_virtio { DiskBus::Virtio } else { disk.bus })
+                .filter(|bus| is_explicit || *bus != DiskBus::Virtio),
+            backup: disk.skips_backups.then_some(false),
             iops: disk.limits.iops,
             rate_bytes: disk.limits.rate_bytes,
             ..DiskSpec::default()
@@ -240,7 +261,11 @@ pub fn spec(plan: &ImportPlan, conversion: &Conversion) -> SystemSpec {
             network: nic.network.clone(),
             mac: nic.mac.clone(),
             address: conversion.interfaces.get(&index).and_then(|found| found.address).map(|found| found.to_string()),
-            model: if nic.is_virtio { is_explicit.then_some(NicModel::Virtio) } else { Some(NicModel::E1000e) },
+            model: if nic.is_virtio || conversion.has_virtio {
+                is_explicit.then_some(NicModel::Virtio)
+            } else {
+                Some(NicModel::E1000e)
+            },
             connected: nic.is_disconnected.then_some(false),
             rate: nic.rate,
             ..NicSpec::default()
@@ -259,7 +284,10 @@ pub fn remarks(plan: &ImportPlan, conversion: &Conversion) -> Vec<String> {
             conversion.interfaces.get(&index)?.name
         ))
     });
-    kept.chain(conversion.remark.clone()).collect()
+    let drivers = conversion
+        .has_virtio
+        .then(|| "the guest has the virtio drivers, and its disks and interfaces use them".to_owned());
+    drivers.into_iter().chain(kept).chain(conversion.remarks.clone()).collect()
 }
 
 /// Returns the slot of the device with this index.

@@ -175,14 +175,12 @@ fn add_drive(machine: &mut Machine, drive: &Key, root: &Key) {
         drive.change("", CD);
         return;
     }
-    if drive.flag("backup") == Some(false) {
-        drive.change("backup", "the disk is included in backups");
-    }
+    let skips_backups = drive.flag("backup") == Some(false);
     let has_virtio_scsi = drive.name.starts_with("scsi") && root.peek("scsihw").starts_with("virtio-scsi");
     let bus = drive.name.starts_with("virtio").then_some(DiskBus::Virtio).or(has_virtio_scsi.then_some(DiskBus::Scsi));
     let limits =
         DiskLimits { iops: drive.read("iops", bounded), rate_bytes: drive.read("mbps", mebibytes).map(ByteSize) };
-    machine.disks.push(Disk { bus, limits, ..Disk::new(&drive.name, source(drive)) });
+    machine.disks.push(Disk { bus, limits, skips_backups, ..Disk::new(&drive.name, source(drive)) });
 }
 
 /// Adds the UEFI variables or the TPM, with their content if ACP uses the same format.

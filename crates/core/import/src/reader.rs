@@ -46,6 +46,21 @@ pub struct Survey {
     pub is_complete: bool,
     /// Whether the reader can look into the guest.
     pub has_guestfish: bool,
+    /// The guests for which the reader can install virtio drivers.
+    #[serde(default)]
+    pub drivers: Drivers,
+}
+
+/// The guests for which a reader can install virtio drivers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Drivers {
+    /// None, because virt-v2v is not installed.
+    #[default]
+    None,
+    /// Linux, which brings them along.
+    Linux,
+    /// Windows too.
+    All,
 }
 
 /// Part of a [`Survey`].
@@ -57,6 +72,9 @@ pub struct SurveyedDisk {
     pub bus: Option<DiskBus>,
     /// Its limits.
     pub limits: DiskLimits,
+    /// Whether backups leave it out.
+    #[serde(default)]
+    pub skips_backups: bool,
     /// See [`Disk::firmware`](crate::Disk::firmware).
     pub firmware: Option<FirmwareFile>,
     /// Whether it has no content.
@@ -98,15 +116,21 @@ pub struct Conversion {
     pub firmware_state: Vec<FirmwareContent>,
     /// Interfaces that keep their names, by their positions in the plan.
     pub interfaces: BTreeMap<usize, GuestInterface>,
-    /// Reason why the names of the interfaces may change.
-    pub remark: Option<String>,
+    /// Whether the guest has received the virtio drivers.
+    #[serde(default)]
+    pub has_virtio: bool,
+    /// What could not be done inside the guest, and why.
+    #[serde(default)]
+    pub remarks: Vec<String>,
 }
 
 /// Settings for the step inside the guest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuestOrder {
-    /// MAC address of each interface, except for those that are left out. Without any, the guest is not touched.
+    /// MAC address of each interface, except for those that are left out. Without any, their names are not kept.
     pub macs: Vec<Option<String>>,
+    /// Whether the guest gets the virtio drivers.
+    pub installs_drivers: bool,
     /// Whether KVM works on this node.
     pub has_kvm: bool,
 }
@@ -145,11 +169,12 @@ impl From<&crate::Machine> for Survey {
         let disk = |disk: &crate::Disk| {
             let size_bytes =
                 if let crate::DiskSource::Empty(size_bytes) = disk.source { Some(size_bytes) } else { None };
-            let crate::Disk { id, bus, limits, firmware, .. } = disk.clone();
+            let crate::Disk { id, bus, limits, skips_backups, firmware, .. } = disk.clone();
             SurveyedDisk {
                 id,
                 bus,
                 limits,
+                skips_backups,
                 firmware,
                 is_empty: size_bytes.is_some(),
                 size_bytes,

@@ -137,9 +137,7 @@ fn each_machine_of_a_collection_is_read_with_its_own_disks_and_processors() {
 }
 
 /// Fields that no description fills, by their reasons.
-const UNMAPPED: [&str; 5] = [
-    // The plan reports it as changed.
-    "backup",
+const UNMAPPED: [&str; 4] = [
     // They name objects or processors of this cluster.
     "shares devices placement floating cpu_set cd boot firewall forwards aliases image snapshot",
     // They need the scope admin, or the guest decides.
@@ -154,7 +152,7 @@ const UNMAPPED: [&str; 5] = [
 fn each_field_of_a_spec_is_mapped_or_has_a_reason() {
     let proxmox = "name: a\nostype: win11\nbios: ovmf\nsmbios1: uuid=11111111-2222-3333-4444-555555555555\nonboot: 1\n\
         startup: order=3,down=60\ncpulimit: 1.5\ncpu: host,flags=+aes\nsockets: 2\nnuma: 1\nhugepages: 2\nwatchdog: i6300esb\n\
-        ide2: a:cloudinit,media=cdrom\nscsi0: a:b,iops=100,mbps=10\nnet0: virtio=02:00:00:00:00:01,bridge=b,rate=1,link_down=1,queues=2";
+        ide2: a:cloudinit,media=cdrom\nscsi0: a:b,iops=100,mbps=10,backup=0\nnet0: virtio=02:00:00:00:00:01,bridge=b,rate=1,link_down=1,queues=2";
     let libvirt = "<domain><name>a</name><clock offset='timezone' timezone='Europe/Oslo'/></domain>";
     let ovf = "<Envelope><DiskSection><Disk diskId='d' capacity='512'/></DiskSection><VirtualSystem id='a'>\
         <Item><ResourceType>17</ResourceType><HostResource>d</HostResource></Item><Config key='cpuHotAddEnabled' value='true'/></VirtualSystem></Envelope>";
@@ -295,5 +293,36 @@ proptest! {
         if let Ok(mut archive) = vma::Archive::new(&vma_header(&changes)) {
             drop((archive.extent(&vma_extent(entry)), archive.finish()));
         }
+    }
+}
+
+#[test]
+fn a_guest_with_only_sata_disks_gets_the_drivers_that_the_reader_has() {
+    use acp_core_import::reader::{Conversion, Drivers, Survey};
+    let plan = |description: &str, drivers, options: Value| {
+        let machine = read_description(description.as_bytes()).expect("valid").remove(0);
+        let (survey, options) = (Survey { drivers, ..Survey::from(&machine) }, serde_json::from_value(options));
+        plan::plan(&survey, &options.expect("options"), "n1".parse().expect("a name")).expect("a plan")
+    };
+    let (linux, windows) = ("name: a\nsata0: a:b\nnet0: e1000,bridge=b", "name: a\nostype: win10\nsata0: a:b");
+    for (description, drivers, options, installs, advice) in [
+        (linux, Drivers::Linux, json!({}), true, ""),
+        (linux, Drivers::None, json!({}), false, "apt install virt-v2v"),
+        (linux, Drivers::All, json!({ "keep_guest_unchanged": true }), false, ""),
+        ("name: a\nvirtio0: a:b\nsata0: a:c", Drivers::All, json!({}), false, ""),
+        (windows, Drivers::Linux, json!({}), false, "--drivers virtio-win.iso"),
+        (windows, Drivers::All, json!({}), true, ""),
+    ] {
+        let plan = plan(description, drivers, options);
+        let said = plan.omitted.iter().find(|line| line.starts_with("virtio")).map_or("", String::as_str);
+        assert!(
+            plan.installs_drivers == installs && said.ends_with(advice) && said.is_empty() == advice.is_empty(),
+            "{plan:?}"
+        );
+    }
+    for (has_virtio, expected) in [(false, json!(["sata", "e1000e"])), (true, json!([null, null]))] {
+        let conversion = Conversion { has_virtio, ..Conversion::default() };
+        let spec = json!(plan::spec(&plan(linux, Drivers::Linux, json!({})), &conversion));
+        assert_eq!(json!([spec["disks"]["root"]["bus"], spec["nics"]["b"]["model"]]), expected);
     }
 }

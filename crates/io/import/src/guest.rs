@@ -39,8 +39,8 @@ const FILES_MAX: usize = 64;
 /// Interfaces that keep their names, or the reason why none does.
 type Outcome = Result<BTreeMap<usize, GuestInterface>, String>;
 
-pub(crate) fn has_guestfish() -> bool {
-    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join("guestfish").is_file()))
+pub(crate) fn is_installed(program: &str) -> bool {
+    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(program).is_file()))
 }
 
 /// Writes the udev rule to the guest on these qcow2 files.

@@ -4,6 +4,7 @@
 //! **Invariant**: the files are not trusted. This crate never talks to the cluster.
 
 mod convert;
+mod drivers;
 mod files;
 mod guest;
 mod reading;

@@ -6,10 +6,11 @@ use std::{fs::File, path::PathBuf};
 use acp_base::Failure;
 use acp_core_import::{
     Disk, DiskSource, FileReference, read_firmware,
-    reader::{Conversion, GuestOrder, Survey},
+    reader::{Conversion, Drivers, GuestOrder, Survey},
 };
 
 use crate::{
+    drivers,
     files::{Location, Part, Scratch},
     guest,
     source::{Content, Source},
@@ -22,11 +23,16 @@ pub struct OpenMachine {
     source: Source,
     /// Disks that can be imported, with their identifiers.
     contents: Vec<(String, Content)>,
+    windows_drivers: Option<PathBuf>,
 }
 
 /// Returns what the description alone says.
 pub(crate) fn describe(source: &Source) -> Survey {
-    let mut survey = Survey { has_guestfish: guest::has_guestfish(), ..Survey::from(&source.machine) };
+    let mut survey = Survey {
+        has_guestfish: guest::is_installed("guestfish"),
+        drivers: drivers::available(),
+        ..Survey::from(&source.machine)
+    };
     survey.machines = source.machines.iter().map(|machine| machine.name.clone()).collect();
     for (surveyed, disk) in survey.disks.iter_mut().zip(&source.machine.disks) {
         surveyed.size_bytes = source.described_size(disk);
@@ -100,7 +106,18 @@ impl OpenMachine {
             survey.firmware =
                 Some(image.firmware(scratch).await.map_err(|failure| failure.context(format!("disk {id}")))?);
         }
-        Ok(Self { survey, source, contents })
+        Ok(Self { survey, source, contents, windows_drivers: None })
+    }
+
+    /// Takes the virtio drivers for Windows from an ISO image or a directory.
+    pub fn use_drivers(&mut self, path: &std::path::Path) -> Result<(), Failure> {
+        let unreadable = |error| Failure::invalid(format!("--drivers: cannot read {}: {error}", path.display()));
+        self.windows_drivers = Some(path.canonicalize().map_err(unreadable)?);
+        if self.survey.drivers == Drivers::None {
+            return Err(Failure::precondition("--drivers needs virt-v2v: apt install virt-v2v rhsrvany"));
+        }
+        self.survey.drivers = Drivers::All;
+        Ok(())
     }
 
     /// Verifies the disks that are not empty, and converts each of them into one of `files`.
@@ -145,13 +162,22 @@ impl OpenMachine {
             image.convert(&id, file, scratch).await.map_err(context)?;
             conversion.sizes_bytes.insert(id, image.size_bytes);
         }
+        if order.installs_drivers {
+            on_step(drivers::STEP);
+            match drivers::install(files, self.windows_drivers.as_deref(), order.has_kvm, scratch).await? {
+                Ok(()) => conversion.has_virtio = true,
+                Err(reason) => {
+                    conversion.remarks.push(format!("the guest has no virtio drivers, and keeps SATA: {reason}"))
+                }
+            }
+        }
         if self.survey.has_guestfish && !order.macs.is_empty() && !files.is_empty() {
             on_step(guest::STEP);
             let by_slot = (0..order.macs.len()).map(|at| self.survey.nics.get(at)?.guest_name.clone());
             match guest::keep_names(files, order, &by_slot.collect::<Vec<_>>(), scratch).await? {
                 Ok(interfaces) => conversion.interfaces = interfaces,
                 Err(reason) => {
-                    conversion.remark = Some(format!("the guest's interfaces may get other names: {reason}"))
+                    conversion.remarks.push(format!("the guest's interfaces may get other names: {reason}"));
                 }
             }
         }

@@ -61,9 +61,12 @@ pub struct ImportArgs {
     /// Assign new MAC addresses and a new identity, for a copy that runs next to the original
     #[arg(long)]
     pub new_macs: bool,
-    /// Do not change the disks [default: a Linux guest gets a udev rule that keeps the names of its interfaces]
+    /// Do not change the disks [default: the guest gets virtio drivers, and a udev rule that keeps the names of its interfaces]
     #[arg(long, alias = "untouched")]
     pub keep_guest_unchanged: bool,
+    /// ISO image or directory with the virtio drivers for Windows [default: /usr/share/virtio-win]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["keep_guest_unchanged", "virtio"])]
+    pub drivers: Option<PathBuf>,
     /// File with the password for ESXi or vCenter
     #[arg(long, value_name = "@FILE")]
     pub login: Option<String>,

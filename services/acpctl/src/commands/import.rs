@@ -166,7 +166,8 @@ async fn import_all(
 async fn import(session: &mut Session, args: &ImportArgs, remote: Option<&RemoteMachine>) -> Result<u8, Failure> {
     // Each one clears its line of progress when it is dropped.
     let (scratch, acp) = (|| Scratch::open(&args.scratch, Box::new(Progress::new())), session.acp().clone());
-    let machine = open(args, args.only.as_deref(), remote).await?;
+    let mut machine = open(args, args.only.as_deref(), remote).await?;
+    args.drivers.as_deref().map(|path| machine.use_drivers(path)).transpose()?;
     if args.only.is_none() && !machine.survey.machines.is_empty() {
         return import_all(
             session,
@@ -210,7 +211,11 @@ async fn import(session: &mut Session, args: &ImportArgs, remote: Option<&Remote
     running.map(RemoteMachine::shut_down).transpose()?;
     let here = acp.on(None).call::<GetNode>("hypervisor", Empty {}).await;
     let has_kvm = here.is_ok_and(|node| node.status.accelerator == "kvm");
-    let guest = GuestOrder { macs: macs_for_guest(&mut plan, &request.options, request.uid), has_kvm };
+    let guest = GuestOrder {
+        macs: macs_for_guest(&mut plan, &request.options, request.uid),
+        installs_drivers: plan.installs_drivers,
+        has_kvm,
+    };
     let scratch = scratch()?;
     let files =
         plan.disks.iter().filter(|disk| !disk.is_empty).map(|_disk| scratch.file()).collect::<Result<Vec<_>, _>>()?;
@@ -305,6 +310,9 @@ fn text(plan: &ImportPlan) -> String {
     std::iter::once(title)
         .chain(disks)
         .chain(nics)
+        .chain(
+            plan.installs_drivers.then(|| "  if virt-v2v can install the drivers, all of these use virtio".to_owned()),
+        )
         .chain(settings(plan))
         .chain(changed)
         .chain(omitted)

@@ -182,7 +182,11 @@ impl Import {
         let upload = Upload::open(uploads, request)?;
         upload.ensure_complete()?;
         let node = uploads.context.client.service(HYPERVISOR).call::<GetNode>(Empty {}).await?;
-        let guest = GuestOrder { macs: self.macs.clone(), has_kvm: node.status.accelerator == "kvm" };
+        let guest = GuestOrder {
+            macs: self.macs.clone(),
+            installs_drivers: self.plan.installs_drivers,
+            has_kvm: node.status.accelerator == "kvm",
+        };
         let converted =
             calls.run.wait(reader::convert(uploads, job, request, &upload, guest, self.volumes().names.len())).await;
         // A file that ends the reader would do so again.

@@ -125,7 +125,7 @@ pub struct ImportOptions {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub new_macs: bool,
     /// Whether the content of the disks stays unchanged. Otherwise, a Linux guest gets a udev rule that keeps the names of
-    /// its network interfaces.
+    /// its network interfaces, and a guest without virtio gets its drivers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_guest_unchanged: bool,
 }
@@ -170,6 +170,9 @@ pub struct ImportPlan {
     pub settings: ImportedSettings,
     /// Names of all machines in the file, if it describes several.
     pub machines: Vec<String>,
+    /// Whether the import tries to install the virtio drivers. If that succeeds, all disks and interfaces use virtio.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub installs_drivers: bool,
     /// Settings whose meaning changes, or that ACP does not know. Each one prevents the import until it is accepted.
     pub differences: Vec<ImportDifference>,
     /// Features that are not imported, one phrase each.
@@ -198,6 +201,9 @@ pub struct ImportedDisk {
     /// Its limits.
     #[serde(default)]
     pub limits: DiskLimits,
+    /// Whether backups leave it out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_backups: bool,
     /// Whether it has no content.
     pub is_empty: bool,
     /// Names of the files with its content. A backup of Proxmox VE has none.
