@@ -219,8 +219,8 @@ fn pool_status(pool: &PoolView) -> PoolStatus {
 /// Describes the problem of a read-only pool.
 fn read_only(path: &str) -> String {
     format!(
-        "its file system is read-only, so its systems cannot write: mount -o remount,rw $(findmnt -no TARGET -T {path}); if that \
-         is refused after an error of the disk (see `dmesg`), stop its systems with --force, and umount, fsck and mount it"
+        "its file system is read-only, so its systems cannot write. After an error of the disk (see `dmesg`), stop them with --force, \
+         and run: {{ read -r disk at < <(findmnt -no SOURCE,TARGET -T {path}); umount $at; fsck -y $disk; mount $disk $at; }}"
     )
 }
 

@@ -13,7 +13,7 @@ use acp_wire_api::{
     vmm::{Pause, Resume},
 };
 use acp_wire_model::{
-    Kind,
+    Kind, Object,
     pool::{PoolState, PoolStatus},
     system::SystemState,
 };
@@ -37,6 +37,12 @@ impl Owner {
         let pools: BTreeMap<Name, PoolStatus> = pools.collect();
         let at_work = self.entries.values().filter(|entry| entry.suspending_job().is_none());
         let due: Vec<(Uid, Due)> = at_work.filter_map(|entry| Some((entry.uid, due(entry, &pools)?))).collect();
+        // Their reason depends on the state of the pool.
+        let stuck: Vec<Uid> =
+            self.entries.values().filter(|entry| entry.guest.is_stuck).map(|entry| entry.uid).collect();
+        for uid in stuck {
+            self.publish_system(uid);
+        }
         for (uid, due) in due {
             match due {
                 // The reason is recorded first: a guest paused for an unknown reason would never be resumed.
@@ -126,6 +132,11 @@ pub(super) fn reason(entry: &Entry, objects: &Mirror) -> String {
             let error = if error.is_empty() { "a disk has an I/O error" } else { &error };
             let mut pools =
                 entry.run().disks.0.values().filter_map(|disk| objects.get(disk.pool.as_ref()?.as_str().parse().ok()?));
+            let has_failed =
+                |pool: &Object| pool.status_as::<PoolStatus>().is_some_and(|status| status.state == PoolState::Failed);
+            if let Some(pool) = pools.clone().find(|pool| has_failed(pool) && pool.spec["shared"] != true) {
+                return format!("{error}: the pool has failed; for the remedy: acpctl pool show {}", pool.name);
+            }
             // In a shared pool, an open file never works again after its locks were lost.
             let unless = match pools.any(|pool| pool.spec["shared"] == true) {
                 true => {

@@ -57,8 +57,18 @@ impl Directory {
             files: figures.f_files,
             files_free: figures.f_ffree,
             reserve_bytes: self.0.reserve_bytes.bytes(),
-            is_read_only: figures.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY),
+            is_read_only: figures.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) || self.has_given_up(),
         })
+    }
+
+    /// Returns whether ext4 refuses all writes after an error. Since Linux 6.15, only its options say so.
+    fn has_given_up(&self) -> bool {
+        let Ok(root) = rustix::fs::fstat(&self.0.root) else { return false };
+        let device = format!("{}:{}", rustix::fs::major(root.st_dev), rustix::fs::minor(root.st_dev));
+        let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let own = mounts.lines().find(|line| line.split(' ').nth(2) == Some(&device));
+        let options = own.and_then(|line| line.rsplit(' ').next()).unwrap_or_default();
+        options.split(',').any(|option| matches!(option, "emergency_ro" | "shutdown"))
     }
 
     /// Records how much of the free space a thin pool below the file system cannot provide, and returns the space.
