@@ -36,6 +36,7 @@ pub(crate) struct Destination<'a> {
     pub(crate) owner: Owner,
     series: Vec<Series>,
     sequence: u64,
+    generation: u64,
 }
 
 impl<'a> Destination<'a> {
@@ -53,7 +54,17 @@ impl<'a> Destination<'a> {
         }
         let (all, owner) = (repository.list(None).await?, api.owner(repository).await?);
         let sequence = next_sequence(&all, owner.cluster, order.system);
-        Ok(Self { api, job, order, repository, owner, series: api.series(repository, all).await?, sequence })
+        let generation = owner.generation_in(&all);
+        Ok(Self {
+            api,
+            job,
+            order,
+            repository,
+            owner,
+            generation,
+            series: api.series(repository, all).await?,
+            sequence,
+        })
     }
 
     /// Returns this cluster's backups with an identity.
@@ -70,7 +81,7 @@ impl<'a> Destination<'a> {
             kind,
             identity: Some(identity).filter(|identity| *identity != uid),
             sequence: self.sequence,
-            generation: self.owner.generation,
+            generation: self.generation,
             until_ms: self.order.until_ms,
             schedule: self.order.schedule.clone(),
             ..BackedUpState::new(self.owner.cluster, uid, name, new_uid(), wall_now().0)

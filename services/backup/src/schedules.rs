@@ -171,7 +171,8 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
         else {
             continue;
         };
-        let (series, generation) = (api.series(repository, stored).await?, api.owner(repository).await?.generation);
+        let generation = api.owner(repository).await?.generation_in(&stored);
+        let series = api.series(repository, stored).await?;
         for item in items(api, repository, &schedule.spec, &series).await? {
             let own = own(&series, item.identity);
             // Counted from its end: it may have waited for hours until others were done.

@@ -51,6 +51,14 @@ pub struct Owner {
 }
 
 impl Owner {
+    /// Returns the generation of new backups. A site that has adopted its successor continues that one's, so that a recovery,
+    /// which takes the highest, finds its backups.
+    pub fn generation_in(&self, all: &[StoredBackup]) -> u64 {
+        let adopted =
+            all.iter().filter(|backup| backup.state.cluster == self.cluster && self.adopted.contains(&self.cluster));
+        adopted.map(|backup| backup.state.generation).fold(self.generation, u64::max)
+    }
+
     /// Returns whether the cluster was recovered elsewhere, and has stored backups since.
     pub fn is_superseded(&self, all: &[StoredBackup]) -> bool {
         let is_later =
@@ -249,6 +257,7 @@ mod tests {
         assert_eq!((own(&owner(1)).as_str(), owner(1).is_superseded(&all)), ("1.1 1.2", false));
         let adopting = Owner { adopted: vec![OWN, OTHER], ..owner(0) };
         assert_eq!((own(&adopting).as_str(), adopting.is_superseded(&all)), ("1.9 1.1 1.2 1.3", false));
+        assert_eq!((owner(0).generation_in(&all), adopting.generation_in(&all)), (0, 1));
     }
 
     /// Returns the ids of the backups that `db` means in a cluster with these systems.

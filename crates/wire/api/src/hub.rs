@@ -84,7 +84,7 @@ interface! {
     /// Restores a backup in a new epoch, on a node without a cluster, or on the only voter of the backup's cluster.
     Once Restore(RestoreRequest) -> QuorumStatus, Admin, [], cluster;
     /// Returns the kit of a repository, with which a new host can recover the site.
-    Once ExportKit(ExportKitRequest) -> crate::backup::Kit, Admin, [], repository name;
+    Once ExportKit(ExportKitRequest) -> crate::backup::Kit, Admin, [], repository name => POST exportKit "/repositories/{repository}/kit" "repository kit";
     /// Returns a backup of the state that is encrypted with the site key.
     Once SealConfiguration(Empty) -> SealedConfiguration, Internal, ["backup", "node"];
     /// Restores the configuration of a lost site from a repository, on a host without systems. The old nodes are revoked, and keep

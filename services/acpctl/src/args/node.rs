@@ -34,6 +34,9 @@ pub enum NodeVerb {
         /// The nodes.
         #[command(flatten)]
         nodes: NamesArg,
+        /// Give up its systems, although replicas or backups could bring them back
+        #[arg(long, conflicts_with = "plan")]
+        force: bool,
         /// Show what would happen and what prevents it, and change nothing
         #[arg(long)]
         plan: bool,

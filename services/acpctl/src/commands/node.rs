@@ -42,8 +42,8 @@ pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<u8, Fai
         NodeVerb::Join(arguments) => join::run(session, arguments).await,
         NodeVerb::Rejoin(arguments) => join::again(session, arguments).await,
         NodeVerb::Leave { force } => leave(session, force).await,
-        NodeVerb::Remove { nodes, plan: false } => remove(session, &nodes.names).await,
-        NodeVerb::Remove { nodes, plan: true } => in_turn(session, Kind::Node, &nodes.names, plan_remove).await,
+        NodeVerb::Remove { nodes, force, plan: false } => remove(session, &nodes.names, force).await,
+        NodeVerb::Remove { nodes, plan: true, .. } => in_turn(session, Kind::Node, &nodes.names, plan_remove).await,
         NodeVerb::Drain { nodes, plan: true, .. } => in_turn(session, Kind::Node, &nodes.names, drain::plan).await,
         NodeVerb::Drain { nodes, stop, wait, .. } => {
             drain::run(session, &nodes.names, DrainOptions { stop, wait }).await
@@ -99,11 +99,11 @@ fn hint(mut failure: Failure, force: bool) -> Failure {
     failure
 }
 
-async fn remove(session: &mut Session, names: &[Name]) -> Result<u8, Failure> {
+async fn remove(session: &mut Session, names: &[Name], force: bool) -> Result<u8, Failure> {
     let all = listed(names, usize::MAX);
     let mut effects = Vec::new();
     for name in names {
-        if let Some(obstacle) = super::replica::stranded_by_removal(session, name).await {
+        if !force && let Some(obstacle) = super::recover::stranded_by_removal(session, name).await {
             return Err(Failure::precondition(format!("cannot remove node {name}: {obstacle}")));
         }
         effects.extend(session.service(HUB)?.plan::<RemoveNode>(NodeRequest { name: name.clone() }).await?.effects);
@@ -121,7 +121,7 @@ async fn remove(session: &mut Session, names: &[Name]) -> Result<u8, Failure> {
 
 async fn plan_remove(session: &mut Session, name: &Name) -> Result<u8, Failure> {
     let mut plan = session.service(HUB)?.plan_with_obstacles::<RemoveNode>(NodeRequest { name: name.clone() }).await?;
-    plan = plan.with_obstacles(super::replica::stranded_by_removal(session, name).await);
+    plan = plan.with_obstacles(super::recover::stranded_by_removal(session, name).await);
     session.out.done(render(name, &plan).trim_end(), &to_value(&plan)?)?;
     Ok(if plan.obstacles.is_empty() { crate::DONE } else { CANNOT })
 }

@@ -96,7 +96,8 @@ async fn adopt(session: &mut Session, name: &Name, from: &str) -> Result<(), Fai
 /// Reads a kit, and replaces the parts that differ from here.
 pub(super) fn read_kit(KitArgs { kit: file, location, login }: &KitArgs) -> Result<Kit, Failure> {
     let read = |path: &std::path::Path| {
-        std::fs::read_to_string(path)
+        std::fs::read(path)
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
             .map_err(|error| Failure::invalid(format!("cannot read {}: {error}", path.display())))
     };
     // The error of the parser may quote a key.

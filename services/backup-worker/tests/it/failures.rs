@@ -46,6 +46,25 @@ async fn a_server_that_does_not_respond_ends_the_backup() {
     assert!(failure.message.ends_with("has not responded for 1 min"), "{failure}");
 }
 
+#[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
+async fn a_read_error_during_the_check_of_a_new_backup_is_not_called_lost_data() {
+    let mut rig = Rig::new().await;
+    let (data, packs) = ([rig.write(0, CHUNK)], rig.repository.join("data"));
+    // A link to itself cannot be read, although it exists.
+    let break_packs = async || {
+        let folders = fs::read_dir(&packs).expect("listed").flatten();
+        for pack in folders.flat_map(|folder| fs::read_dir(folder.path()).expect("listed").flatten()) {
+            fs::remove_file(pack.path())
+                .and_then(|()| std::os::unix::fs::symlink(pack.path(), pack.path()))
+                .expect("replaced");
+        }
+    };
+    let failure =
+        rig.back_up_while("backup-worker.backup.stored", &data, break_packs).await.expect_err("it is unchecked");
+    assert!(failure.code != Code::DataLoss && failure.message.contains("levels of symbolic links"), "{failure}");
+}
+
 mod slow {
     use super::*;
 

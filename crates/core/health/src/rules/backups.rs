@@ -172,7 +172,8 @@ fn repositories(known: &RuleInput<'_>) -> Vec<Finding> {
             );
         }
         if repository.is_superseded {
-            let text = "this cluster was recovered at another site, which stores backups here; this site deletes none: shut one of them down";
+            let text =
+                "this cluster was recovered at another site, so this one deletes no backups; shut one of them down";
             add(SUPERSEDED, text, remedy::keep_site(name));
         }
         if is_all_local && backups.schedules.values().any(|schedule| schedule.repository == *name) {

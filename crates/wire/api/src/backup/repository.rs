@@ -7,6 +7,7 @@ use zlink::introspect::Type;
 
 /// Everything that a new host needs to recover a site from a repository. All of it is secret.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Kit {
     /// Instructions for people.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -11,6 +11,7 @@ use crate::backup::Kit;
 
 /// See [`ExportKit`](super::ExportKit).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ExportKitRequest {
     /// The repository.
