@@ -52,7 +52,7 @@ const COMMAND: &str = "sh -c 'echo start >> /srv/starts; echo served by $GREETIN
 const WRITER: &str = "sh -c 'while :; do echo x >> /a/count; echo x >> /b/count; done'";
 
 /// First of the user IDs that containers have on the host.
-const NAMESPACED: u64 = 0x7000_0000;
+const NAMESPACED: u64 = 1 << 31;
 
 /// Snapshots and backups of a container that keeps writing.
 fn protected(world: &World) -> Result<()> {
@@ -220,18 +220,19 @@ fn echo_much(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Returns the cgroup of the container and its monitor.
+/// Returns the cgroup of the container's program.
 fn group(world: &World) -> Result<PathBuf> {
     let status = world.show("crate")?.status;
     let monitor = i32::try_from(status["pid"].as_i64().context("it has a process")?)?;
-    cgroup::of_process(monitor, "pids").or_else(|_none| cgroup::of_process(monitor, ""))
+    let own = cgroup::of_process(monitor, "pids").or_else(|_none| cgroup::of_process(monitor, ""))?;
+    Ok(own.with_file_name("program"))
 }
 
 /// Lowers the container's limit of processes to those that it has.
 fn process_limit_is_reported(world: &World) -> Result<()> {
     let file = group(world)?.join("pids.max");
     let limit = fs::read(&file)?;
-    fs::write(&file, members(world)?.len().to_string())?;
+    fs::write(&file, fs::read(file.with_file_name("pids.current"))?)?;
     let reported = wait_for("the limit to be reported", LIMIT, || {
         let reason = world.show("crate").map_err(|error| format!("{error:#}"))?.status["reason"].to_string();
         if reason.contains("has reached its limit of") { Ok(()) } else { Err(reason) }
@@ -242,7 +243,9 @@ fn process_limit_is_reported(world: &World) -> Result<()> {
 
 /// Returns the processes of the container and its monitor.
 fn members(world: &World) -> Result<Vec<i32>> {
-    let members = fs::read_to_string(group(world)?.join("cgroup.procs"))?;
+    let program = group(world)?;
+    let read = |group: &Path| fs::read_to_string(group.join("cgroup.procs"));
+    let members = read(&program)? + &read(&program.with_file_name("monitor"))?;
     Ok(members.lines().map(str::parse).collect::<Result<_, _>>()?)
 }
 
@@ -256,10 +259,12 @@ fn nobody_on_the_host(world: &World) -> Result<()> {
         for field in ["Uid", "Gid"] {
             for id in process::status(pid, field)?.split_whitespace() {
                 let id: u64 = id.parse()?;
-                ensure!((NAMESPACED..NAMESPACED + 65_536).contains(&id), "process {pid} has the {field} {id}");
+                ensure!(id >= NAMESPACED, "process {pid} has the {field} {id}");
             }
         }
-        ensure!(process::status(pid, "NoNewPrivs")? == "1", "process {pid} can get new privileges");
+        // Setuid programs work, but no program of the host is within reach.
+        let root = format!("/proc/{pid}/root");
+        ensure!(!Path::new(&root).join("etc/shadow").exists(), "process {pid} sees the files of the host");
         for kind in ["user", "net", "mnt", "ipc", "uts"] {
             ensure!(own(&pid.to_string(), kind)? != own("self", kind)?, "process {pid} shares {kind} with the host");
         }

@@ -51,7 +51,7 @@ run mv backups away
 run not acpctl schedule run nightly
 run not acpctl schedule run nightly
 eventually prints 'has failed 2 times: .*mount its file system' acpctl backup coverage
-run prints 'mount its file system' acpctl health
+eventually prints 'mount its file system' acpctl health
 run mv away backups
 
 step "The host is lost. With only a copy of its configuration, the repository says what can be restored"

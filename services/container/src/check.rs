@@ -14,7 +14,7 @@ use rustix::{
     process::{Pid, Signal},
 };
 
-use crate::{children, processes, runc, scratch::DIRECTORY};
+use crate::{children, engine, paths::DIRECTORY, processes, runc};
 
 /// Maximum length of a check's output in a reason, in bytes.
 const OUTPUT_BYTES_MAX: u64 = 200;
@@ -96,8 +96,9 @@ fn execute(words: &[String], timeout: Duration) -> io::Result<()> {
     // A pipe would stay open if the command leaves a process behind.
     let mut output = File::from(memfd_create("check", MemfdFlags::CLOEXEC)?);
     let (mut command, pid_file) = (Command::new("timeout"), runc::PidFile::new());
-    command.args(["--kill-after=1", &timeout.as_secs().to_string(), "runc"]).args(runc::command().get_args());
-    command.args(["exec", "--pid-file", pid_file.name(), runc::NAME]).args(words).current_dir(DIRECTORY);
+    command.args(["--kill-after=1", &timeout.as_secs().to_string()]);
+    command.arg(runc::command().get_program()).args(runc::command().get_args());
+    command.args(["exec", "--pid-file", pid_file.name(), &engine::id()]).args(words).current_dir(DIRECTORY);
     command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?);
     let status = children::wait(Pid::from_child(&children::spawn(&mut command)?));
     if let Some(left) = pid_file.take().filter(|_| status == KILLED) {

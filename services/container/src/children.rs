@@ -105,6 +105,14 @@ pub(crate) fn run(mut command: Command) -> io::Result<(u8, String)> {
     Ok((status, String::from_utf8_lossy(&said).into_owned()))
 }
 
+/// Runs a program, and returns the last line of its errors if it fails.
+pub(crate) fn check(command: Command) -> io::Result<()> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let (status, said) = run(command).map_err(|error| io::Error::other(format!("{program}: {error}")))?;
+    let said = said.lines().last().unwrap_or_default().trim();
+    if status == 0 { Ok(()) } else { Err(io::Error::other(format!("{program}: {said}"))) }
+}
+
 /// While this value exists, a program may leave a process behind that is registered later.
 #[derive(Debug)]
 pub(crate) struct OrphanGuard(());

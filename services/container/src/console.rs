@@ -1,9 +1,9 @@
-//! The container's terminal, served like a serial port of QEMU: its output goes to the log and to the connected client,
-//! whose input goes to the terminal.
+//! The container's output, served like a serial port of QEMU: its output goes to the log and to the connected client,
+//! whose input goes to the terminal, if there is one.
 
 use std::{
     fs::File,
-    io::{Read as _, Write as _},
+    io::{self, BufRead as _, BufReader, Read as _, Write as _},
     os::{
         fd::OwnedFd,
         unix::net::{UnixListener, UnixStream},
@@ -26,6 +26,7 @@ const LOG_BYTES_MAX: u64 = 256 << 20;
 pub(crate) struct Console {
     log: File,
     log_bytes_max: u64,
+    line_end: &'static str,
     ends: Mutex<Connections>,
 }
 
@@ -38,8 +39,13 @@ struct Connections {
 }
 
 impl Console {
-    pub(crate) fn new(log: File) -> Self {
-        Self { log, log_bytes_max: LOG_BYTES_MAX, ends: Mutex::default() }
+    pub(crate) fn new(log: File, has_terminal: bool) -> Self {
+        Self {
+            log,
+            line_end: if has_terminal { "\r\n" } else { "\n" },
+            log_bytes_max: LOG_BYTES_MAX,
+            ends: Mutex::default(),
+        }
     }
 
     /// Serves one client after the other.
@@ -62,21 +68,34 @@ impl Console {
         }
     }
 
-    /// Forwards the output of a terminal until all processes have closed it.
-    pub(crate) fn follow(&self, terminal: OwnedFd) {
-        self.ends().terminal = terminal.try_clone().ok();
-        let (mut terminal, mut chunk) = (File::from(terminal), [0; CHUNK_BYTES]);
-        // The end of the output is reported as an error.
-        while let Ok(count @ 1..) = terminal.read(&mut chunk) {
-            self.put(&chunk[..count]);
+    /// Sends the input to this connection of `conmon`.
+    pub(crate) fn attach(&self, mut terminal: File) {
+        self.ends().terminal = terminal.try_clone().ok().map(OwnedFd::from);
+        // It repeats the output, and would stop the program if nobody read it.
+        or_not(std::thread::Builder::new().spawn(move || io::copy(&mut terminal, &mut io::sink())));
+    }
+
+    /// Forwards the records of `conmon` until their end. Each is `TIME STREAM F TEXT`, with `P` if the line goes on.
+    pub(crate) fn follow(&self, records: File) {
+        let (mut records, mut record, mut text) = (BufReader::new(records), Vec::new(), Vec::new());
+        while records.read_until(b'\n', &mut record).is_ok_and(|count| count > 0) {
+            match record.splitn(4, |byte| *byte == b' ').collect::<Vec<_>>()[..] {
+                [_time, _stream, b"P", part] => text.extend(part.strip_suffix(b"\n").unwrap_or(part)),
+                [_time, _stream, _full, line] => text.extend(line),
+                _ => {}
+            }
+            record.clear();
+            if !text.is_empty() && (text.len() >= CHUNK_BYTES || !records.buffer().contains(&b'\n')) {
+                self.put(&std::mem::take(&mut text));
+            }
         }
         self.ends().terminal = None;
     }
 
     /// Writes a line from ACP itself.
     pub(crate) fn say(&self, text: &str) {
-        let begin = if self.ends().is_within_line { "\r\n" } else { "" };
-        self.put(format!("{begin}[acp: {text}]\r\n").as_bytes());
+        let begin = if self.ends().is_within_line { self.line_end } else { "" };
+        self.put(format!("{begin}[acp: {text}]{}", self.line_end).as_bytes());
     }
 
     /// Sends output to the client first, as QEMU does. If the client is too slow, it finds everything in the log.
@@ -109,7 +128,7 @@ mod tests {
     fn console_log_stops_at_its_limit_and_resumes_after_truncation() {
         let log = File::from(memfd_create("log", MemfdFlags::CLOEXEC).expect("a file in memory"));
         fcntl_setfl(&log, OFlags::APPEND).expect("it is appended to");
-        let console = Console { log_bytes_max: 8, ..Console::new(log.try_clone().expect("one more")) };
+        let console = Console { log_bytes_max: 8, ..Console::new(log.try_clone().expect("one more"), true) };
         let said = || {
             let mut said = [0; 32];
             let count = log.read_at(&mut said, 0).expect("readable");

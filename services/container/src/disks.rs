@@ -20,7 +20,7 @@ use acp_wire_model::{
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags, open, openat2, syncfs},
     io::Errno,
-    mount::{MoveMountFlags, mount_bind, move_mount},
+    mount::{MoveMountFlags, move_mount},
     process::Pid,
 };
 use serde_json::Value;
@@ -28,8 +28,7 @@ use serde_json::Value;
 use crate::{
     children, copy,
     error::{ContainerError, ErrorContext as _},
-    image,
-    scratch::DIRECTORY,
+    paths::{DIRECTORY, OWN},
 };
 
 /// Path of the disk for everything without a disk of its own.
@@ -56,9 +55,8 @@ pub(crate) struct Disks {
 }
 
 impl Disks {
-    /// Attaches the detached mounts, in the order of their paths in the container. `state` is the container's part of the
-    /// node's state directory.
-    pub(crate) fn attach(mounts: &[OwnedFd], container: &Container, state: &str) -> Result<Self, ContainerError> {
+    /// Attaches the detached mounts, in the order of their paths in the container.
+    pub(crate) fn attach(mounts: &[OwnedFd], container: &Container) -> Result<Self, ContainerError> {
         let mut disks = Self::default();
         let shares = container.spec.shares.0.values().filter_map(|share| Some((share.mount.as_ref()?, Some(share))));
         let places = container.mounts.iter().map(|place| (place, None)).chain(shares);
@@ -80,9 +78,7 @@ impl Disks {
             disks.others.push((place.clone(), format!("{here}/files")));
         }
         if disks.own.is_empty() {
-            disks.own = format!("{DIRECTORY}/own");
-            fs::create_dir(&disks.own).trying("create the mount point of its files")?;
-            mount_bind(state, &disks.own).trying("mount the directory of its files")?;
+            OWN.clone_into(&mut disks.own);
         }
         Ok(disks)
     }
@@ -241,7 +237,7 @@ fn take_over(root: &str, inside: &str, files: &str, (uid, gid): (u32, u32)) -> i
         Ok(covered) => {
             let mut copy = Command::new("cp");
             copy.args(["--archive", ".", &new]).current_dir(format!("/proc/self/fd/{}", covered.as_raw_fd()));
-            image::run(copy)?;
+            children::check(copy)?;
         }
         Err(Errno::NOENT) => {
             fs::create_dir(&new)?;

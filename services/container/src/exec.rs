@@ -19,12 +19,12 @@ use rustix::{
 };
 
 use crate::{
-    children, copy,
+    children, copy, engine,
     error::or_not,
     lifecycle::Machine,
+    paths::ROOT,
     processes::ProcessHandle,
     runc::{self, StartedProcess},
-    scratch::ROOT,
     users::User,
 };
 
@@ -109,9 +109,9 @@ fn run(Program { command, terminal, user, workdir, .. }: Program, way: &UnixStre
     let user = user.map(|user| User::find(ROOT, &user)).transpose()?;
     let user = user.map(|User { uid, gid, .. }| format!("--user={uid}:{gid}"));
     let options = user.into_iter().chain(workdir.map(|path| format!("--cwd={path}")));
-    let rest: Vec<String> = options.chain([runc::NAME.to_owned()]).chain(command).collect();
+    let rest: Vec<String> = options.chain([engine::id()]).chain(command).collect();
     let Some(size) = terminal else { return run_plain(&rest, way, heard) };
-    let StartedProcess { pid, terminal } = runc::start("exec", &rest)?;
+    let StartedProcess { pid, terminal } = runc::start(&rest)?;
     resize(&terminal, size);
     let (typed, program) = (terminal.try_clone()?, ProcessHandle::new(pid));
     in_thread(move || {
@@ -136,7 +136,7 @@ fn run_plain(rest: &[String], way: &UnixStream, heard: UnixStream) -> io::Result
     let (mut command, note) = (runc::command(), runc::PidFile::new());
     command.args(["exec", "--pid-file", note.name()]).args(rest);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = children::spawn(&mut command).map_err(runc::missing)?;
+    let mut child = children::spawn(&mut command)?;
     let pid = Pid::from_child(&child);
     let program = ProcessHandle::new(pid);
     let mut keys = child.stdin.take();

@@ -15,9 +15,8 @@ use rustix::fs::{Mode, OFlags, open};
 
 use crate::disks::{ensure_directory, is_directory, remove_leftover};
 
-/// File in a layer with the configuration of its image. That lists the hashes of the image's content, so it identifies
-/// the image on every node and under every name.
-const IMAGE: &str = "image.json";
+/// File in a layer with the ID of its image, which is the same on every node and under every name.
+const IMAGE: &str = "image";
 
 /// Time for which the layer of an earlier image is kept: as long as the snapshot of an update.
 const KEEP: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -1,28 +1,32 @@
 #![doc = include_str!("../README.md")]
 
-mod bundle;
 mod check;
 mod children;
 mod console;
 mod copy;
 mod disks;
+mod engine;
 mod error;
 mod exec;
-mod image;
 mod inherited;
 mod layer;
 mod lifecycle;
 mod links;
+mod options;
+mod paths;
+mod podman;
 mod processes;
 mod qmp;
+mod resolver;
 mod runc;
-mod scratch;
+mod runtime;
+mod seccomp;
+mod store;
 mod users;
 
 use std::{
     io::{self, Write as _},
     os::{fd::OwnedFd, unix::net::UnixListener},
-    path::Path,
     process::ExitCode,
     sync::Arc,
     thread,
@@ -32,31 +36,39 @@ use acp_wire_model::container::Container;
 use rustix::process::{getpid, set_child_subreaper};
 
 use crate::{
-    bundle::Bundle,
     console::Console,
     disks::Disks,
+    engine::Prepared,
     error::{ContainerError, ErrorContext as _},
     lifecycle::Machine,
 };
 
-const USAGE: &str =
-    "acp-container DIRECTORY INSTANCE IMAGE CONTAINER QMP CONSOLE LOG [DISK...]: all but the first two are descriptors";
+const USAGE: &str = "acp-container monitor IMAGE CONTAINER QMP CONSOLE LOG [DISK...] | pull ARCHIVE ANSWER OWNER, which are \
+    descriptors; or runtime ARGUMENT...";
+
+/// Others than root must be able to read the files that a container gets.
+const UMASK: rustix::fs::Mode = rustix::fs::Mode::WGRP.union(rustix::fs::Mode::WOTH);
 
 /// Number of file descriptors before those of the disks.
 const FIXED: usize = 5;
 
-/// Runs the container that the arguments and file descriptors describe, until it has ended permanently.
+/// Runs a container until it has ended permanently, or one of the helpers for that.
 pub fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if arguments == ["--version"] {
         let said = writeln!(io::stdout(), "acp-container {}", env!("CARGO_PKG_VERSION"));
         return said.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
-    let [directory, instance, fds @ ..] = arguments.as_slice() else {
-        eprintln!("usage: {USAGE}");
-        return ExitCode::from(64);
+    let result = match arguments.split_first().map(|(mode, rest)| (mode.as_str(), rest)) {
+        Some(("monitor", fds)) => monitor(fds),
+        Some(("pull", fds)) => pull(fds),
+        Some(("runtime", rest)) => runtime::run(rest).map(|never| match never {}).trying("run runc"),
+        _ => {
+            eprintln!("usage: {USAGE}");
+            return ExitCode::from(64);
+        }
     };
-    match run(Path::new(directory), instance, fds) {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
             eprintln!("{problem}");
@@ -65,7 +77,19 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), ContainerError> {
+fn pull(fds: &[String]) -> Result<(), ContainerError> {
+    let fds =
+        inherited::take(fds).and_then(|fds| <[OwnedFd; 3]>::try_from(fds).map_err(|_other| io::Error::other(USAGE)));
+    // The owner of the unit sees its end on the last one.
+    let [archive, answer, _owner] = fds.trying("receive its descriptors")?;
+    rustix::process::umask(UMASK);
+    children::reap();
+    store::pull(&archive, answer);
+    Ok(())
+}
+
+fn monitor(fds: &[String]) -> Result<(), ContainerError> {
+    rustix::process::umask(UMASK);
     let mut fixed = inherited::take(fds).trying("receive its descriptors")?;
     let mounts = fixed.split_off(FIXED.min(fixed.len()));
     let too_few = |_few: Vec<OwnedFd>| io::Error::other(USAGE);
@@ -76,21 +100,34 @@ fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), Container
         serde_json::from_reader(said).map_err(io::Error::from).trying("parse its configuration")?;
     set_child_subreaper(Some(getpid())).trying("adopt orphaned processes")?;
     children::reap();
-    std::env::set_current_dir(directory).trying(format!("enter {}", directory.display()))?;
-    scratch::make()?;
-    let disks = Disks::attach(&mounts, &container, instance)?;
+    let disks = Disks::attach(&mounts, &container)?;
+    links::prepare(&container.spec.container)?;
     links::give_rights();
     links::set_parameters(&container.spec.container.sysctls)?;
     links::set_loopback_up()?;
-    let (machine, terminal) = (Arc::new(Machine::default()), Arc::new(Console::new(log.into())));
+    if let Err(error) = resolver::start() {
+        eprintln!("no name server answers at 127.0.0.11: {error}");
+    }
+    let (machine, terminal) =
+        (Arc::new(Machine::default()), Arc::new(Console::new(log.into(), container.spec.container.tty)));
     let (own, listener) = (Arc::clone(&terminal), UnixListener::from(console));
     thread::spawn(move || own.serve(&listener));
     let (own, listener) = (Arc::clone(&machine), UnixListener::from(qmp));
     thread::spawn(move || qmp::serve(&own, &listener));
     machine.wait_to_be_let_run();
-    let prepared = Bundle::prepare(&image, &container, disks, &terminal);
-    let bundle = prepared.inspect_err(|problem| terminal.say(&problem.to_string()))?;
-    machine.keep(&bundle, &terminal);
+    let mut is_said = false;
+    let goes_on = || {
+        if !std::mem::replace(&mut is_said, true) {
+            terminal.say("unpacking its image");
+        }
+        !machine.should_end()
+    };
+    let said = |problem: &ContainerError| terminal.say(&problem.to_string());
+    let Some((image, _in_use)) = store::receive(image, goes_on).trying("unpack its image").inspect_err(said)? else {
+        machine.end(true);
+        return Ok(());
+    };
+    machine.keep(&Prepared::new(&image, &container, disks, &terminal).inspect_err(said)?, &terminal);
     if container.spec.container.layered_disks {
         // Their server ends next, even if somebody on the host still has a directory open and so delays the unmount.
         disks::sync().trying("write its files to its disks")?;

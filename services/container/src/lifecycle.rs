@@ -17,13 +17,12 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::{
-    bundle::Bundle,
     check::{self, History, Verdict},
     children,
     console::Console,
+    engine::{self, Prepared},
     exec::RunningContainer,
     processes::{self, ProcessHandle},
-    runc,
 };
 
 /// First pause before an ended program is restarted. Each further failure doubles it.
@@ -166,6 +165,10 @@ impl Machine {
         self.changed.notify_all();
     }
 
+    pub(crate) fn should_end(&self) -> bool {
+        matches!(self.state().wish, PowerRequest::PowerOff | PowerRequest::Quit)
+    }
+
     pub(crate) fn is_paused(&self) -> bool {
         self.state().phase == Phase::Paused
     }
@@ -181,11 +184,11 @@ impl Machine {
     }
 
     /// Runs the container repeatedly, until it should end or its program has completed its work.
-    pub(crate) fn keep(&self, bundle: &Bundle, console: &Console) {
+    pub(crate) fn keep(&self, prepared: &Prepared, console: &Console) {
         let mut pause = PAUSE_MIN;
         loop {
             let began = Instant::now();
-            let ended = self.run(bundle, console);
+            let ended = self.run(prepared, console);
             let wish = std::mem::take(&mut self.state().wish);
             let is_well = ended.is_ok();
             let reason = ended.err().unwrap_or_else(|| FINISHED.to_owned());
@@ -193,7 +196,7 @@ impl Machine {
                 PowerRequest::Reset => continue,
                 PowerRequest::PowerOff => return self.end(true),
                 PowerRequest::Quit => return self.end(false),
-                PowerRequest::Run if !is_started_again(bundle.restart, is_well) => {
+                PowerRequest::Run if !is_started_again(prepared.restart, is_well) => {
                     self.explain(&reason);
                     return self.end(true);
                 }
@@ -218,44 +221,44 @@ impl Machine {
     }
 
     /// Runs the container once. Returns an error if the program has not ended successfully.
-    fn run(&self, bundle: &Bundle, console: &Console) -> Result<(), String> {
+    fn run(&self, prepared: &Prepared, console: &Console) -> Result<(), String> {
         self.wait_to_be_let_run();
         if self.state().wish != PowerRequest::Run {
             return Ok(());
         }
-        let started = match runc::start("run", &[runc::NAME.to_owned()]) {
+        let started = engine::open_output().and_then(|pipe| Ok((pipe, prepared.start(console)?)));
+        let ((output, writer), started) = match started {
             Ok(started) => started,
             Err(error) => {
                 self.state().was_started = true;
                 self.changed.notify_all();
                 console.say(&error.to_string());
-                runc::forget();
                 return Err(error.to_string());
             }
         };
+        let first = ProcessHandle::new(started.first);
         {
             let mut state = self.state();
-            state.running = Some(RunningContainer { first: started.pid, owner: bundle.owner });
-            (state.was_started, state.is_healthy) = (true, bundle.is_held);
+            state.running = Some(RunningContainer { first: started.first, owner: prepared.owner });
+            (state.was_started, state.is_healthy) = (true, prepared.is_held);
             if state.phase == Phase::Paused {
-                processes::signal_all(started.pid, Signal::STOP);
+                processes::signal_all(started.first, Signal::STOP);
             }
         }
         self.changed.notify_all();
-        self.explain(if bundle.is_held { HELD } else { "" });
-        let first = ProcessHandle::new(started.pid);
+        self.explain(if prepared.is_held { HELD } else { "" });
         let status = thread::scope(|scope| {
-            scope.spawn(|| self.end_on_request(bundle, &first));
-            if !bundle.is_held {
-                scope.spawn(|| self.watch_health(bundle, console));
+            scope.spawn(|| self.end_on_request(prepared, &first));
+            if !prepared.is_held {
+                scope.spawn(|| self.watch_health(prepared, console));
             }
-            console.follow(started.terminal);
-            let status = children::wait(started.pid);
+            scope.spawn(|| console.follow(output));
+            let status = children::wait(started.conmon);
+            drop(writer);
             self.state().running = None;
             self.changed.notify_all();
             status
         });
-        runc::forget();
         let ended = format!("its program has ended with status {status}");
         console.say(&ended);
         let mut state = self.state();
@@ -264,7 +267,7 @@ impl Machine {
     }
 
     /// Ends the running program when that is requested, or when it is to be restarted because it is unhealthy.
-    fn end_on_request(&self, bundle: &Bundle, first: &ProcessHandle) {
+    fn end_on_request(&self, prepared: &Prepared, first: &ProcessHandle) {
         let goes_on = |state: &mut State| {
             state.running.is_some() && state.wish == PowerRequest::Run && state.failed_check.is_none()
         };
@@ -273,17 +276,17 @@ impl Machine {
             state.running.is_some() && matches!(state.wish, PowerRequest::Run | PowerRequest::PowerOff)
         };
         if has_time(&mut self.state()) {
-            first.signal(bundle.stop_signal);
-            drop(self.wait_while(bundle.stop_time, has_time));
+            first.signal(prepared.stop_signal);
+            drop(self.wait_while(prepared.stop_time, has_time));
         }
         first.signal(Signal::KILL);
     }
 
     /// Runs the health check while the program runs.
-    fn watch_health(&self, bundle: &Bundle, console: &Console) {
+    fn watch_health(&self, prepared: &Prepared, console: &Console) {
         let goes_on = |state: &mut State| state.running.is_some() && state.wish == PowerRequest::Run;
         let rest = |pause| goes_on(&mut self.wait_while(pause, goes_on));
-        let Some(check) = &bundle.check else {
+        let Some(check) = &prepared.check else {
             if rest(SETTLED) {
                 self.set_healthy(true, "");
             }
@@ -326,7 +329,7 @@ impl Machine {
         drop(self.wait_while(pause, |state| state.wish == PowerRequest::Run));
     }
 
-    fn end(&self, by_guest: bool) {
+    pub(crate) fn end(&self, by_guest: bool) {
         self.state().phase = Phase::Shutdown;
         let reason = if by_guest { "guest-shutdown" } else { "host-qmp-quit" };
         self.answer(&json!({ "event": "SHUTDOWN", "data": { "guest": by_guest, "reason": reason } }));

@@ -4,20 +4,47 @@ use std::{
     fs::{self, File},
     io::{self, Seek as _, Write as _},
     process::Command,
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use acp_wire_model::{container::Link, resource::Named};
+use acp_wire_model::{container::Link, resource::Named, system::ContainerSpec};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::{
     children,
     error::{ContainerError, ErrorContext as _, or_not},
-    scratch::RESOLV_CONF,
+    paths::RESOLV_CONF,
 };
 
 /// Sysctls that allow every user of a container to bind ports below 1024 and to ping, as under Docker.
 const RIGHTS: [(&str, &str); 2] =
     [("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0"), ("/proc/sys/net/ipv4/ping_group_range", "0 65535")];
+
+/// What the links have brought so far.
+#[derive(Debug)]
+struct Known {
+    addresses: Vec<String>,
+    /// Name servers of the spec.
+    servers: Vec<String>,
+}
+
+static KNOWN: Mutex<Known> = Mutex::new(Known { addresses: Vec::new(), servers: Vec::new() });
+
+fn known() -> MutexGuard<'static, Known> {
+    KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the addresses that the host name of the container stands for.
+pub(crate) fn addresses() -> Vec<String> {
+    Some(known().addresses.clone()).filter(|all| !all.is_empty()).unwrap_or_else(|| vec!["127.0.1.1".to_owned()])
+}
+
+/// Writes the name servers and domains of the spec.
+pub(crate) fn prepare(spec: &ContainerSpec) -> Result<(), ContainerError> {
+    known().servers.clone_from(&spec.dns);
+    let own = Link { name_servers: spec.dns.clone(), search: spec.dns_search.clone(), ..Link::default() };
+    fs::write(RESOLV_CONF, resolv_conf("", &own)).trying("write its name servers")
+}
 
 /// Sets those sysctls. Errors are not fatal: a program that lacks a right reports that itself.
 pub(crate) fn give_rights() {
@@ -40,7 +67,13 @@ pub(crate) fn set_loopback_up() -> Result<(), ContainerError> {
 pub(crate) fn set(link: &Link) -> Result<(), ContainerError> {
     ip(&commands(link)).trying(format!("set up its link {}", link.name))?;
     let before = fs::read_to_string(RESOLV_CONF).trying("read its name servers")?;
-    fs::write(RESOLV_CONF, resolv_conf(&before, link)).trying("write its name servers")
+    let mut known = known();
+    known.addresses.extend(
+        link.address.iter().chain(&link.address6).filter_map(|address| address.split('/').next()).map(str::to_owned),
+    );
+    let name_servers = if known.servers.is_empty() { &link.name_servers } else { &known.servers }.clone();
+    let after = resolv_conf(&before, &Link { name_servers, ..link.clone() });
+    fs::write(RESOLV_CONF, after).trying("write its name servers")
 }
 
 /// Adds a link to `resolv.conf`. It has the search domains of all links, but the name servers of only one: programs

@@ -1,4 +1,4 @@
-//! Calls of `runc`, which starts the container and programs in it.
+//! Calls of `runc`, which starts further programs in the container. Podman would need a third of a second for each.
 
 use std::{
     fs,
@@ -17,11 +17,8 @@ use rustix::{
 use crate::{
     children::{self, OrphanGuard},
     error::or_not,
-    scratch::DIRECTORY,
+    paths::DIRECTORY,
 };
-
-/// Name of the only container of this process.
-pub(crate) const NAME: &str = "container";
 
 /// A process with its terminal.
 #[derive(Debug)]
@@ -36,8 +33,8 @@ static COUNT: AtomicU32 = AtomicU32::new(0);
 /// Returns a call of `runc` in the directory of the container's configuration. Without a log file, `runc` prints errors
 /// in plain text.
 pub(crate) fn command() -> Command {
-    let mut command = Command::new("runc");
-    command.args(["--log", "/dev/null", "--root", "runc"]).current_dir(DIRECTORY);
+    let mut command = Command::new("/acp-container");
+    command.args(["runtime", "--log", "/dev/null"]).current_dir(DIRECTORY);
     command
 }
 
@@ -64,13 +61,22 @@ impl PidFile {
     }
 }
 
-/// Starts a process with a terminal. `verb` is `run` or `exec`, and `rest` contains the arguments after its options.
-pub(crate) fn start(verb: &str, rest: &[String]) -> io::Result<StartedProcess> {
+/// Starts a process with a terminal. `rest` contains the arguments after the options of `runc exec`.
+pub(crate) fn start(rest: &[String]) -> io::Result<StartedProcess> {
     let (socket, file) = (format!("terminal-{}", COUNT.fetch_add(1, Ordering::Relaxed)), PidFile::new());
     let listener = UnixListener::bind(format!("{DIRECTORY}/{socket}"))?;
     let mut command = command();
-    command.args([verb, "--detach", "--console-socket", &socket, "--pid-file", file.name()]);
-    command.args((verb == "exec").then_some("--tty")).args(rest);
+    command.args([
+        "exec",
+        "--tty",
+        "--env=TERM=xterm",
+        "--detach",
+        "--console-socket",
+        &socket,
+        "--pid-file",
+        file.name(),
+    ]);
+    command.args(rest);
     // `runc` ends and leaves the program to this process. It writes the pid to a file.
     let leaving = OrphanGuard::begin();
     let ran = run(command);
@@ -86,25 +92,8 @@ pub(crate) fn start(verb: &str, rest: &[String]) -> io::Result<StartedProcess> {
 /// Runs a command to its end.
 fn run(mut command: Command) -> io::Result<()> {
     command.stdin(Stdio::null());
-    let (status, said) = children::run(command).map_err(missing)?;
+    let (status, said) = children::run(command)?;
     if status == 0 { Ok(()) } else { Err(io::Error::other(message(&said))) }
-}
-
-/// Deletes the container after its first process has ended.
-pub(crate) fn forget() {
-    // Errors are ignored. The remaining data is in memory and ends with this process, and the next start would report a
-    // conflict.
-    let mut command = command();
-    command.args(["delete", "--force", NAME]);
-    or_not(run(command));
-}
-
-/// Explains how to install a missing program.
-pub(crate) fn missing(error: io::Error) -> io::Error {
-    match error.kind() {
-        io::ErrorKind::NotFound => io::Error::other("runc is not installed on this node: apt install runc"),
-        _ => error,
-    }
 }
 
 fn receive(listener: &UnixListener) -> io::Result<OwnedFd> {

@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, io};
 
-use acp_io_supervised_process::{group, user};
+use acp_io_supervised_process::{
+    group,
+    launch::{IDS, STORED_IDS},
+    user,
+};
 use acp_wire_api::daemons::DAEMONS;
 
 /// Users that do not belong to a daemon, with their offset from the base id. Those of daemons are in the daemons'
@@ -21,9 +25,8 @@ const DEVICES: u32 = 7;
 const SYSTEMS: u32 = 1000;
 pub(crate) const SYSTEMS_MAX: u32 = 4096;
 
-/// First id for units in their own user namespace. Neither distributions nor other container managers assign this range
-/// (systemd's `UIDS-GIDS.md` lists it as unused).
-pub(crate) const NAMESPACED: u32 = 0x7000_0000;
+/// First of the IDs that containers have on the host, each one its own range. `useradd` assigns subordinate IDs far below it.
+const CONTAINERS: u32 = 1 << 31;
 
 /// Name of the owner of files that root in such a namespace may write.
 pub(crate) const CONTAINER: &str = "container";
@@ -64,7 +67,7 @@ impl Accounts {
     pub(crate) fn named(&self, name: &str) -> Option<Account> {
         match name {
             "root" => Some(Account::ROOT),
-            CONTAINER => Some(Account { uid: NAMESPACED, gid: NAMESPACED }),
+            CONTAINER => Some(Account { uid: STORED_IDS, gid: STORED_IDS }),
             noun => self.nouns.get(noun).copied(),
         }
     }
@@ -89,6 +92,12 @@ impl Accounts {
     pub(crate) fn system(&self, number: u32) -> Account {
         let uid = self.base + SYSTEMS + number;
         Account { uid, gid: uid }
+    }
+
+    /// Returns the first ID of the container with this account. There are ranges for the first 2,047 systems of a node.
+    pub(crate) fn container_ids(&self, system: Account) -> Option<u32> {
+        let first = system.uid.checked_sub(self.base + SYSTEMS)?.checked_mul(IDS)?.checked_add(CONTAINERS)?;
+        first.checked_add(IDS).map(|_end| first)
     }
 
     /// Returns the value of `ACP_IDENTITIES`: the user ids by which daemons recognise each other.

@@ -94,7 +94,7 @@ impl Service {
                 return false;
             }
         };
-        let group = self.site.cgroups.group(&name.to_string());
+        let group = self.site.cgroups.group(&name.to_string()).with_monitor(template.monitors_program);
         let machine = Machine::with_past(template.policy(), past);
         let uid = uid.unwrap_or_else(Self::new_uid);
         let unit = Unit::new(name.clone(), template, uid, account, group, machine);

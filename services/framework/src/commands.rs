@@ -137,7 +137,7 @@ impl Service {
         }
         let account = self.account(&template, &name)?;
         let machine = Machine::with_past(template.policy(), UnitHistory::default());
-        let group = self.site.cgroups.group(&name.to_string());
+        let group = self.site.cgroups.group(&name.to_string()).with_monitor(template.monitors_program);
         let mut unit = Unit::new(name.clone(), template, Self::new_uid(), account, group, machine);
         (unit.parameters, unit.given) = (parameters, fds);
         tracing::info!(unit = %name, by = caller.actor(), "created a unit");

@@ -12,11 +12,14 @@ use std::{
 
 use acp_base::Failure;
 use acp_io_failpoint::point;
-use acp_io_supervised_process::{Ownership, bind, ensure_directory, launch::Launch};
+use acp_io_supervised_process::{
+    Ownership, bind, ensure_directory,
+    launch::{Bind, Launch, STORED_IDS},
+};
 use rustix::fs::OFlags;
 
 use crate::{
-    account::{Account, NAMESPACED},
+    account::Account,
     catalog::UnitName,
     devices::{self, Devices},
     error::StartError,
@@ -68,6 +71,11 @@ pub(crate) fn prepare(
     let template = &unit.template;
     let number = |wanted: &Option<String>| names.iter().position(|name| Some(name) == wanted.as_ref());
     let read_only = number(&template.mount_read_only);
+    let own_ids = site.accounts.container_ids(unit.account).filter(|_| template.monitors_program);
+    let bound = |bind: &template::Bind| {
+        let path = places.path(&bind.path).map_err(StartError::Template)?;
+        Ok::<_, StartError>(Bind { name: bind.name.clone(), path, read_only: bind.read_only })
+    };
     let launch = Launch {
         program: fill(&template.program)?,
         arguments: template.arguments.iter().chain(&unit.parameters.arguments).map(fill).collect::<Result<_, _>>()?,
@@ -77,7 +85,9 @@ pub(crate) fn prepare(
         gid: unit.account.gid,
         groups,
         capabilities: template.capabilities.iter().filter_map(|capability| capability.parse().ok()).collect(),
-        namespaced_ids: template.namespaces.then_some(NAMESPACED),
+        namespaced_ids: template.namespaces.then_some(own_ids.unwrap_or(STORED_IDS)),
+        binds: template.binds.iter().map(bound).collect::<Result<_, _>>()?,
+        program_cgroups: unit.group.program_folders(),
         mount: number(&template.mount).or(read_only),
         mount_read_only: read_only.is_some(),
         disks: numbers_of_disks(template.disks.as_deref(), &names),

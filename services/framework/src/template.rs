@@ -44,6 +44,14 @@ pub struct Template {
     /// namespaces, each of them is mounted and replaces the file.
     #[serde(default)]
     pub disks: Option<String>,
+    /// With `namespaces`: directories that it sees below `/mnt`. It then has a private root directory with only these, `/usr`,
+    /// its program and some devices, and setuid programs work in it.
+    #[serde(default)]
+    pub binds: Vec<Bind>,
+    /// With `binds`: whether it runs the program of a guest. It gets user IDs of its own, and its limits hold for a subgroup,
+    /// which a process enters by writing 0 to each file in `/mnt/cgroups`.
+    #[serde(default)]
+    pub monitors_program: bool,
     /// Devices that it may open for reading and writing.
     #[serde(default)]
     pub devices: Vec<Device>,
@@ -226,6 +234,19 @@ pub struct Log {
     pub name: String,
     /// Path, with placeholders. The file belongs to the unit's user.
     pub path: String,
+}
+
+/// A directory of the host in a private root directory.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Bind {
+    /// Its name below `/mnt`.
+    pub name: String,
+    /// Path, with placeholders.
+    pub path: String,
+    /// Whether it is read-only.
+    #[serde(default)]
+    pub read_only: bool,
 }
 
 /// A directory.

@@ -5,7 +5,6 @@
 
 use std::{
     convert::Infallible,
-    ffi::OsStr,
     io::{self, Write as _},
     os::{fd::OwnedFd, unix::process::CommandExt as _},
     process::Command,
@@ -24,7 +23,7 @@ use rustix::{
     },
 };
 
-use crate::{namespaces, receive, signals};
+use crate::{namespaces, receive, sandbox, signals};
 
 /// Reason why the program does not run: the attempted action and its error.
 #[derive(Debug, thiserror::Error)]
@@ -77,23 +76,31 @@ fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<Infallible, Exec
     enter_cgroups(launch)?;
     limit_resources(launch)?;
     let null = open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()).trying("open /dev/null")?;
-    let mut command = Command::new(OsStr::new(&launch.program));
+    let is_sandboxed = launch.namespaced_ids.is_some() && !launch.binds.is_empty();
+    let mut command = Command::new(if is_sandboxed { sandbox::program(launch) } else { launch.program.clone().into() });
     command.args(&launch.arguments).env_clear().envs(launch.environment.iter().cloned());
     if launch.listeners > 0 {
         command.env("LISTEN_PID", std::process::id().to_string());
         command.env("LISTEN_FDS", launch.listeners.to_string());
     }
     match launch.namespaced_ids {
-        Some(first) => {
-            mount_disks(&launch.disks, received, first)?;
+        Some(assigned) => {
+            let ids = sandbox::Ids::choose(launch, assigned, received).trying("choose its user IDs")?;
+            mount_disks(&launch.disks, received, &ids)?;
+            if is_sandboxed {
+                sandbox::enter_root(launch, &ids).trying("create its root directory")?;
+            }
             let directory = launch.mount.and_then(|number| received.get_mut(number));
-            let mount = directory.map(|directory| namespaces::copy_mount(directory, first)).transpose();
+            let mount = directory.map(namespaces::copy_mount).transpose();
             let mount = mount.trying("mount the directory it was given")?;
-            namespaces::enter(first, mount, launch.mount_read_only).trying("enter namespaces of its own")?;
+            namespaces::enter(ids.first, mount, launch.mount_read_only).trying("enter namespaces of its own")?;
         }
         None => drop_privileges(launch)?,
     }
-    set_no_new_privs(true).trying("forbid new privileges")?;
+    // Setuid programs of an image must work. They only reach IDs of the unit's own namespace.
+    if !is_sandboxed {
+        set_no_new_privs(true).trying("forbid new privileges")?;
+    }
     signals::unblock().trying("unblock signals")?;
     dup2_stdin(&null).trying("redirect the input")?;
     dup2_stdout(stderr()).trying("redirect the output")?;
@@ -102,7 +109,7 @@ fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<Infallible, Exec
 
 /// Replaces the descriptors with these numbers by mounts. Each is a directory, a file with a file system, or a connection to an
 /// NBD server. The server names its disks after the order of their connections: `0`, `1` and so on.
-fn mount_disks(numbers: &[usize], received: &mut [OwnedFd], first: u32) -> Result<(), ExecError> {
+fn mount_disks(numbers: &[usize], received: &mut [OwnedFd], ids: &sandbox::Ids) -> Result<(), ExecError> {
     let (mut disks, mut served) = (Vec::new(), 0..);
     for (_number, disk) in received.iter_mut().enumerate().filter(|(number, _disk)| numbers.contains(number)) {
         // All disks are attached before one is mounted, because the server waits only some seconds for a handshake.
@@ -114,9 +121,10 @@ fn mount_disks(numbers: &[usize], received: &mut [OwnedFd], first: u32) -> Resul
     disks.sort_by_key(|(disk, _device)| !namespaces::has_type(disk, FileType::Directory));
     for (disk, device) in disks {
         let mount = match &device {
-            Some((path, _device)) => namespaces::mount_served(path, first),
-            None => namespaces::copy_mount(disk, first),
+            Some((path, _device)) => namespaces::mount_served(path),
+            None => namespaces::copy_mount(disk),
         };
+        let mount = mount.and_then(|mount| ids.apply(&mount).map(|()| mount));
         rustix::io::dup2(mount.trying("mount a disk")?, disk).trying("pass a disk on")?;
     }
     Ok(())

@@ -6,6 +6,7 @@ mod log;
 mod mode;
 mod namespaces;
 mod receive;
+mod sandbox;
 mod signals;
 mod supervisor;
 mod watchdog;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use acp_io_supervised_process::{
-    launch::{IDS, MOUNT},
+    launch::{IDS, MOUNT, STORED_IDS},
     loop_device,
 };
 use nix::{
@@ -37,9 +37,9 @@ const OWN: CloneFlags = CloneFlags::CLONE_NEWUSER
 
 /// Returns a directory as a detached mount, which can be moved to another namespace. If it is a file with a file
 /// system, that file system is mounted instead.
-pub(crate) fn copy_mount(directory: &mut OwnedFd, first: u32) -> io::Result<OwnedFd> {
+pub(crate) fn copy_mount(directory: &mut OwnedFd) -> io::Result<OwnedFd> {
     if has_type(directory, FileType::RegularFile) {
-        mount_disk(directory, first)?;
+        mount_disk(directory)?;
         return directory.try_clone();
     }
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
@@ -64,8 +64,8 @@ pub(crate) fn attach_served(connection: &OwnedFd, number: usize) -> io::Result<(
 }
 
 /// Mounts the file system of a device from [`attach_served`].
-pub(crate) fn mount_served(device: &str, first: u32) -> io::Result<OwnedFd> {
-    mount_detached(device, DISK_OPTIONS, first)
+pub(crate) fn mount_served(device: &str) -> io::Result<OwnedFd> {
+    mount_detached(device, DISK_OPTIONS)
 }
 
 /// Mount options for disks. A damaged file system is remounted read-only, whatever its own settings are, because these
@@ -79,28 +79,28 @@ const WRITE_USED: libc::off_t = 101;
 const MOUNTING: libc::off_t = 400;
 
 /// Mounts the file system in a file, and replaces `file` by the mount. Its holder can write files but not the raw disk.
-/// The mount is not visible to others. `first` is the user id that owns the files.
+/// The mount is not visible to others.
 ///
 /// **Invariant**: the loop device holds the lock of the file. So no other node can open the file until this kernel has
 /// written its cached data, which can be long after the last process has ended.
-fn mount_disk(file: &mut OwnedFd, first: u32) -> io::Result<()> {
+fn mount_disk(file: &mut OwnedFd) -> io::Result<()> {
     fcntl(&*file, FcntlArg::F_OFD_SETLKW(&byte(MOUNTING, libc::F_WRLCK)?))?;
     let mut other = byte(WRITE_USED, libc::F_WRLCK)?;
     fcntl(&*file, FcntlArg::F_OFD_GETLK(&mut other))?;
     let mounted = if libc::c_int::from(other.l_type) == libc::F_UNLCK {
         fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(WRITE_USED, libc::F_RDLCK)?))?;
         let (path, _device) = loop_device::attach(file.as_fd())?;
-        mount_detached(&path, DISK_OPTIONS, first)?
+        mount_detached(&path, DISK_OPTIONS)?
     } else {
         // Several systems of one node use a share. `mount` finds the loop device of the first one.
-        mount_detached(&format!("/proc/self/fd/{}", file.as_raw_fd()), &format!("loop,{DISK_OPTIONS}"), first)?
+        mount_detached(&format!("/proc/self/fd/{}", file.as_raw_fd()), &format!("loop,{DISK_OPTIONS}"))?
     };
     fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(MOUNTING, libc::F_UNLCK)?))?;
     Ok(dup2(&mounted, file)?)
 }
 
-/// Mounts a file system where nobody else sees it, and gives its top directory to the user `first`.
-fn mount_detached(source: &str, options: &str, first: u32) -> io::Result<OwnedFd> {
+/// Mounts a file system where nobody else sees it, and gives its top directory to root of the guest.
+fn mount_detached(source: &str, options: &str) -> io::Result<OwnedFd> {
     leave_host_mounts()?;
     run("mount", &["--no-canonicalize", "--types", "ext4", "--options", options, source, MOUNT])?;
     if let Err(error) = grow() {
@@ -109,12 +109,12 @@ fn mount_detached(source: &str, options: &str, first: u32) -> io::Result<OwnedFd
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let mounted = open_tree(CWD, MOUNT, flags)?;
     unmount(MOUNT, UnmountFlags::DETACH)?;
-    chownat(&mounted, "", Some(Uid::from_raw(first)), Some(Gid::from_raw(first)), AtFlags::EMPTY_PATH)?;
+    chownat(&mounted, "", Some(Uid::from_raw(STORED_IDS)), Some(Gid::from_raw(STORED_IDS)), AtFlags::EMPTY_PATH)?;
     Ok(mounted)
 }
 
 /// Moves this process to a mount namespace whose mounts the host does not see.
-fn leave_host_mounts() -> io::Result<()> {
+pub(crate) fn leave_host_mounts() -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     // Unmounts on the host have to reach this namespace. Otherwise the program would keep all file systems that the
     // host had at its start.

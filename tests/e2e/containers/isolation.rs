@@ -72,10 +72,18 @@ fn read_only_mounts(world: &World) -> Result<()> {
             for file in /new /media/new /note; do busybox touch $file 2>&- && echo wrote $file; done; echo done";
     bench.inside("guard", attack, "done\n")?;
 
-    // Neither the monitor nor `runc` can reach the images and the files of other containers.
+    // Neither the monitor nor `runc` can change the images, or reach the files of other containers.
     let monitor = bench.world.show("guard")?.status["pid"].to_string();
     let state = bench.world.node.layout().state().join("containers");
-    let seen = fs::read_dir(format!("/proc/{monitor}/root{}", state.display()))?.count();
-    anyhow::ensure!(seen == 0 && state.join("images").exists(), "the monitor sees {seen} directories");
+    let root = std::path::PathBuf::from(format!("/proc/{monitor}/root"));
+    anyhow::ensure!(
+        state.join("images").exists() && !root.join(state.strip_prefix("/")?).exists(),
+        "the monitor sees the host"
+    );
+    let written = fs::write(root.join("mnt/images/file"), "");
+    anyhow::ensure!(
+        written.is_err_and(|error| error.kind() == std::io::ErrorKind::ReadOnlyFilesystem),
+        "the images can be changed"
+    );
     Ok(())
 }

@@ -15,13 +15,28 @@ pub const DESCRIPTORS_MAX: usize = 128;
 /// Maximum size of a description in bytes: the maximum size of command line and environment on Linux.
 pub const BYTES_MAX: usize = 2 << 20;
 
-/// Number of user and group IDs in the namespaces of a unit. It is the usual number that programs expect.
-pub const IDS: u32 = 1 << 16;
+/// Number of user and group IDs in the namespaces of a unit. Images that were built in a Windows domain have IDs far above 65,535.
+pub const IDS: u32 = 1 << 20;
+
+/// The ID that root of a guest has in files on the host. Neither distributions nor other container managers assign this range
+/// (systemd's `UIDS-GIDS.md` lists it as unused), so no guest can leave a setuid program for a user of the host.
+pub const STORED_IDS: u32 = 0x7000_0000;
 
 /// Mount point of the directory for a unit with its own namespaces.
 pub const MOUNT: &str = "/mnt";
 
 const HEADER: &str = "acp-launch=1";
+
+/// A directory of the host that a unit with a private root sees below [`MOUNT`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Bind {
+    /// Its name there.
+    pub name: String,
+    /// Its path on the host.
+    pub path: PathBuf,
+    /// Whether it is read-only.
+    pub read_only: bool,
+}
 
 /// Program and credentials that a shim uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,6 +71,10 @@ pub struct Launch {
     pub disks: Vec<usize>,
     /// Directories of the cgroups to which the process is moved.
     pub cgroups: Vec<PathBuf>,
+    /// Directories for a unit with a private root. Without any, it sees the file system of the host.
+    pub binds: Vec<Bind>,
+    /// Directories of the cgroups to which a unit with a private root can move processes.
+    pub program_cgroups: Vec<PathBuf>,
     /// Maximum number of open files.
     pub open_files_max: Option<u64>,
     /// Maximum size of locked memory in bytes.
@@ -114,6 +133,10 @@ impl Launch {
         text.push("mount_read_only", self.mount_read_only);
         self.disks.iter().for_each(|number| text.push("disk", number));
         self.cgroups.iter().for_each(|cgroup| text.push("cgroup", cgroup.display()));
+        for Bind { name, path, read_only } in &self.binds {
+            text.push(if *read_only { "read_only_bind" } else { "bind" }, format!("{name}={}", path.display()));
+        }
+        self.program_cgroups.iter().for_each(|cgroup| text.push("program_cgroup", cgroup.display()));
         self.open_files_max.iter().for_each(|count| text.push("open_files_max", count));
         self.locked_bytes_max.iter().for_each(|bytes| text.push("locked_bytes_max", bytes));
         self.oom_score.iter().for_each(|score| text.push("oom_score", score));
@@ -169,6 +192,11 @@ impl Launch {
             "mount_read_only" => self.mount_read_only = value.parse().ok()?,
             "disk" => self.disks.push(value.parse().ok()?),
             "cgroup" => self.cgroups.push(value.into()),
+            "bind" | "read_only_bind" => {
+                let (name, path) = value.split_once('=')?;
+                self.binds.push(Bind { name: name.to_owned(), path: path.into(), read_only: key != "bind" });
+            }
+            "program_cgroup" => self.program_cgroups.push(value.into()),
             "open_files_max" => self.open_files_max = Some(value.parse().ok()?),
             "oom_score" => self.oom_score = Some(value.parse().ok()?),
             "locked_bytes_max" => self.locked_bytes_max = Some(value.parse().ok()?),
@@ -218,6 +246,8 @@ mod tests {
             mount_read_only: true,
             disks: vec![0],
             cgroups: vec!["/sys/fs/cgroup/memory/acp/network".into()],
+            binds: vec![Bind { name: "images".into(), path: "/var/lib/a=b".into(), read_only: true }],
+            program_cgroups: vec!["/sys/fs/cgroup/acp/network/program".into()],
             open_files_max: Some(65_536),
             locked_bytes_max: Some(1 << 30),
             oom_score: Some(0),

@@ -12,6 +12,7 @@ pub mod guard;
 mod inherited;
 pub mod launch;
 pub mod loop_device;
+pub mod mount_attributes;
 pub mod procfs;
 pub mod record;
 

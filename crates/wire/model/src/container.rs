@@ -61,6 +61,69 @@ pub struct Container {
     pub mounts: Vec<String>,
     /// Whether it starts without its program.
     pub is_held: bool,
+    /// Memory that its program may use.
+    pub memory_limit: ByteSize,
+}
+
+/// Capabilities that root in a container has, as under Docker.
+pub const CAPABILITIES: [&str; 14] = [
+    "AUDIT_WRITE",
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "MKNOD",
+    "NET_BIND_SERVICE",
+    "NET_RAW",
+    "SETFCAP",
+    "SETGID",
+    "SETPCAP",
+    "SETUID",
+    "SYS_CHROOT",
+];
+
+/// Further capabilities that an admin can give to a container. They only affect its own namespaces.
+pub const GRANTED_CAPABILITIES: [&str; 10] = [
+    "DAC_READ_SEARCH",
+    "IPC_LOCK",
+    "IPC_OWNER",
+    "LEASE",
+    "NET_ADMIN",
+    "NET_BROADCAST",
+    "SYS_NICE",
+    "SYS_PTRACE",
+    "SYS_RESOURCE",
+    "WAKE_ALARM",
+];
+
+/// Names of the resource limits of `setrlimit(2)`.
+pub const ULIMITS: [&str; 15] = [
+    "core",
+    "cpu",
+    "data",
+    "fsize",
+    "locks",
+    "memlock",
+    "msgqueue",
+    "nice",
+    "nofile",
+    "nproc",
+    "rss",
+    "rtprio",
+    "rttime",
+    "sigpending",
+    "stack",
+];
+
+/// Value of a probe that turns the health check of the image off.
+pub const NO_PROBE: &str = "none";
+
+/// Parses `SOFT` or `SOFT:HARD`. `-1` means no limit.
+pub fn ulimit(text: &str) -> Option<(u64, u64)> {
+    let number = |text: &str| if text == "-1" { Some(u64::MAX) } else { text.parse().ok() };
+    let (soft, hard) = text.split_once(':').unwrap_or((text, text));
+    number(soft).zip(number(hard)).filter(|(soft, hard)| soft <= hard)
 }
 
 /// A file of a container.
@@ -102,6 +165,18 @@ pub struct TmpfsSpec {
     /// Size limit. Default: the memory of the container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<ByteSize>,
+    /// Permissions as octal digits. Default: `1777`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<String>,
+    /// Whether programs in it cannot be run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_exec: bool,
+    /// User ID of its owner. Default: 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<u32>,
+    /// ID of its group. Default: 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gid: Option<u32>,
 }
 
 /// State of another container that a container waits for.
@@ -193,10 +268,19 @@ impl SystemSpec {
         self.disks.0.values().any(|disk| disk.mount.as_deref() == Some("/"))
     }
 
+    /// Returns the capabilities of root in a container.
+    pub fn capabilities(&self) -> Vec<&str> {
+        let (added, dropped) = (&self.container.cap_add, &self.container.cap_drop);
+        let is_kept = |name: &&str| {
+            !dropped.iter().any(|one| one == name || one == "ALL") && !added.iter().any(|one| one == name)
+        };
+        CAPABILITIES.into_iter().filter(is_kept).chain(added.iter().map(String::as_str)).collect()
+    }
+
     /// Returns the health check of a container.
     pub fn health_check(&self) -> Option<HealthCheck> {
         Some(HealthCheck {
-            probe: Probe::parse(self.container.health_check.probe.as_deref()?)?,
+            probe: Probe::parse(self.container.health_check.probe.as_deref().filter(|probe| *probe != NO_PROBE)?)?,
             every: seconds(self.container.health_check.interval_s, 30),
             timeout: seconds(self.container.health_check.timeout_s, 30),
             failures: self.container.health_check.failures.map_or(3, BoundedU32::get),

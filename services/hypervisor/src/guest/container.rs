@@ -3,15 +3,14 @@
 use std::{
     fs::File,
     io::{self, Write as _},
-    os::fd::OwnedFd,
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    time::Duration,
 };
 
-use acp_base::{Failure, Uid};
-use acp_core_system::{
-    command_line::{Accelerator, disk_fd},
-    limits,
-};
-use acp_io_rpc::{Client, Unit};
+use acp_base::{ByteSize, Failure, Uid};
+use acp_core_system::command_line::disk_fd;
+use acp_io_daemon::Context;
+use acp_io_rpc::{Client, Unit, socket_pair};
 use acp_wire_api::{
     framework::{Limits, SpawnUnitRequest},
     network::{OpenTap, OpenTapRequest},
@@ -20,24 +19,28 @@ use acp_wire_api::{
 };
 use acp_wire_model::{container::Container, image::DiskFormat, system::SystemSpec};
 use rustix::fs::{MemfdFlags, memfd_create};
+use tokio::io::AsyncReadExt as _;
 
 use crate::{
     guest::{opening::OpenDisk, subject::Subject},
     names::{CONTAINER, VMM},
 };
 
-/// Names of the descriptors in the unit's template: the image, and the container's description. The description may
+/// Names of the descriptors in the unit's template: the answer about the image, and the container's description. The description may
 /// contain secrets, so it is not passed as arguments.
 const FDS: [&str; 2] = ["image", "container"];
 
+/// Time limit for unpacking an image, including the wait for others.
+const PULL_MAX: Duration = Duration::from_secs(3 * 3600);
+
 /// Builds the request that spawns the unit of a container.
 pub(crate) async fn request(
-    client: &Client,
+    context: &Context,
     Subject { uid, name, spec, is_held, .. }: &Subject,
     disks: Vec<OpenDisk>,
 ) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
     let (mut files, mut names, mut arguments, mut mounts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    let mut image = None;
+    let (mut image, client) = (None, &context.client);
     for OpenDisk { disk, fds, .. } in disks {
         // The descriptor is the only layer, or a connection to the server of the layers.
         let file = fds.into_iter().next();
@@ -62,6 +65,7 @@ pub(crate) async fn request(
         }
     }
     let image = image.ok_or_else(|| Failure::internal("the container's image is missing"))?;
+    let image = pull(context, image).await.map_err(|failure| failure.context("its image cannot be prepared"))?;
     for (number, share) in spec.shares.0.keys().enumerate() {
         let opened =
             client.service("storage").call_fds::<OpenShare>(ShareRequest { share: share.clone() }, Vec::new()).await;
@@ -71,7 +75,13 @@ pub(crate) async fn request(
         arguments.push(format!("{{fd:{name}}}"));
         names.push(name);
     }
-    let container = Container { name: name.clone(), spec: spec.clone(), mounts, is_held: *is_held };
+    let container = Container {
+        name: name.clone(),
+        spec: spec.clone(),
+        mounts,
+        is_held: *is_held,
+        memory_limit: ByteSize(memory_limit(spec)),
+    };
     let said = in_memory(&container).map_err(|error| Failure::internal(format!("a file in memory: {error}")))?;
     let request = SpawnUnitRequest {
         template: CONTAINER.to_owned(),
@@ -81,16 +91,37 @@ pub(crate) async fn request(
         limits: Limits {
             memory_bytes: Some(memory_limit(spec)),
             cpu_percent: cpu_limit(spec, spec.cpu_max_percent.map(|most| most.get())),
-            tasks: None,
+            tasks: spec.container.pids_limit.map(|limit| limit.get()),
         },
         ..SpawnUnitRequest::default()
     };
     Ok((request, [image, said].into_iter().chain(files).collect()))
 }
 
-/// Returns the memory that the unit of a container may use, in bytes.
+/// Starts a unit that adds an image to the node's store. Returns the connection on which the container's monitor gets the result.
+async fn pull(context: &Context, archive: OwnedFd) -> Result<OwnedFd, Failure> {
+    let (answer, far) =
+        UnixStream::pair().map_err(|error| Failure::unavailable(format!("cannot create sockets: {error}")))?;
+    let ((mut ended, owner), unit) =
+        (socket_pair()?, Unit::new(&context.client, "pull", acp_io_daemon::new_uid().simple()));
+    let request = SpawnUnitRequest {
+        fds: ["archive", "answer", "owner"].map(str::to_owned).into(),
+        ..SpawnUnitRequest::default()
+    };
+    let spawned = unit.spawn_fds(request, vec![archive, far.into(), owner]).await;
+    // Unpacking can take longer than a start may, and goes on if the container is stopped.
+    context.spawn("end of a pull", async move {
+        drop(tokio::time::timeout(PULL_MAX, ended.read_u8()).await);
+        if let Err(failure) = unit.erase().await {
+            tracing::warn!(unit = unit.name(), %failure, "cannot remove the unit that has unpacked an image");
+        }
+    });
+    spawned.map(|_unit| answer.into())
+}
+
+/// Returns the memory that the program of a container may use, in bytes.
 pub(crate) fn memory_limit(spec: &SystemSpec) -> u64 {
-    let (own, node) = (limits::reservation(spec, Accelerator::Native).0, rustix::system::sysinfo());
+    let (own, node) = (spec.memory_bytes.0, rustix::system::sysinfo());
     let half_of_node = node.totalram.saturating_mul(node.mem_unit.into()) / 2;
     if spec.container.burst_memory { own.max(half_of_node) } else { own }
 }

@@ -98,6 +98,7 @@ pub(crate) enum Purpose {
 #[derive(Debug)]
 pub(crate) struct StepContext {
     pub(crate) purpose: Purpose,
+    pub(crate) context: Context,
     pub(crate) client: Client,
     /// Name of this node.
     pub(crate) node: Name,
@@ -125,6 +126,7 @@ impl StepContext {
     pub(crate) fn aside(context: &Context, system: &Subject, purpose: Purpose) -> Self {
         Self {
             purpose,
+            context: context.clone(),
             client: context.client.clone(),
             node: context.node(),
             state: context.paths.state.clone(),

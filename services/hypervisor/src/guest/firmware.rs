@@ -49,7 +49,7 @@ pub(crate) fn missing_package(spec: &SystemSpec) -> Option<String> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let dirs: Vec<PathBuf> = std::env::split_paths(&path).chain(["/usr/libexec/podman".into()]).collect();
         let is_missing = |program: &&str| !dirs.iter().any(|dir| dir.join(program).exists());
-        let missing: Vec<&str> = ["runc", "umoci", "catatonit"].into_iter().filter(is_missing).collect();
+        let missing: Vec<&str> = ["podman", "runc", "conmon", "catatonit"].into_iter().filter(is_missing).collect();
         return (!missing.is_empty()).then(|| format!("cannot run containers: apt install {}", missing.join(" ")));
     }
     if spec.firmware() == Firmware::Uefi && !uefi_files(spec).0.exists() {

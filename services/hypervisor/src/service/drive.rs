@@ -145,6 +145,7 @@ impl Owner {
         };
         let act = StepContext {
             purpose: Purpose::Run,
+            context: self.context.clone(),
             client: self.client.clone(),
             node: self.context.node(),
             state: self.context.paths.state.clone(),

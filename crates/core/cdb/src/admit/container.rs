@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use acp_base::{ByteSize, Name};
 use acp_wire_model::{
     Kind,
-    container::{stop_signal, words},
+    container::{CAPABILITIES, GRANTED_CAPABILITIES, NO_PROBE, ULIMITS, stop_signal, ulimit, words},
     image::ImageFormat,
     registry::RegistrySpec,
     resource::CONCEALED,
@@ -110,9 +110,10 @@ fn admit_program(spec: &SystemSpec) -> Result<(), Refusal> {
         let words = words(line).map_err(|error| Refusal::invalid(format!("{field}: {error}")))?;
         check(field, field == "arguments" || !words.is_empty(), "the command is empty; omit it instead")?;
     }
-    let is_probe = spec.container.health_check.probe.is_none() || spec.health_check().is_some();
+    let is_probe = spec.container.health_check.probe.as_deref().is_none_or(|probe| probe == NO_PROBE)
+        || spec.health_check().is_some();
     check("check", is_probe, "write http:8080/health, tcp:5432, or a command")?;
-    let can_restart = spec.container.health_check.probe.is_some() && spec.container.restart != Some(Restart::Never);
+    let can_restart = spec.health_check().is_some() && spec.container.restart != Some(Restart::Never);
     let reason = "this needs a health check, and a restart policy other than never";
     check("restart_unhealthy", !spec.container.restart_unhealthy || can_restart, reason)?;
     let is_signal = spec.container.stop_signal.as_deref().is_none_or(|signal| stop_signal(signal).is_some());
@@ -143,6 +144,48 @@ fn admit_program(spec: &SystemSpec) -> Result<(), Refusal> {
         check(&format!("files.{name}.mode"), file.permissions().is_some(), "write octal digits, like 640")?;
     }
     Ok(())
+}
+
+/// Checks the rights, the limits and the name servers of the program.
+fn admit_environment(SystemSpec { container, .. }: &SystemSpec) -> Result<(), Refusal> {
+    let refuse = |field: &str, reason: String| Err(Refusal::invalid(format!("{field}: {reason}")));
+    let known = [&CAPABILITIES[..], &GRANTED_CAPABILITIES].concat();
+    if let Some(name) = container.cap_add.iter().find(|name| !known.contains(&name.as_str())) {
+        let choices = GRANTED_CAPABILITIES.join(", ");
+        return refuse(
+            "cap_add",
+            format!("a container cannot have {name:?}; choose from {choices}, or use a virtual machine"),
+        );
+    } else if let Some(name) =
+        container.cap_drop.iter().find(|name| *name != "ALL" && !CAPABILITIES.contains(&name.as_str()))
+    {
+        return refuse(
+            "cap_drop",
+            format!("a container does not have {name:?}; choose ALL, or from {}", CAPABILITIES.join(", ")),
+        );
+    } else if let Some(server) = container.dns.iter().find(|server| server.parse::<IpAddr>().is_err()) {
+        return refuse("dns", format!("{server:?} is not an IP address"));
+    }
+    let is_word = |word: &&String| {
+        !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    };
+    for (field, words) in [("dns_search", &container.dns_search), ("group_add", &container.group_add)] {
+        if let Some(word) = words.iter().find(|word| !is_word(word)) {
+            return refuse(field, format!("{word:?} is not a name"));
+        }
+    }
+    for (name, value) in &container.ulimits.0 {
+        if !ULIMITS.contains(&name.as_str()) {
+            return refuse("ulimits", format!("{name} is unknown; choose from {}", ULIMITS.join(", ")));
+        } else if ulimit(value).is_none() {
+            return refuse(&format!("ulimits.{name}"), "write a number, -1, or SOFT:HARD like 1024:4096".to_owned());
+        }
+    }
+    let is_mode = |mode: &String| u32::from_str_radix(mode, 8).is_ok_and(|mode| mode <= 0o7777);
+    match container.tmpfs.0.iter().find(|(_name, tmpfs)| !tmpfs.mode.iter().all(is_mode)) {
+        Some((name, _tmpfs)) => refuse(&format!("tmpfs.{name}.mode"), "write octal digits, like 1777".to_owned()),
+        None => Ok(()),
+    }
 }
 
 /// Refuses dependencies on virtual machines, and cycles. The other containers may be created later.
@@ -233,6 +276,7 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
     }
     if spec.is_container() {
         admit_program(spec)?;
+        admit_environment(spec)?;
         admit_mounts(spec)?;
         admit_disks(spec)?;
     } else if let Some((name, _disk)) = spec.disks.0.iter().find(|(_name, disk)| disk.mount.is_some()) {

@@ -108,6 +108,15 @@ fn check_private(network: &NetworkSpec) -> Result<(), Refusal> {
 }
 
 fn check_system(old: Option<&SystemSpec>, new: &SystemSpec) -> Result<(), Refusal> {
+    let is_granted = |name: &&String| {
+        acp_wire_model::container::CAPABILITIES.contains(&name.as_str())
+            || old.is_some_and(|old| old.container.cap_add.contains(name))
+    };
+    if let Some(name) = new.container.cap_add.iter().find(|name| !is_granted(name)) {
+        return Err(denied(format!(
+            "cap_add: {name} needs the scope admin, because it exposes more of the node's kernel; ask an admin"
+        )));
+    }
     let old_nics = || old.into_iter().flat_map(|old| &old.nics.0);
     if let Some((name, _nic)) = old_nics().chain(&new.nics.0).find(|(_name, nic)| nic.management) {
         return Err(denied(format!(

@@ -25,6 +25,14 @@ const CPU_PERIOD_US: u64 = 100_000;
 const CPU_WEIGHT_DEFAULT: u32 = 100;
 const CPU_SHARES_DEFAULT: u64 = 1024;
 
+/// Subgroups of a unit with a monitor: that of the unit's own processes, and that of the program that they run.
+const MONITOR: &str = "monitor";
+const PROGRAM: &str = "program";
+
+/// Memory and tasks that a monitor and its tools may use beyond the limits of the program.
+const MONITOR_MEMORY_BYTES: u64 = 128 << 20;
+const MONITOR_TASKS: u32 = 512;
+
 /// Directory of the group in one hierarchy.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupDirectory {
@@ -66,11 +74,35 @@ pub struct Usage {
 #[derive(Clone, Debug)]
 pub struct Group {
     places: Vec<GroupDirectory>,
+    has_monitor: bool,
 }
 
 impl Group {
     pub(crate) fn new(places: Vec<GroupDirectory>) -> Self {
-        Self { places }
+        Self { places, has_monitor: false }
+    }
+
+    /// Splits the group if its unit is a monitor. The limits then hold for a subgroup, so that the program sees them as its own.
+    #[must_use]
+    pub fn with_monitor(self, has_monitor: bool) -> Self {
+        Self { has_monitor, ..self }
+    }
+
+    /// Returns a subgroup, or the whole group if it is not split.
+    fn part(&self, name: &str) -> Self {
+        let below = |place: &GroupDirectory| GroupDirectory { folder: place.folder.join(name), ..place.clone() };
+        if self.has_monitor { Self::new(self.places.iter().map(below).collect()) } else { self.clone() }
+    }
+
+    /// Returns the directories of the subgroups, and then those of the group.
+    fn all_folders(&self) -> Vec<PathBuf> {
+        let parts = [MONITOR, PROGRAM].into_iter().filter(|_| self.has_monitor).flat_map(|name| self.part(name).places);
+        parts.chain(self.places.clone()).map(|place| place.folder).collect()
+    }
+
+    /// Returns the directories of the subgroup for a monitor's program.
+    pub fn program_folders(&self) -> Vec<PathBuf> {
+        if self.has_monitor { self.part(PROGRAM).folders() } else { Vec::new() }
     }
 
     /// Creates the groups. Existing ones are kept.
@@ -78,12 +110,28 @@ impl Group {
     /// # Errors
     /// A group cannot be created.
     pub fn create(&self) -> Result<(), CgroupError> {
-        self.places.iter().try_for_each(|place| make(&place.folder))
+        self.all_folders().iter().rev().try_for_each(|folder| make(folder))?;
+        self.enable_controllers()
+    }
+
+    /// Gives the subgroups their controllers. In v1, they have them anyway.
+    fn enable_controllers(&self) -> Result<(), CgroupError> {
+        for place in
+            self.places.iter().filter(|place| self.has_monitor && place.unified && !place.controllers.is_empty())
+        {
+            let wanted = place.controllers.iter().filter(|name| **name != "cpuacct").map(|name| format!("+{name}"));
+            write(
+                &place.folder.join("cgroup.subtree_control"),
+                "enable the controllers in",
+                &wanted.collect::<Vec<_>>().join(" "),
+            )?;
+        }
+        Ok(())
     }
 
     /// Returns the directories of the groups. A process enters a group by writing 0 to its `cgroup.procs` file.
     pub fn folders(&self) -> Vec<PathBuf> {
-        self.places.iter().map(|place| place.folder.clone()).collect()
+        self.part(MONITOR).places.into_iter().map(|place| place.folder).collect()
     }
 
     /// Sets all limits. A limit is not enforced if the host does not have its controller; see
@@ -92,6 +140,7 @@ impl Group {
     /// # Errors
     /// The kernel rejects a limit, for example a memory limit below the current usage.
     pub fn limit(&self, limits: &Limits) -> Result<(), CgroupError> {
+        self.enable_controllers()?;
         self.set(limits, "")
     }
 
@@ -108,7 +157,7 @@ impl Group {
     /// # Errors
     /// The kernel rejects a value, or the host lacks the controller `cpuset`.
     pub fn pin(&self, processors: &[u32]) -> Result<(), CgroupError> {
-        let Some(place) = self.places.iter().find(|place| place.has("cpuset")) else {
+        let Some(place) = self.part(PROGRAM).places.into_iter().find(|place| place.has("cpuset")) else {
             let missing =
                 || CgroupError::access("set", Path::new("cpuset.cpus"))(std::io::ErrorKind::Unsupported.into());
             return if processors.is_empty() { Ok(()) } else { Err(missing()) };
@@ -139,6 +188,14 @@ impl Group {
 
     /// Writes the settings whose file names begin with `prefix`.
     fn set(&self, limits: &Limits, prefix: &str) -> Result<(), CgroupError> {
+        if self.has_monitor {
+            // In v1, a group cannot have less processor time than a subgroup, so only that one is limited.
+            let memory_bytes = limits.memory_bytes.map(|bytes| bytes.saturating_add(MONITOR_MEMORY_BYTES));
+            let tasks = limits.tasks.map(|tasks| tasks.saturating_add(MONITOR_TASKS));
+            self.part(PROGRAM).set(&Limits { cpu_weight: None, ..*limits }, prefix)?;
+            return Self::new(self.places.clone())
+                .set(&Limits { memory_bytes, tasks, cpu_percent: None, ..*limits }, prefix);
+        }
         for place in &self.places {
             for (file, value) in settings(place, limits).into_iter().filter(|(file, _)| file.starts_with(prefix)) {
                 write(&place.folder.join(file), "set", &value)?;
@@ -173,21 +230,21 @@ impl Group {
     /// Returns the number of processes that the kernel has killed because of the memory limit, since the group was
     /// created.
     pub fn oom_kills(&self) -> u64 {
-        let place = self.places.iter().find(|place| place.has("memory"));
+        let place = self.part(PROGRAM).places.into_iter().find(|place| place.has("memory"));
         let file = |place: &GroupDirectory| if place.unified { "memory.events" } else { "memory.oom_control" };
-        place.and_then(|place| keyed(&place.folder.join(file(place)), "oom_kill")).unwrap_or(0)
+        place.and_then(|place| keyed(&place.folder.join(file(&place)), "oom_kill")).unwrap_or(0)
     }
 
     /// Returns the group's limit of processes and threads if at least 95 % of it are used. Zombies count, too.
     pub fn exhausted_task_limit(&self) -> Option<u64> {
-        let place = self.places.iter().find(|place| place.has("pids"))?;
+        let place = self.part(PROGRAM).places.into_iter().find(|place| place.has("pids"))?;
         let (used, limit) = (number(&place.folder.join("pids.current"))?, number(&place.folder.join("pids.max"))?);
         (used >= limit - limit / 20).then_some(limit)
     }
 
     /// Returns the processes in the group.
     pub fn processes(&self) -> Vec<u32> {
-        let all: BTreeSet<u32> = self.places.iter().flat_map(|place| processes_in(&place.folder)).collect();
+        let all: BTreeSet<u32> = self.all_folders().iter().flat_map(|folder| processes_in(folder)).collect();
         all.into_iter().collect()
     }
 
@@ -216,7 +273,7 @@ impl Group {
     /// # Errors
     /// A group still contains a process.
     pub fn remove(&self) -> Result<(), CgroupError> {
-        self.places.iter().try_for_each(|place| remove(&place.folder))
+        self.all_folders().iter().try_for_each(|folder| remove(folder))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use acp_base::ByteSize;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -77,6 +78,36 @@ pub struct ContainerSpec {
     /// the program is an init itself. Use `no` for other programs that must be process 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub init: Option<bool>,
+    /// Whether a container's program has a terminal, which also takes the input of its console. Otherwise it writes to pipes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tty: bool,
+    /// Capabilities that a container loses, like `NET_RAW` or `ALL`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cap_drop: Vec<String>,
+    /// Capabilities that a container gets, like `NET_ADMIN`. Those beyond Docker's defaults need the scope `admin`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cap_add: Vec<String>,
+    /// Whether setuid programs and file capabilities have no effect in a container.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_new_privileges: bool,
+    /// Supplementary groups of a container's program, by name or number.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub group_add: Vec<String>,
+    /// Resource limits of a container's program, like `nofile=1024` or `nofile=1024:4096`; -1 is the highest that the node allows.
+    #[serde(default, skip_serializing_if = "Named::is_empty")]
+    pub ulimits: Named<String>,
+    /// Maximum number of a container's processes and threads. Default: 4096.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pids_limit: Option<BoundedU32<16, 4096>>,
+    /// Size of a container's `/dev/shm`. Default: its memory limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shm_size_bytes: Option<ByteSize>,
+    /// Name servers of a container, in place of those of its networks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dns: Vec<String>,
+    /// Further domains in which a container looks for names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dns_search: Vec<String>,
     /// Health check of its program.
     #[serde(default, skip_serializing_if = "is_default")]
     pub health_check: HealthCheckSpec,
@@ -87,7 +118,8 @@ pub struct ContainerSpec {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct HealthCheckSpec {
-    /// Health check of a container: `http:8080/health`, `tcp:5432`, or a command that has to end with status 0.
+    /// Health check of a container: `http:8080/health`, `tcp:5432`, a command that has to end with status 0, or `none`.
+    /// Default: the one of the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<String>,
     /// Interval of the health check, in seconds. Default: 30 s.

@@ -65,7 +65,11 @@ impl SystemSpec {
             ("files", now.container.files != then.container.files),
             ("tmpfs", now.container.tmpfs != then.container.tmpfs),
             ("read-only", now.container.read_only != then.container.read_only),
-            ("check", now.health_check() != then.health_check()),
+            (
+                "check",
+                (&now.container.health_check, now.container.restart_unhealthy)
+                    != (&then.container.health_check, then.container.restart_unhealthy),
+            ),
             (
                 "stop",
                 now.is_container()
@@ -80,6 +84,16 @@ impl SystemSpec {
             ("layered-disks", now.container.layered_disks != then.container.layered_disks),
             ("restart", now.container.restart != then.container.restart),
             ("init", now.container.init != then.container.init),
+            ("tty", now.container.tty != then.container.tty),
+            ("cap-drop", now.container.cap_drop != then.container.cap_drop),
+            ("cap-add", now.container.cap_add != then.container.cap_add),
+            ("no-new-privileges", now.container.no_new_privileges != then.container.no_new_privileges),
+            ("group-add", now.container.group_add != then.container.group_add),
+            ("ulimits", now.container.ulimits != then.container.ulimits),
+            ("pids-limit", now.container.pids_limit != then.container.pids_limit),
+            ("shm-size", now.container.shm_size_bytes != then.container.shm_size_bytes),
+            ("dns", now.container.dns != then.container.dns),
+            ("dns-search", now.container.dns_search != then.container.dns_search),
         ];
         plain.into_iter().filter(|(_, is_other)| *is_other).map(|(field, _)| field.to_owned()).collect()
     }

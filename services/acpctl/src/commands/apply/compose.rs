@@ -7,6 +7,7 @@ pub(super) mod files;
 mod mounts;
 mod networks;
 mod program;
+mod rights;
 #[cfg(test)]
 mod tests;
 
@@ -31,14 +32,15 @@ use crate::{args::ApplyArgs, commands::container::image::NewImage};
 /// Keys of a service that are translated.
 const TRANSLATED: &str = "image build pull_policy command entrypoint environment env_file user working_dir hostname \
     extra_hosts sysctls init read_only restart stop_signal stop_grace_period healthcheck cpus mem_limit mem_reservation \
-    deploy volumes tmpfs configs secrets networks network_mode container_name links ports depends_on profiles labels cap_add";
+    deploy volumes tmpfs configs secrets networks network_mode container_name links ports depends_on profiles labels cap_add \
+    cap_drop security_opt ulimits pids_limit group_add shm_size tty dns dns_search";
 
 /// Keys of a service that make no difference in ACP.
-const WITHOUT_EFFECT: &str = "expose logging platform shm_size cpu_shares tty stdin_open attach develop";
+const WITHOUT_EFFECT: &str = "expose logging platform cpu_shares stdin_open attach develop";
 
 /// Keys of a service that are left out with a note. Most programs work without them.
-const LEFT_OUT: &str = "security_opt cap_drop ulimits pids_limit dns dns_search dns_opt group_add memswap_limit \
-    mem_swappiness oom_score_adj oom_kill_disable cpuset domainname mac_address annotations";
+const LEFT_OUT: &str =
+    "dns_opt memswap_limit mem_swappiness oom_score_adj oom_kill_disable cpuset domainname mac_address annotations";
 
 /// Beginning of the description of a service, if its stack has the name of its directory. The directory follows.
 const ORIGIN: &str = "From the compose file in ";
@@ -154,6 +156,17 @@ fn items(value: &Value) -> &[Value] {
 
 fn texts(value: &Value) -> Vec<&str> {
     items(value).iter().filter_map(Value::as_str).collect()
+}
+
+/// Refuses the keys of a mapping that are not among the words of `known`.
+fn check_keys(path: &str, value: &Value, known: &str) -> Result<(), String> {
+    let is_known = |key: &str| known.split_whitespace().any(|word| word == key) || key.starts_with("x-");
+    match entries(value).find(|(key, _value)| !is_known(key)) {
+        Some((key, _value)) => {
+            Err(format!("{path}: {key} is unknown or not supported; the keys are {}", known.replace(' ', ", ")))
+        }
+        None => Ok(()),
+    }
 }
 
 fn is_true(value: &Value) -> bool {
@@ -282,8 +295,14 @@ impl Translator<'_> {
             spec[NOTES]["description"] = json!(format!("{ORIGIN}{directory}"));
         }
         self.program(key, service, &mut spec)?;
+        rights::translate(service, &mut spec["container"])?;
         self.dependencies(key, service, &mut spec).map_err(|reason| format!("depends_on: {reason}"))?;
         self.nics(key, service, &mut spec)?;
+        for volume in items(&service["volumes"]) {
+            check_keys("volumes", volume, "type source target read_only consistency bind volume tmpfs")?;
+            check_keys("volumes.bind", &volume["bind"], "create_host_path selinux")?;
+            check_keys("volumes.volume", &volume["volume"], "labels")?;
+        }
         let content = self.mounts(key, service, old.as_ref(), &mut spec)?;
         if entries(&service["labels"]).any(|(label, _value)| label.starts_with("traefik.")) {
             self.note(format!(

@@ -40,7 +40,7 @@ impl StepContext {
         }
         let networks = parts.nics.iter().map(|open| (open.nic.slot, open.guest.clone())).collect();
         let (mut request, mut fds) = match self.system.spec.is_container() {
-            true => container::request(&self.client, &self.system, self.mountable(parts.disks).await?).await?,
+            true => container::request(&self.context, &self.system, self.mountable(parts.disks).await?).await?,
             false => self.qemu_request(parts)?,
         };
         if self.purpose == Purpose::Run && self.system.spec.has_device(DeviceClass::Pci) {

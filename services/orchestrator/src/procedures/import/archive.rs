@@ -86,6 +86,9 @@ fn without_local_parts(spec: &mut SystemSpec) -> Vec<String> {
     omitted.extend(std::mem::take(&mut spec.floating).then(|| "failover".to_owned()));
     omitted
         .extend((std::mem::take(&mut spec.placement) != Default::default()).then(|| "its placement rules".to_owned()));
+    let granted =
+        spec.container.cap_add.extract_if(.., |name| !acp_wire_model::container::CAPABILITIES.contains(&name.as_str()));
+    omitted.extend(granted.map(|name| format!("the capability {name}")));
     for (name, nic) in &mut spec.nics.0 {
         let has_rights = std::mem::take(&mut nic.trusted) | std::mem::take(&mut nic.management);
         omitted.extend(has_rights.then(|| format!("the settings trusted and management of nic {name}")));

@@ -6,16 +6,18 @@ use std::{
     fs::{self, File},
     io::{self, Write as _},
     os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
+    path::PathBuf,
     time::Duration,
 };
 
-use acp_base::ByteSize;
+use acp_base::{ByteSize, to_hex};
 use acp_core_storage::{Archive, Source};
 use acp_io_command::{Command, Process, ProcessError};
 use acp_wire_model::registry::RegistrySpec;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::json;
+use sha2::{Digest as _, Sha256};
 
 use super::download::addresses;
 use crate::worker::{WorkerConfig, WorkerError, blocking, directory::Directory, staged::StagedFile};
@@ -26,6 +28,12 @@ const MEMBERS: [&str; 3] = ["oci-layout", "index.json", "blobs"];
 /// Options that remove differences between nodes that are not part of the image.
 const ALIKE: [&str; 6] =
     ["--sort=name", "--mtime=@0", "--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX"];
+
+/// Further attempts after a failed download. The pause doubles each time, and complete layers are kept.
+const RETRIES: &str = "--retry-times=4";
+
+/// Type of a manifest that does not name its own.
+const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// Interval between checks of the pool's free space during a download. Filling the reserve takes longer than that.
 const SPACE_PAUSE: Duration = Duration::from_millis(500);
@@ -57,11 +65,16 @@ impl Layout {
         let authority = authority.transpose().map_err(WorkerError::io("write the certificate of the registry"))?;
         let trusted = authority.as_ref().map(|authority| format!("--src-cert-dir={staging}/{}", authority.name));
         let is_verified = source.needs_verified_tls(registry);
-        let command = command.args(["--insecure-policy", "--tmpdir"]).arg(&staging).args(["copy", "--quiet"]);
+        let command = command.args(["--insecure-policy", "--tmpdir"]).arg(&staging).args([
+            "copy",
+            "--quiet",
+            "--remove-signatures",
+            RETRIES,
+        ]);
         let command =
             command.args(login).args(trusted).arg(format!("--src-tls-verify={is_verified}")).arg(source.secret());
         let fetched = tokio::select! {
-            fetched = command.arg(format!("oci:{staging}/{}:image", layout.name)).run_ok() => fetched,
+            fetched = command.args(["--dest-compress", &format!("dir:{staging}/{}", layout.name)]).run_ok() => fetched,
             error = full(directory) => return Err(error),
         };
         fetched.map(|_output| layout).map_err(|error| refused(source, registry, error))
@@ -117,13 +130,33 @@ impl Layout {
         let command =
             command.args(["--insecure-policy", "--tmpdir"]).arg(&staging).args(["copy", "--quiet"]).arg(source);
         tokio::select! {
-            taken = command.arg(format!("oci:{staging}/{}:image", self.name)).run_ok() => Ok(taken.map(drop)),
+            taken = command.args(["--dest-compress", &format!("dir:{staging}/{}", self.name)]).run_ok() => Ok(taken.map(drop)),
             error = full(&self.directory) => Err(error),
         }
     }
 
+    /// Turns the directory of `skopeo` into an OCI layout. If `skopeo` did that, it would also convert Docker's format, which
+    /// changes the ID of the image and drops its health check.
+    fn arrange(&self) -> io::Result<()> {
+        let root = PathBuf::from(self.path());
+        let (manifest, blobs) = (fs::read(root.join("manifest.json"))?, root.join("blobs/sha256"));
+        let files = fs::read_dir(&root)?.collect::<io::Result<Vec<_>>>()?;
+        fs::create_dir_all(&blobs)?;
+        for file in files.iter().filter(|file| file.file_name().len() == 2 * Sha256::output_size()) {
+            fs::rename(file.path(), blobs.join(file.file_name()))?;
+        }
+        let (digest, fields) =
+            (to_hex(&Sha256::digest(&manifest)), serde_json::from_slice::<serde_json::Value>(&manifest)?);
+        let media_type = fields["mediaType"].as_str().unwrap_or(OCI_MANIFEST);
+        let entry = json!({ "mediaType": media_type, "digest": format!("sha256:{digest}"), "size": manifest.len() });
+        fs::write(blobs.join(digest), manifest)?;
+        fs::write(root.join("index.json"), json!({ "schemaVersion": 2, "manifests": [entry] }).to_string())?;
+        fs::write(root.join("oci-layout"), json!({ "imageLayoutVersion": "1.0.0" }).to_string())
+    }
+
     /// Starts to pack the image into one file. Returns the output of `tar` and its process.
     pub(crate) fn pack(&self, config: &WorkerConfig) -> Result<(OwnedFd, Process), WorkerError> {
+        self.arrange().map_err(WorkerError::io("arrange the files of the image"))?;
         let mut command = Command::new("tar").time_limit(config.download_limit());
         let staging = self.staging(&mut command)?;
         let command = command.arg("--create").arg(format!("--directory={staging}/{}", self.name)).args(ALIKE);

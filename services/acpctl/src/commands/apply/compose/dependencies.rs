@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Translator, entries, is_true, program::health_command};
+use super::{Translator, entries, is_true, program::is_disabled};
 
 impl Translator<'_> {
     /// Adds the dependencies of a service to its spec.
@@ -54,15 +54,13 @@ impl Translator<'_> {
 
 /// Returns the condition for the service `other`, whose keys are `target`. Refuses one that it can never meet.
 fn condition(other: &str, how: &Value, target: &Value) -> Result<&'static str, String> {
-    let has_check = health_command(&target["healthcheck"]) != Ok(None)
-        || !target["x-acp"]["container"]["health_check"]["probe"].is_null();
+    let has_check =
+        !is_disabled(&target["healthcheck"]) || !target["x-acp"]["container"]["health_check"]["probe"].is_null();
     let never_ends = matches!(target["restart"].as_str(), Some("always" | "unless-stopped"));
     match how["condition"].as_str().unwrap_or("service_started") {
         "service_started" => Ok("started"),
         "service_healthy" if has_check => Ok("healthy"),
-        "service_healthy" => Err(format!(
-            "{other} has no health check, and the HEALTHCHECK of an image is not used; give it a healthcheck with a test"
-        )),
+        "service_healthy" => Err(format!("{other} has no health check; give it a healthcheck with a test")),
         "service_completed_successfully" if never_ends => {
             Err(format!("{other} never completes, because it is always restarted; remove its restart policy"))
         }

@@ -18,7 +18,7 @@ use acp_base::{ByteSize, Name};
 use acp_wire_model::{Kind, Object, notes::NOTES};
 use serde_json::{Value, json};
 
-use super::{Translator, UNFILLED, is_true, items, name, program::bytes, texts};
+use super::{Translator, UNFILLED, entries, is_true, items, name, program::bytes, texts};
 
 /// Size of a new disk, unless its content needs more. Disks take space only as they are written.
 const DISK_SIZE: ByteSize = ByteSize::gib(10);
@@ -43,7 +43,7 @@ const OF_THE_HOST: [&str; 7] = ["/proc", "/sys", "/dev", "/run", "/var/run", "/v
 enum Source {
     /// A volume without a name.
     Anonymous,
-    Memory(Option<String>),
+    Memory(String),
     Volume(String),
     Path(PathBuf),
 }
@@ -76,7 +76,7 @@ impl Translator<'_> {
         for mount in self.mounts_of(service) {
             let added = match &mount.source {
                 Source::Anonymous => self.anonymous(&mount.target, old, spec),
-                Source::Memory(size) => tmpfs(&mount.target, size.as_deref(), spec),
+                Source::Memory(options) => tmpfs(&mount.target, options, spec),
                 Source::Volume(volume) => self.volume(key, volume, &mount, old, spec, &mut content),
                 Source::Path(path) => self.path(key, path, &mount, old, spec, &mut content),
             };
@@ -124,8 +124,7 @@ impl Translator<'_> {
     fn mounts_of(&self, service: &Value) -> Vec<Mount> {
         let in_memory = texts(&service["tmpfs"]).into_iter().map(|text| {
             let (target, options) = text.split_once(':').unwrap_or((text, ""));
-            let size = options.split(',').find_map(|option| option.strip_prefix("size=")).map(str::to_owned);
-            Mount { source: Source::Memory(size), target: target.to_owned(), is_read_only: false }
+            Mount { source: Source::Memory(options.to_owned()), target: target.to_owned(), is_read_only: false }
         });
         let mut all: Vec<Mount> = Vec::new();
         for mut mount in items(&service["volumes"]).iter().map(|volume| self.parse(volume)).chain(in_memory) {
@@ -148,7 +147,22 @@ impl Translator<'_> {
                 Some([]) | None => (field("source"), field("target"), is_true(&volume["read_only"])),
             };
         let source = match source {
-            _ if field("type") == "tmpfs" => Source::Memory(volume["tmpfs"]["size"].as_str().map(str::to_owned)),
+            _ if field("type") == "tmpfs" => {
+                // The mode is a decimal number, unless it begins with a zero.
+                let octal = |text: &str| {
+                    text.parse::<u32>()
+                        .ok()
+                        .filter(|_| !text.starts_with('0'))
+                        .map_or_else(|| text.replace('o', ""), |mode| format!("{mode:o}"))
+                };
+                let option = |(key, value): (&String, &Value)| {
+                    Some(format!(
+                        "{key}={},",
+                        value.as_str().map(|text| if key == "mode" { octal(text) } else { text.to_owned() })?
+                    ))
+                };
+                Source::Memory(entries(&volume["tmpfs"]).filter_map(option).collect())
+            }
             "" => Source::Anonymous,
             path if path.starts_with(['.', '/', '~']) || field("type") == "bind" => Source::Path(self.local(path)),
             volume => Source::Volume(volume.to_owned()),
@@ -241,7 +255,7 @@ impl Translator<'_> {
                 .try_for_each(|one| file(spec, &target(one).display().to_string(), &text(one)?, mode(one)));
         }
         let was_file = |old: &Object| {
-            super::entries(&old.spec["container"]["files"])
+            entries(&old.spec["container"]["files"])
                 .any(|(_, file)| file["path"].as_str().is_some_and(|at| Path::new(at).starts_with(&mount.target)))
         };
         if !path.exists() && (mount.is_read_only && !has_disk || old.is_some_and(was_file)) {
@@ -271,8 +285,7 @@ impl Translator<'_> {
         let all: Vec<Mount> = self.services.values().flat_map(uses).collect();
         let unfilled = old.and_then(|old| old.spec[NOTES]["tags"][UNFILLED].as_str()).unwrap_or_default();
         let is_unfilled = unfilled.split(' ').any(|name| name == part.as_str());
-        let has_it =
-            |system: &&Object| super::entries(&system.spec["disks"]).any(|(_, disk)| disk["volume"] == own.as_str());
+        let has_it = |system: &&Object| entries(&system.spec["disks"]).any(|(_, disk)| disk["volume"] == own.as_str());
         let holder = self.cluster.objects.iter().find(has_it);
         let is_share = self.existing(Kind::Share, &own).is_some();
         if spec["disks"].get(part.as_str()).is_some() || spec.pointer(&format!("/shares/{own}")).is_some() {
@@ -369,10 +382,21 @@ fn part_name(text: &str) -> Result<Name, String> {
     }
 }
 
-fn tmpfs(target: &str, size: Option<&str>, spec: &mut Value) -> Result<(), String> {
+fn tmpfs(target: &str, options: &str, spec: &mut Value) -> Result<(), String> {
     let tmpfs = &mut spec["container"]["tmpfs"][part_name(target)?.as_str()];
-    *tmpfs = json!({ "mount": target });
-    size.map(bytes).transpose()?.into_iter().for_each(|size| tmpfs["size_bytes"] = json!(size));
+    *tmpfs = json!({ "mount": target, "no_exec": true });
+    for option in options.split(',') {
+        match option.split_once('=').unwrap_or((option, "")) {
+            ("size", size) => tmpfs["size_bytes"] = json!(bytes(size)?),
+            ("mode", mode) => tmpfs["mode"] = json!(mode),
+            (key @ ("uid" | "gid"), id) => {
+                tmpfs[key] = json!(id.parse::<u32>().map_err(|_error| format!("{key}: {id:?} is not a number"))?)
+            }
+            ("exec", "") => tmpfs["no_exec"] = json!(false),
+            ("" | "rw" | "noexec" | "nosuid" | "nodev" | "noatime", "") => {}
+            _ => return Err(format!("the option {option} of a tmpfs is not supported")),
+        }
+    }
     Ok(())
 }
 

@@ -1,18 +1,14 @@
 //! Translates the keys of a service that describe its program.
 
 use acp_base::ByteSize;
-use acp_wire_model::container::words;
+use acp_wire_model::container::{NO_PROBE, words};
 use serde_json::{Value, json};
 
-use super::{Translator, entries, files, is_true, items, texts};
+use super::{Translator, check_keys, entries, files, is_true, items, texts};
 
 /// Memory that is reserved for a service without a limit, and the smallest limit.
 const MEMORY_RESERVED: u64 = 128 << 20;
 const MEMORY_MIN: u64 = 32 << 20;
-
-/// Capabilities that a container has, or that have no effect in a user namespace and that programs can do without.
-const HARMLESS: &str = "CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID \
-    SYS_CHROOT AUDIT_WRITE IPC_LOCK MKNOD SYS_NICE SYS_RESOURCE";
 
 /// Keys whose values are taken as they are, with their fields.
 const SAME: [(&str, &str); 5] = [
@@ -22,9 +18,6 @@ const SAME: [(&str, &str); 5] = [
     ("stop_signal", "stop_signal"),
     ("sysctls", "sysctls"),
 ];
-
-/// Keys of `healthcheck`.
-const CHECK_KEYS: [&str; 7] = ["test", "disable", "interval", "timeout", "retries", "start_period", "start_interval"];
 
 impl Translator<'_> {
     pub(super) fn program(&mut self, key: &str, service: &Value, spec: &mut Value) -> Result<(), String> {
@@ -52,28 +45,25 @@ impl Translator<'_> {
                 address => spec["container"]["hosts"][host] = json!(address.trim_matches(['[', ']'])),
             }
         }
-        let is_harmless =
-            |name: &&str| HARMLESS.split_whitespace().any(|known| name.trim_start_matches("CAP_") == known);
-        if let Some(capability) = texts(&service["cap_add"]).into_iter().find(|name| !is_harmless(name)) {
-            return Err(format!("cap_add: containers cannot have {capability}; use a virtual machine"));
-        }
-        let (restart, autostart) = match service["restart"].as_str().unwrap_or("no") {
-            "always" | "unless-stopped" => ("always", true),
-            "no" | "false" => ("never", false),
+        let policy = service["deploy"]["restart_policy"]
+            .as_object()
+            .map(|policy| policy.get("condition").and_then(Value::as_str).unwrap_or("any"));
+        let (restart, autostart) = match policy.or(service["restart"].as_str()).unwrap_or("no") {
+            "always" | "unless-stopped" | "any" => ("always", true),
+            "no" | "false" | "none" => ("never", false),
             policy if policy.starts_with("on-failure") => ("failure", false),
             other => return Err(format!("restart: {other:?} is not a restart policy")),
         };
         (spec["container"]["restart"], spec["autostart"]) = (json!(restart), json!(autostart));
         spec["container"]["read_only"] = json!(is_true(&service["read_only"]));
-        spec["container"]["init"] = json!(service.get("init").map(is_true));
+        spec["container"]["init"] = json!(is_true(&service["init"]));
         spec["stop_timeout_s"] = seconds(service, "stop_grace_period")?;
+        check_keys(
+            "healthcheck",
+            &service["healthcheck"],
+            "test disable interval timeout retries start_period start_interval",
+        )?;
         health_check(&service["healthcheck"], spec).map_err(|reason| format!("healthcheck: {reason}"))?;
-        let check = &service["healthcheck"];
-        if check.is_object() && check["test"].is_null() && !is_true(&check["disable"]) {
-            self.note(format!(
-                "service {key}: healthcheck is left out, because it has no test; that of the image is not used"
-            ));
-        }
         resources(service, spec)?;
         // A merge leaves out the fields that are null.
         let given = spec.take();
@@ -120,10 +110,14 @@ fn quoted(words: &[impl AsRef<str>]) -> String {
     words.iter().map(|one| word(one.as_ref())).collect::<Vec<_>>().join(" ")
 }
 
+/// Returns whether a service has no health check, not even that of its image.
+pub(super) fn is_disabled(check: &Value) -> bool {
+    is_true(&check["disable"]) || check["test"][0] == "NONE"
+}
+
 /// Returns the command of a health check, if it has one.
-pub(super) fn health_command(check: &Value) -> Result<Option<String>, String> {
+fn health_command(check: &Value) -> Result<Option<String>, String> {
     Ok(Some(match (check["test"].as_str(), texts(&check["test"]).as_slice()) {
-        _ if is_true(&check["disable"]) => return Ok(None),
         (None, [] | ["NONE", ..]) => return Ok(None),
         (Some(line), _) => quoted(&["/bin/sh", "-c", line]),
         (None, ["CMD-SHELL", line @ ..]) => quoted(&["/bin/sh", "-c", &line.join(" ")]),
@@ -134,16 +128,20 @@ pub(super) fn health_command(check: &Value) -> Result<Option<String>, String> {
 
 /// Translates a health check with Docker's defaults. As in Docker, zero means the default.
 fn health_check(check: &Value, spec: &mut Value) -> Result<(), String> {
-    let is_known = |key: &str| CHECK_KEYS.contains(&key) || key.starts_with("x-");
-    if let Some((key, _value)) = entries(check).find(|(key, _value)| !is_known(key)) {
-        return Err(format!("{key} is unknown; the keys are {}", CHECK_KEYS.join(", ")));
+    if check.is_null() {
+        return Ok(());
     }
-    let Some(command) = health_command(check)? else { return Ok(()) };
+    let (command, settings) = (health_command(check)?, &mut spec["container"]["health_check"]);
+    if is_disabled(check) {
+        settings["probe"] = json!(NO_PROBE);
+        return Ok(());
+    }
+    // Without a test, the image has the other defaults too.
     let time = |key: &str, default: u64| {
         let is_zero = check[key].as_str().is_some_and(|text| text.trim_end_matches(char::is_alphabetic) == "0");
-        seconds(check, key).map(|given| json!(given.as_u64().filter(|_| !is_zero).unwrap_or(default)))
+        seconds(check, key)
+            .map(|given| json!(given.as_u64().filter(|_| !is_zero).or(command.as_ref().and(Some(default)))))
     };
-    let settings = &mut spec["container"]["health_check"];
     settings["probe"] = json!(command);
     (settings["interval_s"], settings["timeout_s"]) = (time("interval", 30)?, time("timeout", 30)?);
     (settings["grace_s"], settings["start_interval_s"]) = (time("start_period", 0)?, time("start_interval", 5)?);
@@ -186,6 +184,11 @@ pub(super) fn bytes(text: &str) -> Result<u64, String> {
 
 fn resources(service: &Value, spec: &mut Value) -> Result<(), String> {
     let (deploy, all) = (&service["deploy"], &service["deploy"]["resources"]);
+    check_keys("deploy", deploy, "replicas resources restart_policy labels")?;
+    check_keys("deploy.restart_policy", &deploy["restart_policy"], "condition")?;
+    check_keys("deploy.resources", all, "limits reservations")?;
+    check_keys("deploy.resources.limits", &all["limits"], "cpus memory pids")?;
+    check_keys("deploy.resources.reservations", &all["reservations"], "cpus memory devices")?;
     if deploy["replicas"].as_str().is_some_and(|count| count != "1") {
         return Err("deploy.replicas: write one service for each instance".to_owned());
     }
@@ -198,12 +201,14 @@ fn resources(service: &Value, spec: &mut Value) -> Result<(), String> {
     let limit = limit.filter(|limit| *limit > 0);
     spec["memory_bytes"] = json!(limit.or(reserved).unwrap_or(MEMORY_RESERVED).max(MEMORY_MIN));
     spec["container"]["burst_memory"] = json!(limit.is_none());
-    let cpus = service["cpus"]
-        .as_str()
-        .or(all["limits"]["cpus"].as_str())
-        .map(|text| text.parse().ok().and_then(whole).ok_or_else(|| format!("cpus: {text:?} is not a number")));
-    match cpus.transpose()?.filter(|cpus| *cpus > 0) {
-        Some(cpus) => spec["cpus"] = json!(cpus),
+    let percent = |text: &str| whole((text.parse::<f64>().ok()? * 100.0).round());
+    let cpus = service["cpus"].as_str().or(all["limits"]["cpus"].as_str());
+    let percent = cpus.map(|text| percent(text).ok_or_else(|| format!("cpus: {text:?} is not a number")));
+    match percent.transpose()?.filter(|percent| *percent > 0) {
+        Some(percent) => {
+            (spec["cpus"], spec["cpu_max_percent"]) =
+                (json!(percent.div_ceil(100)), json!(Some(percent).filter(|percent| percent % 100 > 0)))
+        }
         None => spec["container"]["burst_cpus"] = json!(true),
     }
     Ok(())

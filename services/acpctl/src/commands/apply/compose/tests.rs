@@ -76,7 +76,7 @@ secrets: {password: {environment: FROM_FILE}}
         translated(&files, &[(Kind::Network, "other", json!({"address": "10.78.0.1/23"}))]).expect("translated");
     let web = json!({
         "node": "n1", "type": "container", "start_order": 51, "container": {"restart": "never",
-        "read_only": false, "arguments": "sh -c 'echo a'", "env": {"A": "2", "FROM_FILE": "@x"},
+        "read_only": false, "init": false, "arguments": "sh -c 'echo a'", "env": {"A": "2", "FROM_FILE": "@x"},
         "health_check": {"probe": "/bin/sh -c true", "interval_s": 90, "timeout_s": 30, "failures": 5,
         "grace_s": 0, "start_interval_s": 5}, "depends_on": {"shop-db": {"condition": "started"}},
         "burst_memory": false, "burst_cpus": true, "files": {"etc-app-sub-a.ini": {"path": "/etc/app/sub/a.ini",
@@ -141,7 +141,10 @@ fn unsupported_compose_files_are_rejected_with_a_hint() {
         ("a: {image: x, volumes: ['./missing.conf:/a.conf:ro']}", "missing.conf does not exist"),
         ("a: {image: x, network_mode: host}", "use ports"),
         ("a: {image: x, depends_on: [b]}, b: {image: x, depends_on: [a]}", "in a cycle"),
-        ("a: {image: x, depends_on: {b: {condition: service_healthy}}}, b: {image: x}", "b has no health check"),
+        (
+            "a: {image: x, depends_on: {b: {condition: service_healthy}}}, b: {image: x, healthcheck: {disable: true}}",
+            "b has no health check",
+        ),
         ("a: {image: x, depends_on: {b: {condition: healthy}}}, b: {image: x}", "is no condition"),
         ("a: {image: x, depends_on: {b: {conditon: service_healthy}}}, b: {image: x}", "the keys are condition"),
         (
@@ -149,6 +152,10 @@ fn unsupported_compose_files_are_rejected_with_a_hint() {
             "b never completes",
         ),
         ("a: {image: x, healthcheck: {test: x, start_time: 5s}}", "start_time is unknown"),
+        ("a: {image: x, volumes: [{type: volume, source: v, target: /v, volume: {subpath: p}}]}", "subpath is unknown"),
+        ("a: {image: x, deploy: {resources: {limits: {memroy: 1g}}}}", "limits: memroy is unknown"),
+        ("a: {image: x, tmpfs: '/t:huge=always'}", "option huge=always"),
+        ("a: {image: x, security_opt: ['seccomp:unconfined']}", "cannot have seccomp:unconfined"),
         ("old: {image: x, volumes: ['v:/v']}, b: {image: x, volumes: ['v:/v']}", "it is a disk of shop-old"),
         ("renamed: {image: x, volumes: ['v:/v']}", "acpctl system rename shop-old shop-SERVICE"),
         ("mine: {image: x}", "system shop-mine exists and is not part of this stack"),

@@ -1,0 +1,23 @@
+//! Paths in the private root directory that the framework has made for this process. Except for `images` and `own`, they are in
+//! memory.
+
+/// Directory for mounts and for the files of this process.
+pub(crate) const DIRECTORY: &str = "/mnt";
+
+/// The node's store of images.
+pub(crate) const IMAGES: &str = "/mnt/images";
+
+/// The container's part of the node's state directory.
+pub(crate) const OWN: &str = "/mnt/own";
+
+/// Has one file for each cgroup of the container's program.
+pub(crate) const CGROUPS: &str = "/mnt/cgroups";
+
+/// Link to the root directory of the container.
+pub(crate) const ROOT: &str = "/mnt/root";
+
+/// Name servers of the container.
+pub(crate) const RESOLV_CONF: &str = "/mnt/resolv.conf";
+
+/// Podman's own store for the container.
+pub(crate) const ENGINE: &str = "/mnt/engine";

@@ -1,0 +1,78 @@
+#!/bin/bash
+# One compose file runs under Debian's Docker and under ACP. Its programs must see the same, except for the listed differences.
+# packages: docker.io docker-compose libcap2-bin busybox zstd
+. "$(dirname "$0")/lib.sh"
+
+compose=$journeys/docker-contract/compose.yaml
+services=$(sed -n '/^services:/,$s/^  \([a-z]*\):$/\1/p' "$compose")
+export DOCKER_HOST=unix://$work/docker.sock
+docker() { /usr/bin/docker "$@"; }
+# observations COMMAND...: prints the lines of each service, whose name is appended to the command.
+observations() {
+    local service
+    for service in $services; do
+        eventually prints '^end: yes' "${@:1:$#-1}" "${!#}$service" >/dev/null
+        "${@:1:$#-1}" "${!#}$service" 2>&1 | grep --invert-match '^\[acp: ' | sed "s/^/$service /"
+    done
+}
+docker_logs() { docker logs "$(docker ps --quiet --filter "label=com.docker.compose.service=$1")"; }
+stop_nodes() {
+    docker-compose --file "$compose" down --volumes
+    [ ! -e lab ] || lab down --purge
+}
+
+step "Docker builds the image, and runs the file"
+start_site
+serve client unshare --mount --propagation slave dockerd --host "$DOCKER_HOST" --data-root "$work/docker" \
+    --exec-root "$work/docker-run" --pidfile "$work/docker.pid" --config-file <(echo '{}')
+. "$journeys/docker-contract/image.sh"
+eventually docker version --format '{{.Server.Version}}'
+run docker import base.tar base
+run docker build --quiet --tag box .
+run docker save --output box.tar box
+run docker-compose --file "$compose" up --detach
+observations docker_logs '' >docker.txt
+
+step "ACP runs the same"
+start_nodes 1
+run acpctl image import box "$work/box.tar"
+cp "$compose" .
+run acpctl --yes apply -f "$work/compose.yaml" --manifest contract >apply.log
+observations acpctl logs contract- >acp.txt
+cat acp.txt
+diff docker.txt acp.txt | tee differences || :
+run diff <(sed -n 's/^"\(.*\)" = .*/\1/p' "$journeys/../contract/docker-differences.toml" | sort) \
+    <(sed -n 's/^[<>] \([^:]*\):.*/\1/p' differences | sort --unique)
+
+step "The health check of the image only reports. Each container has IDs of its own, and all share the layers"
+run acpctl system create checked --image box --start
+run acpctl system exec checked -- touch /tmp/ill
+eventually prints 'health check fails' acpctl system show checked
+run acpctl system exec checked -- rm /tmp/ill
+run test "$(acpctl system exec checked -- cat /proc/self/uid_map)" != "$(acpctl system exec contract-root -- cat /proc/self/uid_map)"
+skopeo --insecure-policy copy --quiet --dest-compress-format zstd docker-archive:box.tar oci-archive:zstd.tar
+run acpctl image import zstd "$work/zstd.tar"
+run acpctl system create zstd --image zstd --start
+run test "$(find lab/n1/state/containers/images -name high | wc --lines)" = 1
+
+step "An image whose /etc/passwd is a pipe fails, and the others go on"
+rm tree/etc/passwd && mkfifo tree/etc/passwd
+tar -C tree -c . | docker import --change 'USER app' --change 'CMD ["sleep", "9"]' - pipe
+docker save --output pipe.tar pipe
+run acpctl image import pipe "$work/pipe.tar"
+acpctl system create pipe --image pipe --start >pipe.log 2>&1 &
+hostile=$!
+eventually prints '^pipe ' acpctl list
+run acpctl system restart zstd
+run not wait $hostile
+run prints 'etc/passwd' acpctl logs pipe
+
+step "A start, beside Podman's"
+podman() { command podman --root "$work/podman" --runroot "$work/podman-run" --runtime runc --cgroup-manager cgroupfs "$@"; }
+run podman load --quiet --input box.tar
+time for _ in 1 2 3 4 5; do podman run --detach --network none --no-healthcheck --ulimit nofile=1024 --ulimit nproc=1024 box true >/dev/null; done
+run podman rm --all --volumes --force >/dev/null
+for number in 1 2 3 4 5; do acpctl system create quick$number --image zstd --command 'sleep 9' &>/dev/null; done
+time on n1 sh -c 'for name in quick1 quick2 quick3 quick4 quick5; do
+    acpctl system start $name --no-wait && until acpctl system exec $name -- true; do sleep 0.05; done
+done' &>/dev/null
