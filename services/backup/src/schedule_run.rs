@@ -46,17 +46,22 @@ async fn perform(
     };
     if let Some(repository) = &spec.backup {
         let repository = api.repository(repository).await?;
-        repository.open().await?;
-        let list = async || api.series(&repository, repository.list(None).await?).await;
-        let items = items(api, &repository, &spec, &list().await?).await?;
+        // If the server is away, each part is tried anyway, so that its failure is recorded.
+        let stored = async {
+            repository.open().await?;
+            repository.list(None).await
+        }
+        .await;
+        let stored = stored.or_else(|failure| repository.listed().ok_or(failure))?;
+        let items = items(api, &repository, &spec, &api.series(&repository, stored).await?).await?;
         for item in &items {
             let path = item.kind.path(&item.name);
             job.step(&format!("storing {path}"), None);
             let object = format!("{}/{path}", repository.name);
             note(path, after_others(api, &object, || item.start(api, &repository, name)).await);
         }
-        let series = list().await?;
-        for backup in items.iter().filter(|_| *test).filter_map(|item| own(&series, item.identity).last()) {
+        let series = if *test { api.series(&repository, repository.list(None).await?).await? } else { Vec::new() };
+        for backup in items.iter().filter_map(|item| own(&series, item.identity).last()) {
             let path = backup.state.path();
             job.step(&format!("testing {path}"), None);
             let object = format!("{}/{path} (test)", repository.name);

@@ -88,7 +88,8 @@ impl ScheduleRun {
         }
         let (name, done) = (&self.request.name, Vec::from_iter(done).join(", "));
         calls.summarize(format!("schedule {name} has run: {done}"));
-        let text = || format!("schedule {name} has failed:\n  {}\nthese parts are done: {done}", failed.join("\n  "));
+        let rest = if done.is_empty() { done } else { format!("\nthese parts are done: {done}") };
+        let text = || format!("schedule {name} has failed:\n  {}{rest}", failed.join("\n  "));
         if failed.is_empty() { Ok(()) } else { Err(Failure { retry: Retry::Never, ..Failure::precondition(text()) }) }
     }
 
