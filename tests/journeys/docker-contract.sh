@@ -1,6 +1,6 @@
 #!/bin/bash
 # One compose file runs under Debian's Docker and under ACP. Its programs must see the same, except for the listed differences.
-# packages: docker.io docker-compose libcap2-bin busybox zstd
+# packages: docker.io docker-compose libcap2-bin busybox zstd socat
 . "$(dirname "$0")/lib.sh"
 
 compose=$journeys/docker-contract/compose.yaml
@@ -12,10 +12,11 @@ observations() {
     local service
     for service in $services; do
         eventually prints '^end: yes' "${@:1:$#-1}" "${!#}$service" >/dev/null
-        "${@:1:$#-1}" "${!#}$service" 2>&1 | grep --invert-match '^\[acp: ' | sed "s/^/$service /"
+        "${@:1:$#-1}" "${!#}$service" 2>&1 | grep --invert-match '^\[acp: ' | sed "s/^/$service /" | sort --unique
     done
 }
-docker_logs() { docker logs "$(docker ps --quiet --filter "label=com.docker.compose.service=$1")"; }
+docker_id() { docker ps --quiet --filter "label=com.docker.compose.service=$1"; }
+docker_logs() { docker logs "$(docker_id "$1")"; }
 stop_nodes() {
     docker-compose --file "$compose" down --volumes
     [ ! -e lab ] || lab down --purge
@@ -55,6 +56,20 @@ run acpctl image import zstd "$work/zstd.tar"
 run acpctl system create zstd --image zstd --start
 run test "$(find lab/n1/state/containers/images -name high | wc --lines)" = 1
 
+step "Commands run as under Docker. The container survives the end of conmon"
+run test "$(acpctl system exec contract-root --user app -- id)" = "$(docker exec --user app "$(docker_id root)" id)"
+run prints '^create --bundle x$' acpctl system exec checked -- echo create --bundle x
+run acpctl system exec zstd -- touch /tmp/kept
+run kill -9 "$(cat "/proc/$(acpctl system show zstd --output json | jq .status.pid)/root/mnt/conmon.pid")"
+eventually prints 'conmon was killed' acpctl logs zstd
+eventually acpctl system exec zstd -- ls /tmp/kept
+printf 'FROM base\nSTOPSIGNAL SIGRTMIN+3\n' | docker build --quiet --tag signal -
+docker save --output signal.tar signal
+run acpctl image import signal "$work/signal.tar"
+run acpctl system create signal --image signal --command "sh -c 'trap \"echo caught; exit\" 37; sleep 99 & wait'" --start
+run acpctl system stop signal
+run prints '^caught' acpctl logs signal
+
 step "An image whose /etc/passwd is a pipe fails, and the others go on"
 rm tree/etc/passwd && mkfifo tree/etc/passwd
 tar -C tree -c . | docker import --change 'USER app' --change 'CMD ["sleep", "9"]' - pipe
@@ -65,7 +80,16 @@ hostile=$!
 eventually prints '^pipe ' acpctl list
 run acpctl system restart zstd
 run not wait $hostile
-run prints 'etc/passwd' acpctl logs pipe
+run grep '/etc/passwd is not a file' pipe.log
+
+step "A sender that keeps its socket follows a port from one container to the next"
+run on n1 ip address add 198.18.8.11/24 dev eth1
+serve client socat -u 'SYSTEM:while echo packet; do sleep 0.2; done' UDP-SENDTO:198.18.8.11:5000
+for name in first second; do
+    run acpctl system create $name --image box --port 5000:5000/udp --start
+    eventually prints '^Udp: 0 [1-9]' acpctl system exec $name -- grep ^Udp: /proc/net/snmp
+    run acpctl --yes system delete --force --purge $name
+done
 
 step "A start, beside Podman's"
 podman() { command podman --root "$work/podman" --runroot "$work/podman-run" --runtime runc --cgroup-manager cgroupfs "$@"; }

@@ -37,7 +37,8 @@ eventually prints 'the pool has failed' acpctl system show web
 step "The remedy brings the guest back, with the data that it had flushed"
 remedy=$(acpctl pool show fast --output json | jq --raw-output '.status.reason | split("and run: ")[1]')
 run acpctl --yes system stop --force web
-run on n1 bash -c "$remedy"
+# A mount namespace that another program has just created can keep the device for a moment.
+eventually not prints 'is in use' on n1 bash -c "$remedy"
 eventually prints '^fast +ready' acpctl pool list
 run acpctl start web
 eventually prints '^flushed' guest 'head -c 8 /dev/vdb'
@@ -55,11 +56,13 @@ eventually prints 'mount its file system' acpctl health
 run mv away backups
 
 step "The host is lost. With only a copy of its configuration, the repository says what can be restored"
-run acpctl system create gone --memory 64MiB --disk root,size=8MiB
+run acpctl system create other --memory 64MiB --disk root,size=8MiB
 eventually acpctl schedule run nightly
 run acpctl cluster backup "$work/cluster.backup"
-run acpctl --yes system delete --purge gone
 reinstall n1
 run acpctl --yes cluster restore "$work/cluster.backup"
-eventually prints 'web' acpctl backup list far/web
-run prints 'system web' acpctl backup restore 'far/*' --plan
+eventually acpctl backup list far/web
+eventually prints 'far/other: .* add --on NODE' acpctl backup restore 'far/*' --plan
+run prints 'web' acpctl backup restore 'far/*' --plan
+run acpctl --yes backup restore far/other --on n1 --start
+run prints '^other +running' acpctl list

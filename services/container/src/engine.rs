@@ -25,15 +25,16 @@ use rustix::{
 use serde_json::{Value, json};
 
 use crate::{
-    children::OrphanGuard,
+    children::{self, OrphanGuard},
     console::Console,
     disks::Disks,
     error::{ContainerError, ErrorContext as _, or_not},
     layer, links,
     options::{self, CONMON_PID, FIRST_PID, INIT, NAME, OUTPUT, SECCOMP},
-    paths::{DIRECTORY, ENGINE, ROOT},
+    paths::{DIRECTORY, ENGINE, HOSTNAME, HOSTS, ROOT},
     podman::{self, CALL_MAX},
-    runtime, seccomp,
+    processes::ProcessHandle,
+    runc, runtime, seccomp,
     store::Image,
     users::User,
 };
@@ -51,9 +52,9 @@ const RESOURCES: [Resource; ULIMITS.len()] = {
 
 /// A container that is ready to be started.
 #[derive(Debug)]
-pub(crate) struct Prepared {
-    /// Signal that asks its program to end.
-    pub(crate) stop_signal: Signal,
+pub(crate) struct PreparedContainer {
+    /// Signal that asks its program to end, by name or number.
+    stop_signal: String,
     pub(crate) stop_time: Duration,
     pub(crate) restart: Restart,
     pub(crate) check: Option<HealthCheck>,
@@ -66,14 +67,14 @@ pub(crate) struct Prepared {
 
 /// A program that runs.
 #[derive(Debug)]
-pub(crate) struct Started {
+pub(crate) struct StartedProgram {
     /// Its first process.
     pub(crate) first: Pid,
     /// Its parent, which ends with the same status.
     pub(crate) conmon: Pid,
 }
 
-impl Prepared {
+impl PreparedContainer {
     /// Creates the container, and mounts its files.
     pub(crate) fn new(
         image: &Image,
@@ -123,7 +124,7 @@ impl Prepared {
         let signal =
             spec.container.stop_signal.as_deref().or(settings["StopSignal"].as_str()).filter(|_| !container.is_held);
         Ok(Self {
-            stop_signal: signal.and_then(stop_signal).and_then(Signal::from_named_raw).unwrap_or(Signal::TERM),
+            stop_signal: signal.unwrap_or("TERM").to_owned(),
             stop_time: spec.stop_time(),
             restart: spec.container.restart.unwrap_or_default(),
             check: options::health_check(spec, settings),
@@ -133,11 +134,40 @@ impl Prepared {
         })
     }
 
+    /// Sends the stop signal.
+    pub(crate) fn ask_to_end(&self, first: &ProcessHandle) {
+        if let Some(signal) = stop_signal(&self.stop_signal).and_then(Signal::from_named_raw) {
+            return first.signal(signal);
+        }
+        // The C library's first real-time signal is 34.
+        let real_time = self
+            .stop_signal
+            .trim_start_matches("SIG")
+            .strip_prefix("RTMIN")
+            .and_then(|rest| format!("0{}", rest.trim_start_matches('+')).parse::<u8>().ok());
+        let mut kill = runc::command();
+        kill.args([
+            "kill",
+            "--",
+            &id(),
+            &real_time.map_or_else(|| self.stop_signal.clone(), |number| (34 + u32::from(number)).to_string()),
+        ]);
+        children::check(kill).unwrap_or_else(|_unknown| first.signal(Signal::TERM));
+    }
+
     /// Starts the program. With a terminal, the input of the console goes there.
-    pub(crate) fn start(&self, console: &Console) -> io::Result<Started> {
+    pub(crate) fn start(&self, console: &Console) -> io::Result<StartedProgram> {
         // Podman ends, and leaves `conmon` to this process.
         let leaving = OrphanGuard::begin();
+        or_not(fs::remove_file(CONMON_PID));
+        // The program may have replaced them by pipes.
+        User::find(ROOT, "0")?;
         podman::run(&["start", NAME], CALL_MAX)?;
+        if !Path::new(CONMON_PID).exists() {
+            // Podman believes that the program still runs. The hypervisor starts a new unit.
+            console.say("conmon was killed; starting the container anew");
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
         let pid = |path| {
             fs::read_to_string(path)?
                 .trim()
@@ -146,7 +176,7 @@ impl Prepared {
                 .and_then(Pid::from_raw)
                 .ok_or_else(|| io::Error::other("Podman has named no process"))
         };
-        let started = Started { first: pid(FIRST_PID)?, conmon: pid(CONMON_PID)? };
+        let started = StartedProgram { first: pid(FIRST_PID)?, conmon: pid(CONMON_PID)? };
         leaving.name(started.conmon);
         if self.has_terminal {
             // The program may have ended already.
@@ -167,6 +197,11 @@ pub(crate) fn open_output() -> io::Result<(File, File)> {
 pub(crate) fn id() -> String {
     let directory = fs::read_link(STATE).unwrap_or_default();
     directory.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// Returns the description of the container's program for `runc`.
+pub(crate) fn process() -> io::Result<Value> {
+    Ok(serde_json::from_slice::<Value>(&fs::read(format!("{STATE}/userdata/config.json"))?)?["process"].take())
 }
 
 /// Connects to the terminal in `conmon`.
@@ -213,7 +248,7 @@ fn write_settings(container: &Container) -> io::Result<()> {
     }
     let files =
         spec.container.files.0.iter().map(|(name, file)| (options::file_source(name.as_str()), file.content.clone()));
-    let own = [(format!("{DIRECTORY}/hosts"), hosts), (format!("{DIRECTORY}/hostname"), host_name + "\n")];
+    let own = [(HOSTS.to_owned(), hosts), (HOSTNAME.to_owned(), host_name + "\n")];
     files.chain(own).try_for_each(|(path, text)| fs::write(path, text))
 }
 

@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io::{self, Read, Write},
-    os::unix::net::UnixStream,
+    os::{fd::AsRawFd as _, unix::net::UnixStream},
     process::{Child, Stdio},
     sync::{
         Arc,
@@ -14,9 +14,11 @@ use std::{
 
 use acp_wire_model::program::{Frame, Program, TerminalSize};
 use rustix::{
+    fs::{MemfdFlags, memfd_create},
     process::{Pid, Signal},
     termios::{Winsize, tcsetwinsize},
 };
+use serde_json::{Value, json};
 
 use crate::{
     children, copy, engine,
@@ -106,10 +108,22 @@ fn in_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io
 
 fn run(Program { command, terminal, user, workdir, .. }: Program, way: &UnixStream) -> io::Result<u8> {
     let heard = way.try_clone()?;
-    let user = user.map(|user| User::find(ROOT, &user)).transpose()?;
-    let user = user.map(|User { uid, gid, .. }| format!("--user={uid}:{gid}"));
-    let options = user.into_iter().chain(workdir.map(|path| format!("--cwd={path}")));
-    let rest: Vec<String> = options.chain([engine::id()]).chain(command).collect();
+    let mut process = engine::process()?;
+    if let Some(User { uid, gid, groups }) = user.map(|user| User::with_groups(ROOT, &user, &[])).transpose()? {
+        process["user"] = json!({ "uid": uid, "gid": gid, "additionalGids": groups });
+    }
+    workdir.into_iter().for_each(|path| process["cwd"] = json!(path));
+    (process["args"], process["terminal"]) = (json!(command), json!(terminal.is_some()));
+    let has_term =
+        |env: &&mut Vec<Value>| env.iter().any(|entry| entry.as_str().is_some_and(|entry| entry.starts_with("TERM=")));
+    process["env"]
+        .as_array_mut()
+        .filter(|env| terminal.is_some() && !has_term(env))
+        .into_iter()
+        .for_each(|env| env.push(json!("TERM=xterm")));
+    let mut file = File::from(memfd_create("process", MemfdFlags::CLOEXEC)?);
+    file.write_all(process.to_string().as_bytes())?;
+    let rest = [format!("--process=/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()), engine::id()];
     let Some(size) = terminal else { return run_plain(&rest, way, heard) };
     let StartedProcess { pid, terminal } = runc::start(&rest)?;
     resize(&terminal, size);

@@ -38,7 +38,7 @@ use rustix::process::{getpid, set_child_subreaper};
 use crate::{
     console::Console,
     disks::Disks,
-    engine::Prepared,
+    engine::PreparedContainer,
     error::{ContainerError, ErrorContext as _},
     lifecycle::Machine,
 };
@@ -105,8 +105,9 @@ fn monitor(fds: &[String]) -> Result<(), ContainerError> {
     links::give_rights();
     links::set_parameters(&container.spec.container.sysctls)?;
     links::set_loopback_up()?;
-    if let Err(error) = resolver::start() {
-        eprintln!("no name server answers at 127.0.0.11: {error}");
+    match resolver::start().trying("start its name server") {
+        Err(problem) if container.spec.container.dns.is_empty() => eprintln!("{problem}"),
+        started => started?,
     }
     let (machine, terminal) =
         (Arc::new(Machine::default()), Arc::new(Console::new(log.into(), container.spec.container.tty)));
@@ -122,15 +123,28 @@ fn monitor(fds: &[String]) -> Result<(), ContainerError> {
         }
         !machine.should_end()
     };
-    let said = |problem: &ContainerError| terminal.say(&problem.to_string());
-    let Some((image, _in_use)) = store::receive(image, goes_on).trying("unpack its image").inspect_err(said)? else {
-        machine.end(true);
-        return Ok(());
-    };
-    machine.keep(&Prepared::new(&image, &container, disks, &terminal).inspect_err(said)?, &terminal);
+    let image = store::receive(image, goes_on).trying("unpack its image").transpose();
+    let prepared = image.map(|image| {
+        image.and_then(|(image, in_use)| Ok((PreparedContainer::new(&image, &container, disks, &terminal)?, in_use)))
+    });
+    match prepared {
+        Some(Ok((prepared, _in_use))) => machine.keep(&prepared, &terminal),
+        Some(Err(problem)) => {
+            terminal.say(&problem.to_string());
+            if !machine.give_up(&problem.to_string()) {
+                return Err(problem);
+            }
+            machine.end(true);
+        }
+        None => machine.end(true),
+    }
     if container.spec.container.layered_disks {
         // Their server ends next, even if somebody on the host still has a directory open and so delays the unmount.
         disks::sync().trying("write its files to its disks")?;
     }
-    Ok(())
+    if machine.is_broken() {
+        Err(io::Error::other("conmon was killed")).trying("start its program again")
+    } else {
+        Ok(())
+    }
 }

@@ -20,7 +20,7 @@ use crate::{
     check::{self, History, Verdict},
     children,
     console::Console,
-    engine::{self, Prepared},
+    engine::{self, PreparedContainer},
     exec::RunningContainer,
     processes::{self, ProcessHandle},
 };
@@ -30,6 +30,8 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Maximum pause. There is no limit for the number of attempts, because the condition that the program waits for may be
 /// fulfilled later.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Time before a container that cannot be created is tried in a new unit.
+const GIVE_UP_PAUSE: Duration = Duration::from_secs(30);
 /// Runtime after which the next pause is the shortest again.
 const STEADY: Duration = Duration::from_secs(60);
 
@@ -77,6 +79,8 @@ struct State {
     failed_check: Option<String>,
     /// Whether it was ever started. Before that, its image may still be unpacked.
     was_started: bool,
+    /// Whether Podman cannot start it again in this unit.
+    is_broken: bool,
     client: Option<UnixStream>,
 }
 
@@ -184,11 +188,14 @@ impl Machine {
     }
 
     /// Runs the container repeatedly, until it should end or its program has completed its work.
-    pub(crate) fn keep(&self, prepared: &Prepared, console: &Console) {
+    pub(crate) fn keep(&self, prepared: &PreparedContainer, console: &Console) {
         let mut pause = PAUSE_MIN;
         loop {
             let began = Instant::now();
             let ended = self.run(prepared, console);
+            if self.state().is_broken {
+                return;
+            }
             let wish = std::mem::take(&mut self.state().wish);
             let is_well = ended.is_ok();
             let reason = ended.err().unwrap_or_else(|| FINISHED.to_owned());
@@ -215,13 +222,27 @@ impl Machine {
         }
     }
 
+    pub(crate) fn is_broken(&self) -> bool {
+        self.state().is_broken
+    }
+
+    /// Reports why the container cannot be created, and gives the user time to see that. Returns whether it should end anyway.
+    pub(crate) fn give_up(&self, reason: &str) -> bool {
+        self.state().was_started = true;
+        self.changed.notify_all();
+        self.explain(&format!("{reason}; restarting in {} s", GIVE_UP_PAUSE.as_secs()));
+        self.answer(&json!({ "event": "RESET", "data": { "guest": true, "reason": "guest-reset" } }));
+        self.rest(GIVE_UP_PAUSE);
+        self.should_end()
+    }
+
     /// Reports why the program does not run. An empty text means that it runs.
     fn explain(&self, reason: &str) {
         self.answer(&json!({ "event": "PROGRAM", "data": { "reason": reason } }));
     }
 
     /// Runs the container once. Returns an error if the program has not ended successfully.
-    fn run(&self, prepared: &Prepared, console: &Console) -> Result<(), String> {
+    fn run(&self, prepared: &PreparedContainer, console: &Console) -> Result<(), String> {
         self.wait_to_be_let_run();
         if self.state().wish != PowerRequest::Run {
             return Ok(());
@@ -229,6 +250,10 @@ impl Machine {
         let started = engine::open_output().and_then(|pipe| Ok((pipe, prepared.start(console)?)));
         let ((output, writer), started) = match started {
             Ok(started) => started,
+            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
+                self.state().is_broken = true;
+                return Err(error.to_string());
+            }
             Err(error) => {
                 self.state().was_started = true;
                 self.changed.notify_all();
@@ -267,7 +292,7 @@ impl Machine {
     }
 
     /// Ends the running program when that is requested, or when it is to be restarted because it is unhealthy.
-    fn end_on_request(&self, prepared: &Prepared, first: &ProcessHandle) {
+    fn end_on_request(&self, prepared: &PreparedContainer, first: &ProcessHandle) {
         let goes_on = |state: &mut State| {
             state.running.is_some() && state.wish == PowerRequest::Run && state.failed_check.is_none()
         };
@@ -276,14 +301,14 @@ impl Machine {
             state.running.is_some() && matches!(state.wish, PowerRequest::Run | PowerRequest::PowerOff)
         };
         if has_time(&mut self.state()) {
-            first.signal(prepared.stop_signal);
+            prepared.ask_to_end(first);
             drop(self.wait_while(prepared.stop_time, has_time));
         }
         first.signal(Signal::KILL);
     }
 
     /// Runs the health check while the program runs.
-    fn watch_health(&self, prepared: &Prepared, console: &Console) {
+    fn watch_health(&self, prepared: &PreparedContainer, console: &Console) {
         let goes_on = |state: &mut State| state.running.is_some() && state.wish == PowerRequest::Run;
         let rest = |pause| goes_on(&mut self.wait_while(pause, goes_on));
         let Some(check) = &prepared.check else {

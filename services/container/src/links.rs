@@ -4,34 +4,50 @@ use std::{
     fs::{self, File},
     io::{self, Seek as _, Write as _},
     process::Command,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{LazyLock, Mutex, MutexGuard, PoisonError},
 };
 
 use acp_wire_model::{container::Link, resource::Named, system::ContainerSpec};
-use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::{
+    fs::{MemfdFlags, memfd_create},
+    mount::{MountFlags, mount},
+};
 
 use crate::{
     children,
     error::{ContainerError, ErrorContext as _, or_not},
-    paths::RESOLV_CONF,
+    paths::{ETC, RESOLV_CONF},
+    resolver,
 };
 
 /// Sysctls that allow every user of a container to bind ports below 1024 and to ping, as under Docker.
 const RIGHTS: [(&str, &str); 2] =
     [("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0"), ("/proc/sys/net/ipv4/ping_group_range", "0 65535")];
 
-/// What the links have brought so far.
-#[derive(Debug)]
-struct Known {
+/// Addresses and name servers from the links so far, and from the spec.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NameSettings {
     addresses: Vec<String>,
-    /// Name servers of the spec.
-    servers: Vec<String>,
+    /// The name servers and domains of the networks, as in `resolv.conf`.
+    pub(crate) of_networks: String,
+    /// Name servers for all other domains.
+    pub(crate) upstream: Vec<String>,
+    search: Vec<String>,
 }
 
-static KNOWN: Mutex<Known> = Mutex::new(Known { addresses: Vec::new(), servers: Vec::new() });
+static KNOWN: LazyLock<Mutex<NameSettings>> = LazyLock::new(Mutex::default);
 
-fn known() -> MutexGuard<'static, Known> {
+pub(crate) fn known() -> MutexGuard<'static, NameSettings> {
     KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl NameSettings {
+    /// With other name servers, the queries pass the resolver, so that the names of the networks still work.
+    fn write(&self) -> Result<(), ContainerError> {
+        let name_servers = Vec::from_iter((!self.upstream.is_empty()).then(|| resolver::ADDRESS.to_string()));
+        let own = Link { name_servers, gateway: Some(String::new()), search: self.search.clone(), ..Link::default() };
+        fs::write(RESOLV_CONF, resolv_conf(&self.of_networks, &own)).trying("write its name servers")
+    }
 }
 
 /// Returns the addresses that the host name of the container stands for.
@@ -39,11 +55,13 @@ pub(crate) fn addresses() -> Vec<String> {
     Some(known().addresses.clone()).filter(|all| !all.is_empty()).unwrap_or_else(|| vec!["127.0.1.1".to_owned()])
 }
 
-/// Writes the name servers and domains of the spec.
+/// Creates the directory for its files in `/etc`, and writes the name servers and domains of the spec.
 pub(crate) fn prepare(spec: &ContainerSpec) -> Result<(), ContainerError> {
-    known().servers.clone_from(&spec.dns);
-    let own = Link { name_servers: spec.dns.clone(), search: spec.dns_search.clone(), ..Link::default() };
-    fs::write(RESOLV_CONF, resolv_conf("", &own)).trying("write its name servers")
+    fs::create_dir(ETC).trying("create the directory for its hosts")?;
+    mount("etc", ETC, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"mode=0755,size=16m")
+        .trying("mount the directory for its hosts")?;
+    *known() = NameSettings { upstream: spec.dns.clone(), search: spec.dns_search.clone(), ..NameSettings::default() };
+    known().write()
 }
 
 /// Sets those sysctls. Errors are not fatal: a program that lacks a right reports that itself.
@@ -66,14 +84,12 @@ pub(crate) fn set_loopback_up() -> Result<(), ContainerError> {
 /// Sets the addresses and the default route of a link. Existing ones are not an error.
 pub(crate) fn set(link: &Link) -> Result<(), ContainerError> {
     ip(&commands(link)).trying(format!("set up its link {}", link.name))?;
-    let before = fs::read_to_string(RESOLV_CONF).trying("read its name servers")?;
     let mut known = known();
     known.addresses.extend(
         link.address.iter().chain(&link.address6).filter_map(|address| address.split('/').next()).map(str::to_owned),
     );
-    let name_servers = if known.servers.is_empty() { &link.name_servers } else { &known.servers }.clone();
-    let after = resolv_conf(&before, &Link { name_servers, ..link.clone() });
-    fs::write(RESOLV_CONF, after).trying("write its name servers")
+    known.of_networks = resolv_conf(&known.of_networks, link);
+    known.write()
 }
 
 /// Adds a link to `resolv.conf`. It has the search domains of all links, but the name servers of only one: programs

@@ -9,7 +9,7 @@ use acp_wire_model::{
 };
 use serde_json::{Value, json};
 
-use crate::paths::{DIRECTORY, RESOLV_CONF};
+use crate::paths::{DIRECTORY, HOSTNAME, HOSTS, RESOLV_CONF};
 
 /// Name of the only container of this unit.
 pub(crate) const NAME: &str = "container";
@@ -146,8 +146,7 @@ pub(crate) fn create(container: &Container, binds: &[(String, String, bool)]) ->
     all.extend(switches.into_iter().filter(|(is_on, _option)| *is_on).map(|(_is_on, option)| option.to_owned()));
     let mut binds = binds.to_vec();
     binds.extend(own.files.0.iter().map(|(name, file)| (file.absolute_path(), file_source(name.as_str()), true)));
-    let own_files =
-        [("/etc/hosts", "/mnt/hosts"), ("/etc/hostname", "/mnt/hostname"), ("/etc/resolv.conf", RESOLV_CONF)];
+    let own_files = [("/etc/hosts", HOSTS), ("/etc/hostname", HOSTNAME), ("/etc/resolv.conf", RESOLV_CONF)];
     for (inside, source) in own_files.into_iter().chain(DECOYS.map(|path| (path, path))) {
         if binds.iter().all(|(other, ..)| other != inside) {
             binds.push((inside.to_owned(), source.to_owned(), own.read_only));

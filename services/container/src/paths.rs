@@ -16,8 +16,12 @@ pub(crate) const CGROUPS: &str = "/mnt/cgroups";
 /// Link to the root directory of the container.
 pub(crate) const ROOT: &str = "/mnt/root";
 
-/// Name servers of the container.
-pub(crate) const RESOLV_CONF: &str = "/mnt/resolv.conf";
+/// Directory with the files of the container's `/etc` that it can write to. It has a size of its own, because they must not
+/// take the space that Podman needs.
+pub(crate) const ETC: &str = "/mnt/etc";
+pub(crate) const HOSTS: &str = "/mnt/etc/hosts";
+pub(crate) const HOSTNAME: &str = "/mnt/etc/hostname";
+pub(crate) const RESOLV_CONF: &str = "/mnt/etc/resolv.conf";
 
 /// Podman's own store for the container.
 pub(crate) const ENGINE: &str = "/mnt/engine";

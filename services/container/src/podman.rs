@@ -91,6 +91,9 @@ fn read(file: &OwnedFd) -> io::Result<String> {
 /// Returns the cause in Podman's last error.
 fn message(errors: &str) -> String {
     let last = errors.rsplit_once("Error: ").map_or(errors, |(_earlier, last)| last);
+    if last.contains("insufficient UIDs or GIDs") {
+        return "a file in it has an owner above 1,048,575; build it with smaller IDs".to_owned();
+    }
     let cause = last.rsplit_once("unable to start container process: ").map_or(last, |(_context, cause)| cause);
     cause.split(": OCI ").next().unwrap_or_default().replace(char::is_control, " ")
 }

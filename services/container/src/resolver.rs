@@ -1,10 +1,11 @@
-//! The name server at 127.0.0.11, where programs and configuration files expect Docker's. It relays to the container's first
-//! name server. It also looks for a name without a dot in the search domains, which the resolvers of nginx and HAProxy do not.
+//! The name server at 127.0.0.11, where programs and configuration files expect Docker's. It relays to the name server of the
+//! container's network, or for other domains to those of its spec.
+//! It also looks for a name without a dot in the search domains, which the resolvers of nginx and HAProxy do not.
 //!
-//! It listens on other ports than 53, because the program may need that one, and the packet filter redirects to them.
+//! The program may need port 53, so the packet filter redirects it to other ports.
 
 use std::{
-    fs, io,
+    io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
     process::Command,
     sync::{
@@ -15,9 +16,9 @@ use std::{
     time::Duration,
 };
 
-use crate::{children, error::or_not, paths::RESOLV_CONF};
+use crate::{children, error::or_not, links};
 
-const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 const PORT: u16 = 53;
 
 /// Number of queries at the same time. Further ones are dropped, and clients repeat them.
@@ -65,16 +66,23 @@ fn in_turn(work: impl FnOnce() -> io::Result<()> + Send + 'static) {
     }
 }
 
-/// Returns the first name server, and the search domains.
-fn settings() -> io::Result<(SocketAddr, Vec<String>)> {
-    let text = fs::read_to_string(RESOLV_CONF)?;
-    let words = |key| text.lines().filter_map(move |line| line.strip_prefix(key)).flat_map(str::split_whitespace);
-    let server = words("nameserver ").filter_map(|word| word.parse::<IpAddr>().ok()).find(|server| *server != ADDRESS);
-    Ok(((server.ok_or(io::ErrorKind::NotFound)?, PORT).into(), words("search ").map(str::to_owned).collect()))
+/// Returns the name server of the networks, their domains, and the servers for all other names.
+fn settings() -> (Option<SocketAddr>, Vec<String>, Vec<SocketAddr>) {
+    let known = links::known().clone();
+    let words =
+        |key| known.of_networks.lines().filter_map(move |line| line.strip_prefix(key)).flat_map(str::split_whitespace);
+    let server = |word: &str| Some((word.parse::<IpAddr>().ok().filter(|server| *server != ADDRESS)?, PORT).into());
+    let (own, upstream): (_, Vec<_>) =
+        (words("nameserver ").find_map(server), known.upstream.iter().filter_map(|word| server(word)).collect());
+    (
+        own,
+        words("search ").map(str::to_owned).collect(),
+        if upstream.is_empty() { Vec::from_iter(own) } else { upstream },
+    )
 }
 
 fn relay(mut client: &TcpStream) -> io::Result<()> {
-    let server = TcpStream::connect_timeout(&settings()?.0, ANSWER_MAX)?;
+    let server = TcpStream::connect_timeout(settings().2.first().ok_or(io::ErrorKind::NotFound)?, ANSWER_MAX)?;
     [client, &server].into_iter().try_for_each(|stream| stream.set_read_timeout(Some(ANSWER_MAX)))?;
     thread::scope(|scope| {
         let (mut from, mut to) = (client, &server);
@@ -85,21 +93,31 @@ fn relay(mut client: &TcpStream) -> io::Result<()> {
     })
 }
 
-fn answer(query: &[u8]) -> io::Result<Vec<u8>> {
-    let (server, domains) = settings()?;
+fn ask(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0))?;
+    let (socket, mut reply) = (UdpSocket::bind((any, 0))?, [0; MESSAGE_BYTES_MAX]);
     socket.connect(server).and_then(|()| socket.set_read_timeout(Some(ANSWER_MAX)))?;
-    let ask = |query: &[u8]| {
-        let mut reply = [0; MESSAGE_BYTES_MAX];
-        socket.send(query).and_then(|_count| socket.recv(&mut reply)).map(|length| reply[..length].to_vec())
-    };
-    for longer in domains.iter().filter_map(|domain| with_domain(query, domain)) {
-        if let Some(reply) = without_domain(query, &ask(&longer)?) {
+    socket.send(query).and_then(|_count| socket.recv(&mut reply)).map(|length| reply[..length].to_vec())
+}
+
+fn answer(query: &[u8]) -> io::Result<Vec<u8>> {
+    let (own, domains, upstream) = settings();
+    let name = query.get(..name_end(query, HEADER_BYTES).unwrap_or_default()).unwrap_or_default().to_ascii_lowercase();
+    for (server, domain) in own.into_iter().flat_map(|server| domains.iter().map(move |domain| (server, domain))) {
+        if name.ends_with(&[labels(domain), vec![0]].concat()) {
+            return ask(server, query);
+        } else if let Some(longer) = with_domain(query, domain)
+            && let Some(reply) = without_domain(query, &ask(server, &longer)?)
+        {
             return Ok(reply);
         }
     }
-    ask(query)
+    upstream.into_iter().find_map(|server| ask(server, query).ok()).ok_or_else(|| io::ErrorKind::TimedOut.into())
+}
+
+/// Encodes a domain, without the zero at its end.
+fn labels(domain: &str) -> Vec<u8> {
+    domain.split_terminator('.').flat_map(|label| u8::try_from(label.len()).into_iter().chain(label.bytes())).collect()
 }
 
 /// Returns where the name at a position ends.
@@ -117,11 +135,8 @@ fn name_end(message: &[u8], mut at: usize) -> Option<usize> {
 /// Appends a domain to a query for the address of a name without a dot.
 fn with_domain(query: &[u8], domain: &str) -> Option<Vec<u8>> {
     let (start, rest) = query.split_at_checked(HEADER_BYTES + 1 + usize::from(*query.get(HEADER_BYTES)?))?;
-    let ([0, high, low, ..], mut longer) = (rest, start.to_vec()) else { return None };
-    for label in domain.split_terminator('.') {
-        longer.extend([u8::try_from(label.len()).ok()?].into_iter().chain(label.bytes()));
-    }
-    ADDRESS_TYPES.contains(&[*high, *low]).then(|| [&longer, rest].concat())
+    let [0, high, low, ..] = rest else { return None };
+    ADDRESS_TYPES.contains(&[*high, *low]).then(|| [start, &labels(domain), rest].concat())
 }
 
 /// Turns the reply for the longer name into one for the query, unless that name does not exist.

@@ -66,16 +66,7 @@ pub(crate) fn start(rest: &[String]) -> io::Result<StartedProcess> {
     let (socket, file) = (format!("terminal-{}", COUNT.fetch_add(1, Ordering::Relaxed)), PidFile::new());
     let listener = UnixListener::bind(format!("{DIRECTORY}/{socket}"))?;
     let mut command = command();
-    command.args([
-        "exec",
-        "--tty",
-        "--env=TERM=xterm",
-        "--detach",
-        "--console-socket",
-        &socket,
-        "--pid-file",
-        file.name(),
-    ]);
+    command.args(["exec", "--tty", "--detach", "--console-socket", &socket, "--pid-file", file.name()]);
     command.args(rest);
     // `runc` ends and leaves the program to this process. It writes the pid to a file.
     let leaving = OrphanGuard::begin();

@@ -1,6 +1,6 @@
 //! `acp-container runtime`, which stands between Podman and `runc`.
 //!
-//! It moves the container into the cgroup with its limits, and adds the settings that Podman takes only on its command line,
+//! This step moves the container into the cgroup with its limits, and adds the settings that Podman takes only on its command line,
 //! where secrets must not be, or treats differently from Docker.
 
 use std::{convert::Infallible, fs, io, os::unix::process::CommandExt as _, path::Path, process::Command};
@@ -17,12 +17,13 @@ pub(crate) fn run(arguments: &[String]) -> io::Result<Infallible> {
     let mut arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let options = arguments.iter().position(|word| ["create", "exec"].contains(word));
     if let Some(verb) = options {
+        // What follows `exec` comes from users and images.
+        if let ["create", "--bundle", bundle, ..] = arguments[verb..] {
+            complete(&Path::new(bundle).join("config.json"))?;
+        }
         // Only crun knows this option.
         if let Some(at) = arguments[..verb].iter().position(|word| *word == "--cgroup-manager") {
             arguments.drain(at..at + 2);
-        }
-        if let Some([_, _, bundle]) = arguments.windows(3).find(|words| words[..2] == ["create", "--bundle"]) {
-            complete(&Path::new(bundle).join("config.json"))?;
         }
         fs::read_dir(CGROUPS)?.try_for_each(|members| fs::write(members?.path(), "0"))?;
     }

@@ -125,13 +125,15 @@ fn unpack(archive: &OwnedFd, record: String) -> io::Result<Image> {
     children::check(tar)?;
     let pulled = podman::run(&["pull", "--quiet", &format!("oci:{}", layout.display())], UNPACK_MAX)?;
     let id = pulled.lines().last().unwrap_or_default().to_owned();
-    let mut fields: Value = serde_json::from_str(&podman::run(&["image", "inspect", &id], CALL_MAX)?)?;
-    let (fields, new) = (&mut fields[0], path("record.new"));
-    if let Some(other) = fields["Architecture"].as_str().filter(|name| !["amd64", "386", ""].contains(name)) {
+    // `podman image inspect` leaves out the health check of an image in OCI's format.
+    let mut fields: Value = serde_json::from_slice(&fs::read(layout.join("blobs/sha256").join(&id))?)?;
+    if let Some(other) = fields["architecture"].as_str().filter(|name| !["amd64", "386", ""].contains(name)) {
         return Err(io::Error::other(format!("it is for {other} processors; import the one for amd64")));
+    } else if fields["rootfs"]["diff_ids"] != Value::Array(layer_hashes(&id)?) {
+        // It would take the place of the real image with this ID.
+        return Err(io::Error::other("its layers are not those that its configuration names; build it again"));
     }
-    let mut image = Image { record, id, settings: fields["Config"].take() };
-    image.settings["Healthcheck"] = fields["Healthcheck"].take();
+    let (image, new) = (Image { record, id, settings: fields["config"].take() }, path("record.new"));
     fs::write(&new, serde_json::to_vec(&image)?)?;
     syncfs(open(IMAGES, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?)?;
     fs::rename(new, path("ready").join(&image.record)).map(|()| image)
@@ -177,6 +179,17 @@ fn sweep() -> io::Result<()> {
     directories
         .filter(|entry| entry.path().is_dir() && is_unused(&entry.file_name().to_string_lossy()))
         .try_for_each(|entry| remove_leftover(&entry.path()))
+}
+
+/// Returns the hashes of an image's layers, from the lowest one.
+fn layer_hashes(id: &str) -> io::Result<Vec<Value>> {
+    let (images, layers) = (list("images")?, list("layers")?);
+    let layer = |id: &Value| layers.iter().find(|layer| layer["id"] == *id);
+    let top = images.iter().find(|image| image["id"] == id).and_then(|image| layer(&image["layer"]));
+    let chain = std::iter::successors(top, |above| layer(&above["parent"])).take(layers.len());
+    let mut hashes: Vec<Value> = chain.map(|layer| layer["diff-digest"].clone()).collect();
+    hashes.reverse();
+    Ok(hashes)
 }
 
 /// Reads Podman's list of `images` or `layers`.

@@ -8,6 +8,7 @@ mod effects;
 mod error;
 mod faults;
 mod filter;
+mod flows;
 mod guests;
 mod handlers;
 mod host_helper;

@@ -95,6 +95,7 @@ pub(crate) struct Service {
     objects: Mirror,
     netlink: Netlink,
     filter: Filter,
+    flows: crate::flows::Flows,
     /// Table that prevents guests from using the addresses of others.
     guard: Filter,
     /// Links that the table contains.
@@ -155,6 +156,7 @@ impl Service {
             filter: Filter::new(config.nft.clone(), TABLE_FAMILY),
             guard: Filter::new(config.nft.clone(), BRIDGE_FAMILY),
             guarded: BTreeSet::new(),
+            flows: crate::flows::Flows::default(),
             unfiltered: None,
             tracks_bridges: None,
             guests: Guests::new(context.client.clone()),
@@ -313,6 +315,8 @@ impl Service {
         if let Err(reason) = &filtered {
             tracing::warn!(reason, "cannot set the nftables table");
             faults.without_filter(desired, reason);
+        } else {
+            self.flows.follow(desired).await;
         }
         let filtered = filtered.and(self.keep_guard(desired, &seen, is_round, &mut faults).await);
         self.unfiltered = filtered.err();

@@ -220,7 +220,7 @@ fn pool_status(pool: &PoolView) -> PoolStatus {
 fn read_only(path: &str) -> String {
     format!(
         "its file system is read-only, so its systems cannot write. After an error of the disk (see `dmesg`), stop them with --force, \
-         and run: {{ read -r disk at < <(findmnt -no SOURCE,TARGET -T {path}); umount $at; fsck -y $disk; mount $disk $at; }}"
+         and run: {{ read -r disk at < <(findmnt -no SOURCE,TARGET -T {path}); umount $at && {{ fsck -y $disk; mount $disk $at; }}; }}"
     )
 }
 

@@ -32,13 +32,13 @@ services:
         show rights 'grep ^Cap /proc/self/status'; show home 'echo $$HOME'
         show hosts 'echo 192.0.2.1 extra >>/etc/hosts; tail -n 1 /etc/hosts'; show mount 'mount -t tmpfs x /tmp'
         show limits 'for file in memory.max memory/memory.limit_in_bytes; do test -e /sys/fs/cgroup/$$file && echo 1G >/sys/fs/cgroup/$$file && echo lifted; done 2>&-'
-        show port-53 'httpd -p 53 && echo bound'
+        show port-53 'httpd -p 53 && echo bound'; show name-server 'grep ^nameserver /etc/resolv.conf'
   program:
     <<: *box
     user: "1234:55"
     group_add: ["66", video]
     working_dir: /new/place
-    environment: {A: "two\nlines", PATH: /bin, LD_PRELOAD: /none}
+    environment: {A: "two\nlines", PATH: /bin, CONTAINERS_CONF: /none}
     extra_hosts: ["printer:192.0.2.9"]
     dns: 192.0.2.53
     dns_search: example.org
@@ -48,7 +48,8 @@ services:
       - |
         show id id; show users 'cat /etc/passwd'; show directory pwd; show environment 'env | grep -v ^HOSTNAME | sort'
         show init 'test $$$$ != 1 && echo yes'; show hosts 'grep printer /etc/hosts'; show sysctl 'cat /proc/sys/net/core/somaxconn'
-        show search 'grep -c ^search.example.org /etc/resolv.conf'; show name-server 'grep ^nameserver /etc/resolv.conf'
+        show search 'grep -c "^search.*example.org" /etc/resolv.conf'; show name-server 'grep ^nameserver /etc/resolv.conf'
+        show service-name 'timeout 5 wget http://program:1 2>&1 | grep -c refused'
   hardened:
     <<: *box
     user: root

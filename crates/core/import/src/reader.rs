@@ -119,7 +119,7 @@ pub struct Conversion {
     /// Whether the guest has received the virtio drivers.
     #[serde(default)]
     pub has_virtio: bool,
-    /// What could not be done inside the guest, and why.
+    /// Steps inside the guest that were not possible, with their reasons.
     #[serde(default)]
     pub remarks: Vec<String>,
 }

@@ -37,8 +37,8 @@ mod vlan;
 
 pub use acp_wire_model::{cidr::Cidr, mac::Mac};
 pub use desired::{
-    DesiredBridge, DesiredFirewall, DesiredNetwork, DesiredState, DesiredTap, FirewallInput, NetworkInput,
-    RejectedNetwork, SystemInput, default_nic, members, sender, tap_of,
+    DesiredBridge, DesiredFirewall, DesiredForward, DesiredNetwork, DesiredState, DesiredTap, FirewallInput,
+    NetworkInput, RejectedNetwork, SystemInput, default_nic, members, sender, tap_of,
 };
 pub use diff::{Plan, Problem, plan};
 pub use expressions::TABLE_NAME;

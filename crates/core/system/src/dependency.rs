@@ -45,6 +45,8 @@ pub fn readiness(condition: DependencyCondition, spec: &SystemSpec, status: Opti
     };
     let has_failed = is_off
         || status.is_held
+        // The errors of a monitor that could not create its container begin like this.
+        || (status.healthy == Some(false) && status.reason.starts_with("cannot "))
         || (status.restarts >= RESTARTS_MAX && !status.reason.is_empty())
         || (condition == DependencyCondition::Healthy && status.reason.contains(UNHEALTHY));
     match (is_met, has_failed) {
