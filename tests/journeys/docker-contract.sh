@@ -85,7 +85,9 @@ run grep '/etc/passwd is not a file' pipe.log
 step "A sender that keeps its socket follows a port from one container to the next"
 run on n1 ip address add 198.18.8.11/24 dev eth1
 serve client socat -u 'SYSTEM:while echo packet; do sleep 0.2; done' UDP-SENDTO:198.18.8.11:5000
-for name in first second; do
+# The second one gets the address of the first, and the third one another.
+for name in first second third; do
+    [ $name != third ] || run acpctl system create spacer --image box
     run acpctl system create $name --image box --port 5000:5000/udp --start
     eventually prints '^Udp: 0 [1-9]' acpctl system exec $name -- grep ^Udp: /proc/net/snmp
     run acpctl --yes system delete --force --purge $name

@@ -20,9 +20,14 @@ use crate::{
     resolver,
 };
 
-/// Sysctls that allow every user of a container to bind ports below 1024 and to ping, as under Docker.
-const RIGHTS: [(&str, &str); 2] =
-    [("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0"), ("/proc/sys/net/ipv4/ping_group_range", "0 65535")];
+/// Sysctls that allow every user of a container to bind ports below 1024 and to ping, as under Docker. The others
+/// announce its addresses, because neighbours may remember them from a deleted container.
+const RIGHTS: [(&str, &str); 4] = [
+    ("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0"),
+    ("/proc/sys/net/ipv4/ping_group_range", "0 65535"),
+    ("/proc/sys/net/ipv4/conf/default/arp_notify", "1"),
+    ("/proc/sys/net/ipv6/conf/default/ndisc_notify", "1"),
+];
 
 /// Addresses and name servers from the links so far, and from the spec.
 #[derive(Clone, Debug, Default)]
