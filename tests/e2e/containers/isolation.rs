@@ -47,7 +47,7 @@ fn foreign_disks(world: &World) -> Result<()> {
     bench.run("system stop --force plain", 0, "")?;
     writer("volume clone default/plain default/copy", 0, "")?;
     writer(&format!("system create copy {IDLE} --disk d,volume=copy,mount=/d --start"), 0, "")?;
-    writer("system delete --purge --force copy", 0, "")?;
+    bench.run("system delete --purge --force copy", 0, "")?;
     writer("system create machine --memory 64MiB --disk d,volume=copy --start", 0, "")?;
     writer("system stop --force machine", 0, "")?;
     writer("system snapshot machine written", 0, "")?;
