@@ -68,6 +68,8 @@ pub(crate) async fn install(
     let own = [
         ("VIRTIO_WIN", windows_drivers.map(|path| PathBuf::from(path).into())),
         ("LIBGUESTFS_BACKEND_SETTINGS", (!has_kvm).then(|| "force_tcg".into())),
+        // Two processors that QEMU 7.2 emulates hang now and then.
+        ("LIBGUESTFS_APPEND", (!has_kvm).then(|| "nr_cpus=1".into())),
     ];
     for (name, value) in inherited.into_iter().chain(own).filter_map(|(name, value)| Some((name, value?))) {
         command = command.env(name, value);
