@@ -1,6 +1,6 @@
 //! The name server at 127.0.0.11, where programs and configuration files expect Docker's. It relays to the name server of the
 //! container's network, or for other domains to those of its spec.
-//! It also looks for a name without a dot in the search domains, which the resolvers of nginx and HAProxy do not.
+//! A name without a dot is also looked for in the search domains, because the resolvers of nginx and HAProxy do not do that.
 //!
 //! The program may need port 53, so the packet filter redirects it to other ports.
 
