@@ -38,6 +38,8 @@ pub fn readiness(condition: DependencyCondition, spec: &SystemSpec, status: Opti
             is_off
                 || is_healthy
                 || status.restarts > 0
+                // The check may be that of the image.
+                || status.reason.contains(UNHEALTHY)
                 || (status.healthy.is_some() && spec.container.health_check.probe.is_some())
         }
         DependencyCondition::Healthy => is_healthy && !status.is_held,
