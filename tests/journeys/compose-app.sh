@@ -20,7 +20,7 @@ run acpctl registry create site --host "$registry" --ca @trust/ca.crt
 step "Start the stack"
 cp -r "$journeys/compose-app" shop
 echo "REGISTRY=$registry" >shop/.env
-run acpctl --yes apply -f shop/compose.yaml
+run acpctl stack up -f shop --copy
 
 step "Insert rows over HTTP"
 for item in apples pears plums; do
@@ -48,7 +48,7 @@ eventually prints ' of 100. (All is well|[0-9]+ problems? can wait)' acpctl heal
 
 step "A second stack reaches its own database, but not the first one"
 echo PORT=8081 >>shop/.env
-run acpctl --yes apply -f shop/compose.yaml --manifest other
+run acpctl stack up other -f shop --copy
 run prints '^1 nails$' curl --data item=nails http://$node:8081/
 database=$(acpctl system exec shop-web -- getent hosts db | awk '{ print $1; exit }')
 run acpctl system exec shop-web -- pg_isready --host "$database" --timeout 10

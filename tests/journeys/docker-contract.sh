@@ -38,7 +38,7 @@ step "ACP runs the same"
 start_nodes 1
 run acpctl image import box "$work/box.tar"
 cp "$compose" .
-run acpctl --yes apply -f "$work/compose.yaml" --manifest contract >apply.log
+run acpctl stack up contract -f "$work/compose.yaml" --grant >apply.log
 observations acpctl logs contract- >acp.txt
 cat acp.txt
 diff docker.txt acp.txt | tee differences || :
@@ -70,17 +70,12 @@ run acpctl system create signal --image signal --command "sh -c 'trap \"echo cau
 run acpctl system stop signal
 run prints '^caught' acpctl logs signal
 
-step "An image whose /etc/passwd is a pipe fails, and the others go on"
+step "An image whose /etc/passwd is a pipe fails at its import, and the others go on"
 rm tree/etc/passwd && mkfifo tree/etc/passwd
 tar -C tree -c . | docker import --change 'USER app' --change 'CMD ["sleep", "9"]' - pipe
 docker save --output pipe.tar pipe
-run acpctl image import pipe "$work/pipe.tar"
-acpctl system create pipe --image pipe --start >pipe.log 2>&1 &
-hostile=$!
-eventually prints '^pipe ' acpctl list
+run prints '/etc/passwd is not a file' acpctl image import pipe "$work/pipe.tar"
 run acpctl system restart zstd
-run not wait $hostile
-run grep '/etc/passwd is not a file' pipe.log
 
 step "A sender that keeps its socket follows a port from one container to the next"
 run on n1 ip address add 198.18.8.11/24 dev eth1

@@ -86,6 +86,7 @@ impl Objects<'_> {
             | Kind::Upgrade
             | Kind::Window
             | Kind::Manifest
+            | Kind::Stack
             | Kind::Registry
             | Kind::Issuer
             | Kind::Certificate => BTreeMap::new(),

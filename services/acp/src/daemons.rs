@@ -14,6 +14,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-backup", acp_backup::main),
     ("acp-block-pool", acp_storage::block_pool::main),
     ("acp-cluster", acp_cluster::main),
+    ("acp-compose", acp_orchestrator::compose::main),
     ("acp-container", acp_container::main),
     ("acp-device-bind", acp_hypervisor::bind_device),
     ("acp-dns", acp_dns::main),

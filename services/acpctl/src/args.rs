@@ -15,6 +15,7 @@ pub(crate) mod help;
 mod hub;
 mod import;
 mod limits;
+mod logs;
 mod method;
 mod node;
 mod notes;
@@ -23,6 +24,7 @@ mod people;
 mod pipeline;
 mod plan;
 mod short;
+mod stack;
 mod storage;
 mod system;
 mod upgrade;
@@ -52,6 +54,7 @@ pub use self::{
     health::{HealthArgs, HistoryArgs},
     hub::HubVerb,
     import::ImportArgs,
+    logs::{LogArgs, LogOptions},
     method::MethodCalls,
     node::{
         FirewallVerb, JoinArgs, LinkArgs, LinkVerb, NodeListArgs, NodeOrTag, NodeVerb, RebootArgs, RejoinArgs,
@@ -60,7 +63,8 @@ pub use self::{
     object::ObjectVerb,
     people::{AccessVerb, ContextVerb, LoginArgs, UserVerb},
     pipeline::{PipelineVerb, SourceVerb},
-    storage::{DiskFormatArg, ImageVerb, SystemAtSnapshot, VolumeName, VolumeVerb},
+    stack::{StackArgs, StackVerb, UpArgs},
+    storage::{DiskFormatArg, ImageBuild, ImageVerb, SystemAtSnapshot, VolumeName, VolumeVerb},
     system::{SystemVerb, UpdateArgs},
     upgrade::{UpgradeArgs, UpgradeVerb},
     verbs::{KindCommand, RunCommand, Verb},
@@ -195,6 +199,9 @@ pub enum Command {
     Alarm(AlarmVerb),
     /// Create and change objects so that they match YAML or JSON files
     Apply(ApplyArgs),
+    /// Run compose files: bring stacks up and down, update them, read their logs
+    #[command(subcommand)]
+    Stack(StackVerb),
     /// Show past measurements of a node, network, pool, system or source
     History(HistoryArgs),
     /// Show the state of this node

@@ -21,6 +21,7 @@ mod import;
 mod in_turn;
 mod job;
 pub(crate) mod login;
+mod logs;
 mod method;
 mod node;
 mod object;
@@ -36,6 +37,7 @@ mod service;
 mod short_id;
 mod snapshot;
 mod source;
+mod stack;
 mod status;
 mod summary;
 mod system;
@@ -74,6 +76,7 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
     match command {
         Command::Alarm(verb) => alarm::run(session, verb).await,
         Command::Apply(args) => apply::run(session, args).await,
+        Command::Stack(verb) => stack::run(session, verb).await,
         Command::Health(args) => health::run(session, args).await,
         Command::History(args) => history::run(session, args).await,
         Command::Status => status::run(session).await,

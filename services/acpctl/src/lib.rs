@@ -2,6 +2,7 @@
 
 mod absence;
 pub mod args;
+mod build_context;
 mod columns;
 mod commands;
 mod completion;

@@ -78,7 +78,7 @@ pub(crate) async fn select(
 pub(crate) async fn prepare(
     api: Api,
     request: RestoreBackupRequest,
-    by: String,
+    (by, is_admin): (String, bool),
 ) -> Result<PreparedCall<StartedJob>, Failure> {
     let Some(kind) = request.kind.and_then(BackupKind::object_kind) else {
         return Err(Failure::invalid("the configuration is restored on an empty host: acpctl recover site --kit FILE"));
@@ -104,6 +104,9 @@ pub(crate) async fn prepare(
             request.system.clone()
         }
     });
+    if kind == Kind::Share && !is_admin {
+        shares::check_writer(&api, &name).await?;
+    }
     let present = api.find(kind, name.as_str()).await?;
     let if_empty = request.if_empty || present.is_none() || request.r#as.is_some();
     if present.is_some() && request.pool.is_some() && kind == Kind::Share {
@@ -167,7 +170,7 @@ pub(crate) async fn perform(api: &Api, repository: &Repository, order: &JobDetai
         // A copy has the pool and the size of the original.
         let original = api.find(Kind::Share, backup.state.system_name.as_str()).await?;
         let mut spec = original.and_then(|share| share.spec.as_object().cloned()).unwrap_or_default();
-        spec.remove("nodes");
+        spec.retain(|field, _value| !["nodes", "path", "read_only"].contains(&field.as_str()));
         spec.extend(pool.as_ref().map(|pool| ("pool".to_owned(), json!(pool))));
         let spec = spec.into();
         api.service("cluster")

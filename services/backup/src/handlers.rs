@@ -118,7 +118,7 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
     let is_admin = call.caller.check(RestoreBackup::NAME, Access { scope: Scope::Admin, callers: &[] }).is_ok();
     let (by, request) = (call.caller.actor(), call.request);
     if request.kind.unwrap_or_default() != BackupKind::System {
-        return data_restore::prepare(api, request, by).await;
+        return data_restore::prepare(api, request, (by, is_admin)).await;
     }
     // A restore that fails deletes the system with this ID.
     if request.uid.is_some() && !call.caller.is_delegated() {
@@ -130,6 +130,10 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
         let (repository, backup) = (&selection.repository, &selection.backup);
         if !is_admin {
             new_system::check_writer(repository, backup, new).await?;
+            for share in new_system::backed_up(repository, backup).await?.1.shares.0.keys().filter(|_| !new.is_isolated)
+            {
+                crate::shares::check_writer(&api, share).await?;
+            }
         }
         let draft = new_system::draft(&api, repository, new, backup).await?;
         draft.check(&api, new, is_admin).await?;

@@ -141,7 +141,7 @@ pub(crate) async fn draft(
     give_up_missing_devices(api, &mut spec).await?;
     if new.is_isolated {
         (spec.nics, spec.shares, spec.devices, spec.container.depends_on) = Default::default();
-        (spec.floating, spec.autostart) = (false, false);
+        (spec.floating, spec.autostart, spec.container.network_of) = (false, false, None);
     }
     // The image of a container is a disk without a volume.
     spec.disks.0.retain(|name, disk| disk.volume.is_none() || backup.disks.0.contains_key(name));
@@ -277,7 +277,9 @@ async fn give_up_missing_devices(api: &Api, spec: &mut SystemSpec) -> Result<(),
     for (name, device) in spec.devices.0.clone() {
         let found = api.find(Kind::Mapping, device.mapping.as_ref().unwrap_or(&name).as_str()).await?;
         let mapping = found.and_then(|mapping| mapping.spec_as::<MappingSpec>().ok());
-        if mapping.is_none_or(|mapping| !mapping.remote && mapping.on(&spec.node).is_empty()) {
+        if mapping.is_none_or(|mapping| {
+            !mapping.remote && mapping.on(&spec.node).is_empty() && !mapping.paths.0.contains_key(&spec.node)
+        }) {
             tracing::warn!(device = %name, "restoring a system without a device, because this node lacks its mapping");
             spec.devices.0.remove(&name);
         }
@@ -304,7 +306,7 @@ async fn give_up_taken(api: &Api, spec: &mut SystemSpec) -> Result<(), Failure> 
         for address in [mac, nic.address.take_if(is_taken), nic.address6.take_if(is_taken)].into_iter().flatten() {
             tracing::warn!(nic = %name, address, "another system has this address by now; the restored one gets a new one");
         }
-        nic.forwards.0.retain(|_name, forward| !taken.contains(&Claim::Port(forward.protocol(), forward.port)));
+        nic.forwards.0.retain(|_name, forward| !forward.claims().any(|claim| taken.contains(&claim)));
     }
     Ok(())
 }

@@ -93,7 +93,9 @@ impl References {
             }
             let is_it =
                 |(its, backup): &&(Name, StoredBackup)| *its == name && backup.state.kind.object_kind() == Some(kind);
-            if let Some((mut object, data)) = old.cloned().zip(data.iter().find(is_it)) {
+            if let Some((mut object, data)) =
+                old.filter(|old| old.spec["path"].is_null()).cloned().zip(data.iter().find(is_it))
+            {
                 if kind == Kind::Image
                     || api.find(Kind::Pool, object.spec["pool"].as_str().unwrap_or_default()).await?.is_none()
                 {
@@ -165,7 +167,10 @@ fn own_command(Object { kind, name, spec, .. }: &Object) -> Option<String> {
             Some(source) => format!("acpctl image import {name} {source:?}"),
             None => format!("acpctl image import {name} FILE"),
         },
-        Kind::Share => format!("acpctl share create {name} (its files have no backup)"),
+        Kind::Share => match text("path") {
+            Some(path) => format!("acpctl share create {name} --path PATH (it had {path:?})"),
+            None => format!("acpctl share create {name} (its files have no backup)"),
+        },
         _ => format!("acpctl {kind} create {name}"),
     })
 }

@@ -12,6 +12,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind, Object,
     repository::{BackupKind, share_identity},
+    share::HostPath,
     system::{SystemState, SystemStatus},
 };
 
@@ -44,6 +45,17 @@ pub(crate) async fn find(api: &Api, share: &str) -> Result<Object, Failure> {
     api.find(Kind::Share, share).await?.ok_or_else(missing)
 }
 
+/// Refuses a share with a path, for a caller who is no admin.
+pub(crate) async fn check_writer(api: &Api, share: &Name) -> Result<(), Failure> {
+    match api.find(Kind::Share, share.as_str()).await?.filter(|share| !share.spec["path"].is_null()) {
+        Some(_granted) => Err(Failure::new(
+            Code::PermissionDenied,
+            format!("share {share} is a path of the node, so this needs the scope admin"),
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Starts the helper for a share. Returns the connection to it, and a value that ends it.
 async fn start_helper<'a>(
     api: &'a Api,
@@ -51,13 +63,19 @@ async fn start_helper<'a>(
     is_read_only: bool,
 ) -> Result<(OwnedFd, AtEnd<impl FnMut() + use<'a>>), Failure> {
     let request = ShareRequest { share: share.clone() };
-    let (_empty, mut fds) = api.service("storage").call_fds::<OpenShare>(request, Vec::new()).await?;
+    let (opened, mut fds) = api.service("storage").call_fds::<OpenShare>(request, Vec::new()).await?;
     let (near, far) = socket_pair()?;
-    let names = [if is_read_only { "directory-to-read" } else { "directory" }, "worker"];
+    if opened.read_only && !is_read_only {
+        return Err(Failure::precondition(format!(
+            "share {share} is read-only; to restore its files to a new one, add --as NAME"
+        )));
+    }
+    let directory = fds.first().map(|_fd| if is_read_only { "directory-to-read" } else { "directory" });
+    let names = directory.into_iter().chain(["worker"]).map(str::to_owned).collect();
+    let host_paths = opened.host_path.map(|path| HostPath { read_only: is_read_only, ..path }).into_iter().collect();
     fds.push(far);
     let unit = Unit::new(api.client(), "backup-files", acp_io_daemon::new_uid().simple());
-    unit.spawn_fds(SpawnUnitRequest { fds: names.map(str::to_owned).into(), ..SpawnUnitRequest::default() }, fds)
-        .await?;
+    unit.spawn_fds(SpawnUnitRequest { fds: names, host_paths, ..SpawnUnitRequest::default() }, fds).await?;
     let end = AtEnd(move || {
         let unit = unit.clone();
         api.context.spawn("end of a helper", async move { drop(unit.erase().await) });

@@ -13,7 +13,7 @@ use std::{
 
 use rustix::net::{SendFlags, send};
 
-use crate::error::or_not;
+use crate::{error::or_not, log::Log};
 
 /// Number of bytes that are forwarded at once.
 const CHUNK_BYTES: usize = 4096;
@@ -28,6 +28,8 @@ pub(crate) struct Console {
     log_bytes_max: u64,
     line_end: &'static str,
     ends: Mutex<Connections>,
+    /// The same output with times.
+    records: Mutex<Log>,
 }
 
 #[derive(Debug, Default)]
@@ -39,12 +41,13 @@ struct Connections {
 }
 
 impl Console {
-    pub(crate) fn new(log: File, has_terminal: bool) -> Self {
+    pub(crate) fn new(log: File, records: Log, has_terminal: bool) -> Self {
         Self {
             log,
             line_end: if has_terminal { "\r\n" } else { "\n" },
             log_bytes_max: LOG_BYTES_MAX,
             ends: Mutex::default(),
+            records: Mutex::new(records),
         }
     }
 
@@ -79,21 +82,32 @@ impl Console {
     pub(crate) fn follow(&self, records: File) {
         let (mut records, mut record, mut text) = (BufReader::new(records), Vec::new(), Vec::new());
         while records.read_until(b'\n', &mut record).is_ok_and(|count| count > 0) {
-            match record.splitn(4, |byte| *byte == b' ').collect::<Vec<_>>()[..] {
-                [_time, _stream, b"P", part] => text.extend(part.strip_suffix(b"\n").unwrap_or(part)),
-                [_time, _stream, _full, line] => text.extend(line),
-                _ => {}
+            if let [_time, stream, tag, line] = record.splitn(4, |byte| *byte == b' ').collect::<Vec<_>>()[..] {
+                let (part, is_end) = (line.strip_suffix(b"\n").unwrap_or(line), tag != b"P");
+                text.extend(if is_end { line } else { part });
+                self.records().add(stream == b"stderr", part, is_end);
             }
             record.clear();
-            if !text.is_empty() && (text.len() >= CHUNK_BYTES || !records.buffer().contains(&b'\n')) {
+            let is_idle = !records.buffer().contains(&b'\n');
+            if !text.is_empty() && (text.len() >= CHUNK_BYTES || is_idle) {
                 self.put(&std::mem::take(&mut text));
             }
+            if is_idle {
+                self.records().flush();
+            }
         }
+        self.records().end_lines();
         self.ends().terminal = None;
+    }
+
+    /// Returns the first line that the program has printed since the last call.
+    pub(crate) fn take_first_line(&self) -> String {
+        self.records().first_line.take().unwrap_or_default()
     }
 
     /// Writes a line from ACP itself.
     pub(crate) fn say(&self, text: &str) {
+        self.records().say(text);
         let begin = if self.ends().is_within_line { self.line_end } else { "" };
         self.put(format!("{begin}[acp: {text}]{}", self.line_end).as_bytes());
     }
@@ -109,6 +123,10 @@ impl Console {
             // A full disk must not end the container.
             drop((&self.log).write_all(bytes));
         }
+    }
+
+    fn records(&self) -> MutexGuard<'_, Log> {
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn ends(&self) -> MutexGuard<'_, Connections> {
@@ -128,7 +146,9 @@ mod tests {
     fn console_log_stops_at_its_limit_and_resumes_after_truncation() {
         let log = File::from(memfd_create("log", MemfdFlags::CLOEXEC).expect("a file in memory"));
         fcntl_setfl(&log, OFlags::APPEND).expect("it is appended to");
-        let console = Console { log_bytes_max: 8, ..Console::new(log.try_clone().expect("one more"), true) };
+        let directory = tempfile::tempdir().expect("a directory");
+        let records = Log::new(directory.path(), 1 << 20);
+        let console = Console { log_bytes_max: 8, ..Console::new(log.try_clone().expect("one more"), records, true) };
         let said = || {
             let mut said = [0; 32];
             let count = log.read_at(&mut said, 0).expect("readable");

@@ -35,8 +35,10 @@ pub(crate) fn run(container: &RunningContainer, copy: &FileCopy, way: &UnixStrea
         let path = Path::new("/").join(&copy.path);
         match copy.is_upload {
             true => {
-                let input = Input { way, frames: Vec::new(), data: io::Cursor::default() };
-                unpack(input, &path, (!copy.keeps_owners).then_some(container.owner))
+                if copy.replaces {
+                    empty(&path)?;
+                }
+                unpack(Input::new(way), &path, (!copy.keeps_owners).then_some(container.owner))
             }
             false => pack(&path, way),
         }
@@ -86,6 +88,19 @@ pub(crate) fn unpack_confined(input: impl Read + Send, directory: &Path) -> io::
     };
     let copied = thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, inside).map(|thread| thread.join()))?;
     copied.map_err(|_panic| io::Error::other("the copy has crashed"))?
+}
+
+/// Deletes the content of a directory.
+fn empty(directory: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            std::fs::remove_dir_all(entry.path())
+        } else {
+            std::fs::remove_file(entry.path())
+        }?;
+    }
+    Ok(())
 }
 
 fn pack(path: &Path, way: &UnixStream) -> io::Result<()> {
@@ -141,10 +156,16 @@ fn check_own(path: &Path) -> io::Result<()> {
 }
 
 /// Reads the data of the client's frames.
-struct Input<'a> {
+pub(crate) struct Input<'a> {
     way: &'a UnixStream,
     frames: Vec<u8>,
     data: io::Cursor<Vec<u8>>,
+}
+
+impl<'a> Input<'a> {
+    pub(crate) fn new(way: &'a UnixStream) -> Self {
+        Self { way, frames: Vec::new(), data: io::Cursor::default() }
+    }
 }
 
 impl Read for Input<'_> {

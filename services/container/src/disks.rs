@@ -7,27 +7,28 @@ use std::{
     fs, io,
     os::{
         fd::{AsRawFd as _, OwnedFd},
-        unix::fs::chown,
+        unix::fs::{PermissionsExt as _, chown},
     },
     path::{Component, Path, PathBuf},
     process::{Command, Stdio},
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use acp_wire_model::{
     container::{Container, FileSpec, VOLUMES_DIRECTORY, volume_directory},
-    system::SystemSpec,
+    system::{SharedSpec, SystemSpec},
 };
 use rustix::{
-    fs::{CWD, Mode, OFlags, ResolveFlags, open, openat2, syncfs},
+    fs::{CWD, Mode, OFlags, ResolveFlags, fstat, mkdirat, open, openat2, syncfs},
     io::Errno,
-    mount::{MoveMountFlags, move_mount},
+    mount::{MoveMountFlags, mount_bind, move_mount},
     process::Pid,
 };
 use serde_json::Value;
 
 use crate::{
     children, copy,
-    error::{ContainerError, ErrorContext as _},
+    error::{ContainerError, ErrorContext as _, or_not},
     paths::{DIRECTORY, OWN},
 };
 
@@ -39,6 +40,13 @@ const OF_THE_KERNEL: [&str; 3] = ["/proc", "/sys", "/dev"];
 
 /// Maximum number of volumes of an image. Each is a mount, and usual images have one or two.
 const VOLUMES_MAX: usize = 64;
+
+static WRITES_TO_HOST: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether the container can write to a path of the host. Its root is root of the host there.
+pub(crate) fn writes_to_host() -> bool {
+    WRITES_TO_HOST.load(Ordering::SeqCst)
+}
 
 /// Mounted disks.
 #[derive(Debug, Default)]
@@ -52,23 +60,40 @@ pub(crate) struct Disks {
     replaced: Vec<(String, String)>,
     /// The shares in the same form, and whether they are read-only.
     pub(crate) shares: Vec<(String, String, bool)>,
+    /// The shares that get the image's files while they are empty.
+    fillable: Vec<(String, String)>,
 }
 
 impl Disks {
     /// Attaches the detached mounts, in the order of their paths in the container.
     pub(crate) fn attach(mounts: &[OwnedFd], container: &Container) -> Result<Self, ContainerError> {
         let mut disks = Self::default();
-        let shares = container.spec.shares.0.values().filter_map(|share| Some((share.mount.as_ref()?, Some(share))));
-        let places = container.mounts.iter().map(|place| (place, None)).chain(shares);
-        for (number, (mount, (place, share))) in mounts.iter().zip(places).enumerate() {
+        let attach = |number: usize, place: &str| {
             let here = format!("{DIRECTORY}/disk{number}");
+            let mount = mounts.get(number).ok_or(Errno::BADF).trying(format!("find its disk {place}"))?;
             fs::create_dir(&here).trying(format!("create the mount point of its disk {place}"))?;
             move_mount(mount, "", CWD, &here, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
-                .trying(format!("mount its disk {place}"))?;
-            if let Some(share) = share {
-                disks.shares.push((place.clone(), here, share.read_only));
-                continue;
+                .trying(format!("mount its disk {place}"))
+                .map(|()| here)
+        };
+        for ((name, is_closed), number) in container.shares.iter().zip(container.mounts.len()..) {
+            let top = attach(number, name.as_str())?;
+            for mount in container.spec.shares.0.get(name).map(SharedSpec::mounts).unwrap_or_default() {
+                let here = format!("{DIRECTORY}/share{}", disks.shares.len());
+                let subpath = mount.subpath.as_deref().unwrap_or(".");
+                bind_part(&top, subpath, &here, !is_closed).trying(format!("mount {subpath} of its share {name}"))?;
+                // As under Docker, a volume is filled even by a container that only reads it.
+                let is_filled = !is_closed && !mount.no_copy && (!mount.read_only || mount.subpath.is_some());
+                disks.fillable.extend(is_filled.then(|| (mount.mount.clone(), here.clone())));
+                disks.shares.push((mount.mount, here, mount.read_only || *is_closed));
             }
+        }
+        for (number, (place, read_only)) in container.host_mounts.iter().enumerate() {
+            WRITES_TO_HOST.fetch_or(!read_only, Ordering::SeqCst);
+            disks.shares.push((place.clone(), format!("{DIRECTORY}/host{number}"), *read_only));
+        }
+        for (number, place) in container.mounts.iter().enumerate() {
+            let here = attach(number, place)?;
             if place == EVERYTHING {
                 disks.own = here;
                 continue;
@@ -124,7 +149,7 @@ impl Disks {
             }
             shown.push((place.as_str(), files.as_str()));
         }
-        for (place, files, _read_only) in self.shares.iter().filter(|(.., read_only)| !read_only) {
+        for (place, files) in &self.fillable {
             let (above, inside) = self.covered(&shown, place).unwrap_or((root, place));
             fill_share(above, inside, files).trying(format!("copy the image's files to its empty share {place}"))?;
         }
@@ -208,15 +233,41 @@ fn open_inside(root: &str, inside: &str) -> Result<OwnedFd, Errno> {
     openat2(open(root, flags, Mode::empty())?, inside, flags, Mode::empty(), ResolveFlags::IN_ROOT)
 }
 
-/// Copies the image's files to an empty share. Its top directory stays as it is: every user can write to it.
+/// Mounts a part of a share. Other containers can put links into it, of which none leads out of the share.
+fn bind_part(share: &str, subpath: &str, here: &str, creates: bool) -> io::Result<()> {
+    let (flags, mut path) = (OFlags::PATH | OFlags::CLOEXEC, PathBuf::from("."));
+    let top = open(share, flags, Mode::empty())?;
+    let mut part = top.try_clone()?;
+    for name in subpath.split('/') {
+        path.push(name);
+        if creates {
+            // It usually exists. If it cannot be created, it cannot be opened either.
+            or_not(mkdirat(&part, name, Mode::from_raw_mode(0o755)).map_err(io::Error::from));
+        }
+        // Between the names of a subpath, a link could lead to another part of the share.
+        part = openat2(&top, &path, flags, Mode::empty(), ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS)?;
+    }
+    let source = format!("/proc/self/fd/{}", part.as_raw_fd());
+    if Path::new(&source).is_dir() { fs::create_dir(here) } else { fs::write(here, "") }?;
+    Ok(mount_bind(source, here)?)
+}
+
+/// Copies the image's files to an empty share or a part of it. The top directory of a share belongs to the host, and stays as it is.
 fn fill_share(root: &str, inside: &str, share: &str) -> io::Result<()> {
     let lock = fs::File::open(share)?;
     // Of containers that start together, only one fills the share.
-    if lock.try_lock().is_err() {
+    if lock.try_lock().is_err() || !lock.metadata()?.is_dir() {
         return Ok(());
     }
     let is_empty = fs::read_dir(share)?.flatten().all(|entry| entry.file_name() == "lost+found");
     let Some(covered) = open_inside(root, inside).ok().filter(|_| is_empty) else { return Ok(()) };
+    let top = fstat(&covered)?;
+    if lock.metadata()?.permissions().mode() & 0o002 == 0 {
+        or_not(
+            chown(share, Some(top.st_uid), Some(top.st_gid))
+                .and_then(|()| lock.set_permissions(fs::Permissions::from_mode(top.st_mode))),
+        );
+    }
     // Other containers can put links into the share meanwhile, which `cp` would follow on the host.
     let mut pack = Command::new("tar");
     pack.args(["--create", "--numeric-owner", "--file=-", "."]).stdout(Stdio::piped());

@@ -1,7 +1,6 @@
 //! Creates the container with Podman, and starts its program.
 
 use std::{
-    fmt::Write as _,
     fs::{self, File},
     io,
     os::{
@@ -57,12 +56,15 @@ pub(crate) struct PreparedContainer {
     stop_signal: String,
     pub(crate) stop_time: Duration,
     pub(crate) restart: Restart,
+    pub(crate) restarts_max: Option<u32>,
     pub(crate) check: Option<HealthCheck>,
     /// Whether it runs only an init process.
     pub(crate) is_held: bool,
     /// User and group of its program.
     pub(crate) owner: (u32, u32),
     has_terminal: bool,
+    /// First word of its command, for errors.
+    pub(crate) program: String,
 }
 
 /// A program that runs.
@@ -83,8 +85,12 @@ impl PreparedContainer {
         console: &Console,
     ) -> Result<Self, ContainerError> {
         let (spec, settings) = (&container.spec, &image.settings);
-        let layer =
-            layer::select(Path::new(&disks.own), image.id.as_bytes(), SystemTime::now(), |text| console.say(text));
+        let layer = layer::select(
+            Path::new(&disks.own),
+            [&image.id, spec.container.revision.as_deref().unwrap_or_default()].concat().as_bytes(),
+            SystemTime::now(),
+            |text| console.say(text),
+        );
         let layer = layer.trying("create the directory for its changes")?;
         disks.add_volumes(settings, spec).trying("keep the volumes of its image")?;
         let line = options::command_line(container, settings).map_err(io::Error::other).trying("parse its command")?;
@@ -103,7 +109,8 @@ impl PreparedContainer {
         if line.first().is_some_and(|program| program == INIT) {
             binds.push((INIT.to_owned(), find_init().trying("start its program")?, true));
         }
-        write_settings(container).trying("write its settings")?;
+        binds.extend(options::devices(spec));
+        write_settings(container, |text| console.say(text)).trying("write its settings")?;
         create(options::create(container, &binds), image, &layer).trying("create the container")?;
 
         let user = spec.container.user.as_deref().or(settings["User"].as_str()).filter(|user| !user.is_empty());
@@ -122,15 +129,18 @@ impl PreparedContainer {
             own_file(name.as_str(), file, owner).trying(format!("create its file {name}"))?;
         }
         let signal =
-            spec.container.stop_signal.as_deref().or(settings["StopSignal"].as_str()).filter(|_| !container.is_held);
+            spec.container.stop_signal.as_deref().or(spec.container.system_container.then(crate::system::stop_signal));
+        let signal = signal.or(settings["StopSignal"].as_str()).filter(|_| !container.is_held);
         Ok(Self {
             stop_signal: signal.unwrap_or("TERM").to_owned(),
             stop_time: spec.stop_time(),
             restart: spec.container.restart.unwrap_or_default(),
+            restarts_max: spec.container.restarts_max,
             check: options::health_check(spec, settings),
             is_held: container.is_held,
             owner,
             has_terminal: spec.container.tty,
+            program: line.iter().find(|word| ![INIT, "--"].contains(&word.as_str())).cloned().unwrap_or_default(),
         })
     }
 
@@ -178,7 +188,11 @@ impl PreparedContainer {
         };
         let started = StartedProgram { first: pid(FIRST_PID)?, conmon: pid(CONMON_PID)? };
         leaving.name(started.conmon);
-        if self.has_terminal {
+        if self.has_terminal && crate::disks::writes_to_host() {
+            console.say(
+                "its console takes no input, because it writes to a path of its node; an admin can use: acpctl shell NAME",
+            );
+        } else if self.has_terminal {
             // The program may have ended already.
             or_not(attach().map(|input| console.attach(input)));
         }
@@ -231,21 +245,16 @@ fn create(mut arguments: Vec<String>, image: &Image, layer: &Path) -> io::Result
 }
 
 /// Writes the files that Podman, `runc` and the container read.
-fn write_settings(container: &Container) -> io::Result<()> {
+pub(crate) fn write_settings(container: &Container, say: impl Fn(&str)) -> io::Result<()> {
     let (spec, host_name) = (&container.spec, options::host_name(container));
     podman::configure(ENGINE, &spec.capabilities())?;
     let profile = fs::read(seccomp::PROFILE)
         .map_err(|error| io::Error::other(format!("{}: {error}; apt install podman", seccomp::PROFILE)));
     let mut profile: Value = serde_json::from_slice(&profile?)?;
-    seccomp::tighten(&mut profile);
+    seccomp::tighten(&mut profile, spec.container.system_container);
     fs::write(SECCOMP, profile.to_string())?;
     mknodat(CWD, OUTPUT, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0)?;
-    let mut hosts = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned();
-    let (extra, addresses) =
-        (spec.container.hosts.0.iter().map(|(name, address)| (address, name.as_str())), links::addresses());
-    for (address, name) in extra.chain(addresses.iter().map(|address| (address, host_name.as_str()))) {
-        writeln!(hosts, "{address}\t{name}").map_err(io::Error::other)?;
-    }
+    let hosts = crate::names::hosts_file(&spec.container, &host_name, &links::addresses(), &links::known().hosts, say);
     let files =
         spec.container.files.0.iter().map(|(name, file)| (options::file_source(name.as_str()), file.content.clone()));
     let own = [(HOSTS.to_owned(), hosts), (HOSTNAME.to_owned(), host_name + "\n")];

@@ -66,7 +66,7 @@ impl Drop for ExecSlot {
 
 /// Starts a program for the client at the other end of `way`.
 pub(crate) fn begin(machine: &Arc<Machine>, program: Program, way: UnixStream) -> Result<(), String> {
-    if program.command.is_empty() && program.copy.is_none() {
+    if program.command.is_empty() && program.copy.is_none() && program.build.is_none() {
         return Err("the command is empty".to_owned());
     }
     if machine.is_paused() {
@@ -82,12 +82,13 @@ pub(crate) fn begin(machine: &Arc<Machine>, program: Program, way: UnixStream) -
     way.set_nonblocking(false).map_err(|error| error.to_string())?;
     let machine = Arc::clone(machine);
     let begun = in_thread(move || {
-        let (_place, is_copy) = (place, program.copy.is_some());
-        let container = machine.running().ok_or_else(|| io::Error::other(NOT_UP));
-        let status = container.and_then(|container| match &program.copy {
-            Some(files) => copy::run(&container, files, &way).map(|()| 0),
-            None => run(program, &way),
-        });
+        let (_place, is_copy) = (place, program.copy.is_some() || program.build.is_some());
+        let container = || machine.running().ok_or_else(|| io::Error::other(NOT_UP));
+        let status = match (&program.build, &program.copy) {
+            (Some(order), _) => crate::build::run(order, &way),
+            (None, Some(files)) => container().and_then(|container| copy::run(&container, files, &way)).map(|()| 0),
+            (None, None) => container().and_then(|_container| run(program, &way)),
+        };
         let status = status.unwrap_or_else(|error| {
             send_frame(&way, &Frame::Errors(format!("{error}\n").into_bytes()));
             NOT_STARTED
@@ -171,7 +172,7 @@ fn run_plain(rest: &[String], way: &UnixStream, heard: UnixStream) -> io::Result
     Ok(if note.take().is_some() { status } else { NOT_STARTED })
 }
 
-fn pass_on(child: &mut Child, way: &UnixStream) -> io::Result<()> {
+pub(crate) fn pass_on(child: &mut Child, way: &UnixStream) -> io::Result<()> {
     let (output, errors, other) = (child.stdout.take(), child.stderr.take(), way.try_clone()?);
     let errors = in_thread(move || errors.map(|errors| forward_output(errors, &other, Frame::Errors)))?;
     if let Some(output) = output {
@@ -198,7 +199,7 @@ fn listen(mut heard: UnixStream, mut take: impl FnMut(Frame) -> io::Result<()>) 
 }
 
 /// Forwards the output of a program until its end.
-fn forward_output(mut source: impl Read, way: &UnixStream, frame: fn(Vec<u8>) -> Frame) {
+pub(crate) fn forward_output(mut source: impl Read, way: &UnixStream, frame: fn(Vec<u8>) -> Frame) {
     let mut chunk = [0; CHUNK_BYTES];
     while let Ok(count @ 1..) = source.read(&mut chunk) {
         send_frame(way, &frame(chunk[..count].to_vec()));

@@ -1,17 +1,22 @@
 #![doc = include_str!("../README.md")]
 
+mod build;
 mod check;
 mod children;
 mod console;
 mod copy;
+mod dhcp;
 mod disks;
 mod engine;
 mod error;
 mod exec;
+mod exit;
 mod inherited;
 mod layer;
 mod lifecycle;
 mod links;
+mod log;
+mod names;
 mod options;
 mod paths;
 mod podman;
@@ -22,6 +27,7 @@ mod runc;
 mod runtime;
 mod seccomp;
 mod store;
+mod system;
 mod users;
 
 use std::{
@@ -32,7 +38,7 @@ use std::{
     thread,
 };
 
-use acp_wire_model::container::Container;
+use acp_wire_model::{container::Container, output, system::Phase};
 use rustix::process::{getpid, set_child_subreaper};
 
 use crate::{
@@ -44,7 +50,7 @@ use crate::{
 };
 
 const USAGE: &str = "acp-container monitor IMAGE CONTAINER QMP CONSOLE LOG [DISK...] | pull ARCHIVE ANSWER OWNER, which are \
-    descriptors; or runtime ARGUMENT...";
+    descriptors; forget OWNER RECORD; or runtime ARGUMENT...";
 
 /// Others than root must be able to read the files that a container gets.
 const UMASK: rustix::fs::Mode = rustix::fs::Mode::WGRP.union(rustix::fs::Mode::WOTH);
@@ -62,6 +68,8 @@ pub fn main() -> ExitCode {
     let result = match arguments.split_first().map(|(mode, rest)| (mode.as_str(), rest)) {
         Some(("monitor", fds)) => monitor(fds),
         Some(("pull", fds)) => pull(fds),
+        // The descriptor stays open, so the owner of the unit sees its end.
+        Some(("forget", [_owner, record])) => store::forget(record).trying("remove an image"),
         Some(("runtime", rest)) => runtime::run(rest).map(|never| match never {}).trying("run runc"),
         _ => {
             eprintln!("usage: {USAGE}");
@@ -88,6 +96,49 @@ fn pull(fds: &[String]) -> Result<(), ContainerError> {
     Ok(())
 }
 
+/// Sets up the network namespace, unless it is that of another container. In that case, this one ends with the other.
+fn prepare_network(container: &Container, machine: &Arc<Machine>) -> Result<(), ContainerError> {
+    let spec = &container.spec.container;
+    links::prepare(spec)?;
+    if spec.network_of.is_some() {
+        let (other, machine) =
+            (processes::joined().trying("find the container whose network it uses")?, Arc::clone(machine));
+        thread::spawn(move || {
+            processes::wait_for_end(&other);
+            machine.renew();
+        });
+        links::set_parameters(&spec.sysctls)?;
+        return links::use_resolver();
+    }
+    links::give_rights();
+    links::set_parameters(&spec.sysctls)?;
+    links::set_loopback_up()?;
+    // Its own firewall would replace the rules that lead to the resolver.
+    if spec.system_container && spec.dns.is_empty() {
+        return Ok(());
+    }
+    match resolver::start().trying("start its name server") {
+        Ok(()) => links::use_resolver(),
+        Err(problem) if spec.dns.is_empty() => {
+            eprintln!("{problem}");
+            Ok(())
+        }
+        failed => failed,
+    }
+}
+
+/// Prepares a builder or a system container, and the DHCP clients of any container.
+fn prepare_kind(container: &mut Container, disks: &Disks, fds: Vec<OwnedFd>) -> Result<(), ContainerError> {
+    dhcp::set_host_name(options::host_name(container));
+    if container.spec.container.builder {
+        build::prepare(container, &disks.own, fds);
+    } else if container.spec.container.system_container {
+        system::complete(container);
+        system::mark().trying("write its settings")?;
+    }
+    Ok(())
+}
+
 fn monitor(fds: &[String]) -> Result<(), ContainerError> {
     rustix::process::umask(UMASK);
     let mut fixed = inherited::take(fds).trying("receive its descriptors")?;
@@ -96,30 +147,34 @@ fn monitor(fds: &[String]) -> Result<(), ContainerError> {
     let [image, container, qmp, console, log] =
         <[OwnedFd; FIXED]>::try_from(fixed).map_err(too_few).trying("receive its descriptors")?;
     let said = inherited::rewound(&container).trying("read its configuration")?;
-    let container: Container =
+    let mut container: Container =
         serde_json::from_reader(said).map_err(io::Error::from).trying("parse its configuration")?;
     set_child_subreaper(Some(getpid())).trying("adopt orphaned processes")?;
     children::reap();
     let disks = Disks::attach(&mounts, &container)?;
-    links::prepare(&container.spec.container)?;
-    links::give_rights();
-    links::set_parameters(&container.spec.container.sysctls)?;
-    links::set_loopback_up()?;
-    match resolver::start().trying("start its name server") {
-        Err(problem) if container.spec.container.dns.is_empty() => eprintln!("{problem}"),
-        started => started?,
-    }
-    let (machine, terminal) =
-        (Arc::new(Machine::default()), Arc::new(Console::new(log.into(), container.spec.container.tty)));
+    prepare_kind(&mut container, &disks, mounts)?;
+    let machine = Arc::new(Machine::default());
+    prepare_network(&container, &machine)?;
+    let log_size = container.spec.container.log_size_bytes.unwrap_or(output::SIZE_DEFAULT);
+    let records = log::Log::new(paths::OWN.as_ref(), log_size.bytes());
+    let terminal = Arc::new(Console::new(log.into(), records, container.spec.container.tty));
     let (own, listener) = (Arc::clone(&terminal), UnixListener::from(console));
     thread::spawn(move || own.serve(&listener));
     let (own, listener) = (Arc::clone(&machine), UnixListener::from(qmp));
     thread::spawn(move || qmp::serve(&own, &listener));
     machine.wait_to_be_let_run();
+    for link in dhcp::wait() {
+        terminal.say(&format!("no DHCP server has answered on {link} yet; starting without that address"));
+    }
+    if container.spec.container.builder {
+        machine.idle();
+        return Ok(());
+    }
     let mut is_said = false;
     let goes_on = || {
         if !std::mem::replace(&mut is_said, true) {
             terminal.say("unpacking its image");
+            machine.explain(Phase::Preparing, "unpacking its image");
         }
         !machine.should_end()
     };

@@ -11,7 +11,7 @@ use std::{
 
 use acp_wire_model::{
     container::{FINISHED, UNHEALTHY},
-    system::Restart,
+    system::{Phase as ProgramPhase, Restart},
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -22,6 +22,7 @@ use crate::{
     console::Console,
     engine::{self, PreparedContainer},
     exec::RunningContainer,
+    exit,
     processes::{self, ProcessHandle},
 };
 
@@ -75,6 +76,12 @@ struct State {
     /// The container, while its program runs.
     running: Option<RunningContainer>,
     is_healthy: bool,
+    /// Last reported phase of the program; absent: it is being prepared.
+    program: Option<ProgramPhase>,
+    /// Last reported reason.
+    reason: String,
+    /// Whether the container ends only to start again in a new unit.
+    is_renewed: bool,
     /// Result of the health check for which the program is being restarted.
     failed_check: Option<String>,
     /// Whether it was ever started. Before that, its image may still be unpacked.
@@ -118,14 +125,15 @@ impl Machine {
     }
 
     pub(crate) fn status(&self) -> Value {
-        let State { phase, is_healthy, .. } = *self.state();
+        let State { phase, is_healthy, program, ref reason, .. } = *self.state();
+        let program = program.unwrap_or(ProgramPhase::Preparing);
         let word = match phase {
             Phase::Prelaunch => "prelaunch",
             Phase::Running => "running",
             Phase::Paused => "paused",
             Phase::Shutdown => "shutdown",
         };
-        json!({ "status": word, "running": phase == Phase::Running, "healthy": is_healthy })
+        json!({ "status": word, "running": phase == Phase::Running, "healthy": is_healthy, "phase": program, "reason": reason })
     }
 
     /// Starts the container, or continues it after a pause.
@@ -163,6 +171,14 @@ impl Machine {
         self.wish(PowerRequest::Quit);
     }
 
+    /// Ends the container cleanly, and lets the hypervisor start it in a new unit.
+    pub(crate) fn renew(&self) {
+        if !self.should_end() {
+            self.state().is_renewed = true;
+            self.power_down();
+        }
+    }
+
     /// Records a request for [`Self::end_on_request`].
     fn wish(&self, wish: PowerRequest) {
         self.state().wish = wish;
@@ -189,7 +205,7 @@ impl Machine {
 
     /// Runs the container repeatedly, until it should end or its program has completed its work.
     pub(crate) fn keep(&self, prepared: &PreparedContainer, console: &Console) {
-        let mut pause = PAUSE_MIN;
+        let (mut pause, mut restarts) = (PAUSE_MIN, 0_u32);
         loop {
             let began = Instant::now();
             let ended = self.run(prepared, console);
@@ -203,23 +219,36 @@ impl Machine {
                 PowerRequest::Reset => continue,
                 PowerRequest::PowerOff => return self.end(true),
                 PowerRequest::Quit => return self.end(false),
-                PowerRequest::Run if !is_started_again(prepared.restart, is_well) => {
-                    self.explain(&reason);
+                PowerRequest::Run
+                    if !is_started_again(prepared.restart, is_well) || prepared.restarts_max == Some(restarts) =>
+                {
+                    self.explain(if is_well { ProgramPhase::Completed } else { ProgramPhase::Failed }, &reason);
                     return self.end(true);
                 }
-                PowerRequest::Run => {}
+                PowerRequest::Run => restarts = restarts.saturating_add(1),
             }
             if began.elapsed() >= STEADY {
                 pause = PAUSE_MIN;
             }
             let reason = format!("{reason}; restarting in {} s", pause.as_secs());
-            console.say(&reason);
-            self.explain(&reason);
+            console.say(&format!("restarting in {} s", pause.as_secs()));
+            self.explain(ProgramPhase::Restarting, &reason);
             self.rest(pause);
             pause = (pause * 2).min(PAUSE_MAX);
             // QEMU reports a reset by the guest in the same way. Clients count these events.
             self.answer(&json!({ "event": "RESET", "data": { "guest": true, "reason": "guest-reset" } }));
         }
+    }
+
+    /// Runs no program, until the container should end.
+    pub(crate) fn idle(&self) {
+        self.state().was_started = true;
+        self.changed.notify_all();
+        drop(
+            self.changed
+                .wait_while(self.state(), |state| !matches!(state.wish, PowerRequest::PowerOff | PowerRequest::Quit)),
+        );
+        self.end(true);
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -230,15 +259,19 @@ impl Machine {
     pub(crate) fn give_up(&self, reason: &str) -> bool {
         self.state().was_started = true;
         self.changed.notify_all();
-        self.explain(&format!("{reason}; restarting in {} s", GIVE_UP_PAUSE.as_secs()));
+        self.explain(ProgramPhase::Restarting, &format!("{reason}; restarting in {} s", GIVE_UP_PAUSE.as_secs()));
         self.answer(&json!({ "event": "RESET", "data": { "guest": true, "reason": "guest-reset" } }));
         self.rest(GIVE_UP_PAUSE);
         self.should_end()
     }
 
-    /// Reports why the program does not run. An empty text means that it runs.
-    fn explain(&self, reason: &str) {
-        self.answer(&json!({ "event": "PROGRAM", "data": { "reason": reason } }));
+    /// Reports the phase of the program. The reason is empty if there is nothing to say.
+    pub(crate) fn explain(&self, phase: ProgramPhase, reason: &str) {
+        {
+            let mut state = self.state();
+            (state.program, state.reason) = (Some(phase), reason.to_owned());
+        }
+        self.answer(&json!({ "event": "PROGRAM", "data": { "phase": phase, "reason": reason } }));
     }
 
     /// Runs the container once. Returns an error if the program has not ended successfully.
@@ -247,6 +280,7 @@ impl Machine {
         if self.state().wish != PowerRequest::Run {
             return Ok(());
         }
+        let oom_kills = exit::oom_kills();
         let started = engine::open_output().and_then(|pipe| Ok((pipe, prepared.start(console)?)));
         let ((output, writer), started) = match started {
             Ok(started) => started,
@@ -257,8 +291,9 @@ impl Machine {
             Err(error) => {
                 self.state().was_started = true;
                 self.changed.notify_all();
-                console.say(&error.to_string());
-                return Err(error.to_string());
+                let reason = format!("cannot start its program: {error}");
+                console.say(&reason);
+                return Err(reason);
             }
         };
         let first = ProcessHandle::new(started.first);
@@ -271,7 +306,7 @@ impl Machine {
             }
         }
         self.changed.notify_all();
-        self.explain(if prepared.is_held { HELD } else { "" });
+        self.explain(ProgramPhase::Running, if prepared.is_held { HELD } else { "" });
         let status = thread::scope(|scope| {
             scope.spawn(|| self.end_on_request(prepared, &first));
             if !prepared.is_held {
@@ -284,11 +319,22 @@ impl Machine {
             self.changed.notify_all();
             status
         });
-        let ended = format!("its program has ended with status {status}");
+        let status = if crate::system::is_marked() { self.after_shutdown(status) } else { status };
+        let ended =
+            exit::describe(status, exit::oom_kills() > oom_kills, &console.take_first_line(), &prepared.program);
         console.say(&ended);
         let mut state = self.state();
         state.is_healthy = false;
         state.failed_check.take().or((status != 0).then_some(ended)).map_or(Ok(()), Err)
+    }
+
+    /// Returns the exit status of a system container's init, and boots it again if it has asked for that.
+    fn after_shutdown(&self, status: u8) -> u8 {
+        let mut state = self.state();
+        if status == crate::system::REBOOTED && state.wish == PowerRequest::Run {
+            state.wish = PowerRequest::Reset;
+        }
+        if [crate::system::REBOOTED, crate::system::POWERED_OFF].contains(&status) { 0 } else { status }
     }
 
     /// Ends the running program when that is requested, or when it is to be restarted because it is unhealthy.
@@ -342,7 +388,7 @@ impl Machine {
 
     fn set_healthy(&self, is_healthy: bool, reason: &str) {
         self.state().is_healthy = is_healthy;
-        self.explain(reason);
+        self.explain(if is_healthy { ProgramPhase::Ready } else { ProgramPhase::Unhealthy }, reason);
     }
 
     fn wait_while(&self, limit: Duration, is_waiting: impl FnMut(&mut State) -> bool) -> MutexGuard<'_, State> {
@@ -355,8 +401,17 @@ impl Machine {
     }
 
     pub(crate) fn end(&self, by_guest: bool) {
+        let State { program, is_renewed, .. } = *self.state();
+        // The last reason stays in the status, and must be that of an end which nobody has asked for.
+        if !matches!(program, Some(ProgramPhase::Completed | ProgramPhase::Failed)) {
+            self.explain(program.unwrap_or(ProgramPhase::Preparing), "");
+        }
         self.state().phase = Phase::Shutdown;
-        let reason = if by_guest { "guest-shutdown" } else { "host-qmp-quit" };
+        let reason = match (by_guest, is_renewed) {
+            (true, true) => "guest-reset",
+            (true, false) => "guest-shutdown",
+            (false, _) => "host-qmp-quit",
+        };
         self.answer(&json!({ "event": "SHUTDOWN", "data": { "guest": by_guest, "reason": reason } }));
     }
 
@@ -402,11 +457,12 @@ mod tests {
     #[test]
     fn run_state_is_reported_in_qemu_format() {
         let machine = Machine::default();
-        assert_eq!(machine.status(), json!({ "status": "prelaunch", "running": false, "healthy": false }));
+        let status = |word: &str, running: bool| json!({ "status": word, "running": running, "healthy": false, "phase": "preparing", "reason": "" });
+        assert_eq!(machine.status(), status("prelaunch", false));
         machine.cont();
-        assert_eq!(machine.status(), json!({ "status": "running", "running": true, "healthy": false }));
+        assert_eq!(machine.status(), status("running", true));
         machine.stop();
-        assert_eq!(machine.status(), json!({ "status": "paused", "running": false, "healthy": false }));
+        assert_eq!(machine.status(), status("paused", false));
         machine.end(true);
         assert_eq!(machine.status()["status"], "shutdown");
     }

@@ -38,6 +38,12 @@ pub(crate) struct NameSettings {
     /// Name servers for all other domains.
     pub(crate) upstream: Vec<String>,
     search: Vec<String>,
+    /// IDs of its networks.
+    pub(crate) networks: Vec<String>,
+    /// Addresses of its node, that of the default route first.
+    pub(crate) hosts: Vec<String>,
+    /// Whether a resolver answers at 127.0.0.11.
+    has_resolver: bool,
 }
 
 static KNOWN: LazyLock<Mutex<NameSettings>> = LazyLock::new(Mutex::default);
@@ -47,12 +53,20 @@ pub(crate) fn known() -> MutexGuard<'static, NameSettings> {
 }
 
 impl NameSettings {
-    /// With other name servers, the queries pass the resolver, so that the names of the networks still work.
+    /// As under Docker, the queries pass the resolver, and a name is first looked up as it is written.
     fn write(&self) -> Result<(), ContainerError> {
-        let name_servers = Vec::from_iter((!self.upstream.is_empty()).then(|| resolver::ADDRESS.to_string()));
+        let name_servers = Vec::from_iter(self.has_resolver.then(|| resolver::ADDRESS.to_string()));
         let own = Link { name_servers, gateway: Some(String::new()), search: self.search.clone(), ..Link::default() };
-        fs::write(RESOLV_CONF, resolv_conf(&self.of_networks, &own)).trying("write its name servers")
+        let options = if self.has_resolver { "options ndots:0\n" } else { "" };
+        fs::write(RESOLV_CONF, resolv_conf(&self.of_networks, &own) + options).trying("write its name servers")
     }
+}
+
+/// Makes the resolver the only name server of the container.
+pub(crate) fn use_resolver() -> Result<(), ContainerError> {
+    let mut known = known();
+    known.has_resolver = true;
+    known.write()
 }
 
 /// Returns the addresses that the host name of the container stands for.
@@ -89,10 +103,16 @@ pub(crate) fn set_loopback_up() -> Result<(), ContainerError> {
 /// Sets the addresses and the default route of a link. Existing ones are not an error.
 pub(crate) fn set(link: &Link) -> Result<(), ContainerError> {
     ip(&commands(link)).trying(format!("set up its link {}", link.name))?;
+    if link.uses_dhcp {
+        crate::dhcp::start(link).trying(format!("ask for an address on {}", link.name))?;
+    }
     let mut known = known();
     known.addresses.extend(
         link.address.iter().chain(&link.address6).filter_map(|address| address.split('/').next()).map(str::to_owned),
     );
+    known.networks.extend(link.network.map(|network| network.to_string()));
+    let at = if link.gateway.is_some() { 0 } else { known.hosts.len() };
+    known.hosts.splice(at..at, link.host.clone());
     known.of_networks = resolv_conf(&known.of_networks, link);
     known.write()
 }
@@ -121,7 +141,7 @@ fn commands(Link { name, address, gateway, address6, gateway6, .. }: &Link) -> S
 }
 
 /// Executes these commands with `ip`.
-fn ip(commands: &str) -> io::Result<()> {
+pub(crate) fn ip(commands: &str) -> io::Result<()> {
     let mut batch = File::from(memfd_create("links", MemfdFlags::CLOEXEC)?);
     batch.write_all(commands.as_bytes())?;
     batch.rewind()?;

@@ -112,6 +112,12 @@ pub(crate) fn tmpfs_options(spec: &SystemSpec) -> BTreeMap<&str, Vec<String>> {
     spec.container.tmpfs.0.values().map(|tmpfs| (tmpfs.mount.as_str(), options(tmpfs))).collect()
 }
 
+/// Returns the mounts for the devices, which the framework has created in the same order.
+pub(crate) fn devices(spec: &SystemSpec) -> impl Iterator<Item = (String, String, bool)> {
+    let paths = spec.devices.0.values().filter_map(|device| device.path.clone());
+    paths.enumerate().map(|(number, inside)| (inside, format!("{DIRECTORY}/devices/{number}"), false))
+}
+
 /// Returns the option for a mount. Podman reads it as CSV.
 fn mount(kind: &str, inside: &str, options: &str) -> String {
     format!("--mount=type={kind},\"destination={}\",{options}", inside.replace('"', "\"\""))
@@ -138,7 +144,7 @@ pub(crate) fn create(container: &Container, binds: &[(String, String, bool)]) ->
     ]);
     let switches = [
         (own.tty, "--tty"),
-        (own.tty, "--interactive"),
+        (own.tty || own.stdin_open, "--interactive"),
         (own.read_only, "--read-only"),
         (own.no_new_privileges, "--security-opt=no-new-privileges"),
         (container.spec.capabilities().is_empty(), "--cap-drop=ALL"),
@@ -192,7 +198,7 @@ mod tests {
     fn container(own: &Value) -> Container {
         let spec = json!({ "node": "n1", "container": own });
         serde_json::from_value(
-            json!({ "name": "Web.1", "spec": spec, "mounts": [], "is_held": false, "memory_limit": 1 << 30 }),
+            json!({ "name": "Web.1", "identity": "00000000-0000-0000-0000-000000000001", "spec": spec, "mounts": [], "is_held": false, "memory_limit": 1 << 30 }),
         )
         .expect("valid")
     }

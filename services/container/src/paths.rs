@@ -25,3 +25,9 @@ pub(crate) const RESOLV_CONF: &str = "/mnt/etc/resolv.conf";
 
 /// Podman's own store for the container.
 pub(crate) const ENGINE: &str = "/mnt/engine";
+
+/// The counters of the memory cgroup of the container's program.
+pub(crate) const MEMORY_EVENTS: &str = "/mnt/memory-events";
+
+/// Directory with one file for each network, which has the names of its systems.
+pub(crate) const NAMES: &str = "/mnt/names";

@@ -63,15 +63,26 @@ pub(crate) fn configure(store: &str, capabilities: &[&str]) -> io::Result<()> {
     fs::set_permissions(RUNTIME, fs::Permissions::from_mode(0o755))
 }
 
+fn set_environment(command: &mut Command) {
+    command.env("HOME", "/run").env("CONTAINERS_CONF", "/etc/containers/containers.conf").stdin(Stdio::null());
+    command.env("CONTAINERS_STORAGE_CONF", "/etc/containers/storage.conf").env("PODMAN_IGNORE_CGROUPSV1_WARNING", "1");
+}
+
+/// Returns a call of Podman without a time limit.
+pub(crate) fn command() -> Command {
+    let mut command = Command::new("podman");
+    set_environment(&mut command);
+    command
+}
+
 /// Runs Podman, and returns its output.
 pub(crate) fn run<S: AsRef<str>>(arguments: &[S], limit: Duration) -> io::Result<String> {
     // A pipe would stay open in the processes that Podman leaves behind.
     let (output, errors) = (memfd_create("output", MemfdFlags::CLOEXEC)?, memfd_create("errors", MemfdFlags::CLOEXEC)?);
     let mut command = Command::new("timeout");
     command.args(["--signal=KILL", &limit.as_secs().to_string(), "podman"]).args(arguments.iter().map(AsRef::as_ref));
-    command.env("HOME", "/run").env("CONTAINERS_CONF", "/etc/containers/containers.conf");
-    command.env("CONTAINERS_STORAGE_CONF", "/etc/containers/storage.conf").env("PODMAN_IGNORE_CGROUPSV1_WARNING", "1");
-    command.stdin(Stdio::null()).stdout(File::from(output.try_clone()?)).stderr(File::from(errors.try_clone()?));
+    set_environment(&mut command);
+    command.stdout(File::from(output.try_clone()?)).stderr(File::from(errors.try_clone()?));
     match children::wait(Pid::from_child(&children::spawn(&mut command)?)) {
         0 => read(&output),
         KILLED => Err(io::Error::other(format!("Podman was killed, or has not finished within {} s", limit.as_secs()))),

@@ -1,8 +1,13 @@
 //! Processes of the container, as seen from the host.
 
-use std::{collections::BTreeSet, fs, os::fd::OwnedFd, path::PathBuf};
+use std::{collections::BTreeSet, fs, io, os::fd::OwnedFd, path::PathBuf};
 
-use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
+use acp_io_supervised_process::launch::JOINED;
+use rustix::{
+    event::{PollFd, PollFlags, poll},
+    io::retry_on_intr,
+    process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal},
+};
 
 use crate::error::or_not;
 
@@ -28,6 +33,17 @@ pub(crate) fn signal_all(first: Pid, signal: Signal) {
 /// Sends a signal to a process. It may have ended.
 pub(crate) fn signal(pid: Pid, signal: Signal) {
     or_not(kill_process(pid, signal));
+}
+
+/// Returns a handle of the monitor whose namespaces this one has entered.
+pub(crate) fn joined() -> io::Result<OwnedFd> {
+    let pid = std::env::var(JOINED).ok().and_then(|text| Pid::from_raw(text.parse().ok()?));
+    Ok(pidfd_open(pid.ok_or(io::ErrorKind::NotFound)?, PidfdFlags::empty())?)
+}
+
+/// Waits for the end of a process that is not a child.
+pub(crate) fn wait_for_end(process: &OwnedFd) {
+    or_not(retry_on_intr(|| poll(&mut [PollFd::new(process, PollFlags::IN)], None)));
 }
 
 /// A process that may end and whose pid may be reused before it is signalled.

@@ -111,7 +111,12 @@ fn carry_out(
         "set-link" => links::set(&read::<Link>(arguments)?)?,
         "exec" => {
             let way = fds.pop_front().ok_or("the file descriptor for the program's input and output is missing")?;
-            exec::begin(machine, read::<Program>(arguments)?, way.into())?;
+            if disks::writes_to_host() && arguments["is_admin"] != true {
+                return Err(Refusal::from("it writes to a path of its node, so this needs the scope admin"));
+            }
+            let mut program = arguments.clone();
+            program.as_object_mut().map(|fields| fields.remove("is_admin"));
+            exec::begin(machine, read::<Program>(&program)?, way.into())?;
         }
         // The file descriptor of a screen must not be used for the next program.
         "add-fd" | "getfd" => {

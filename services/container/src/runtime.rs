@@ -7,7 +7,7 @@ use std::{convert::Infallible, fs, io, os::unix::process::CommandExt as _, path:
 
 use serde_json::{Value, json};
 
-use crate::{options::DECOYS, paths::CGROUPS};
+use crate::{options::DECOYS, paths::CGROUPS, system};
 
 /// File with fields of `process` that replace Podman's, and the options of each `tmpfs`.
 pub(crate) const SETTINGS: &str = "/mnt/runtime.json";
@@ -26,6 +26,9 @@ pub(crate) fn run(arguments: &[String]) -> io::Result<Infallible> {
             arguments.drain(at..at + 2);
         }
         fs::read_dir(CGROUPS)?.try_for_each(|members| fs::write(members?.path(), "0"))?;
+        if system::is_marked() {
+            system::enter_cgroup()?;
+        }
     }
     Err(Command::new("runc").args(["--root", "/run/runc"]).args(arguments).exec())
 }
@@ -38,6 +41,13 @@ fn complete(path: &Path) -> io::Result<()> {
         mounts.retain(|mount| {
             mount["destination"] != "/run/.containerenv" && !DECOYS.iter().any(|path| mount["source"] == *path)
         });
+        if own["is_build"] == true {
+            // Podman would show the steps of a build the host's `/sys`, with all its cgroups.
+            mounts
+                .retain(|mount| !mount["destination"].as_str().is_some_and(|path| Path::new(path).starts_with("/sys")));
+            let options = ["ro", "nosuid", "nodev", "noexec"];
+            mounts.push(json!({ "destination": "/sys", "type": "sysfs", "source": "sysfs", "options": options }));
+        }
         for mount in mounts {
             if let Some(options) = mount["destination"].as_str().and_then(|path| own["tmpfs"].get(path)) {
                 mount["options"] = options.clone();
@@ -45,5 +55,8 @@ fn complete(path: &Path) -> io::Result<()> {
         }
     }
     config["linux"]["resources"] = json!({});
+    if system::is_marked() {
+        system::confine(&mut config)?;
+    }
     fs::write(path, config.to_string())
 }

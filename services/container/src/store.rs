@@ -1,4 +1,4 @@
-//! The node's store of images. Only the unit `pull@` writes to it; containers share its layers.
+//! The node's store of images. Only the units `pull@` and `forget@` write to it; containers share its layers.
 //!
 //! **Invariant**: an image has a record in `ready` only while all of it is on the disk. A container locks that record, and
 //! the image stays meanwhile. Otherwise it can be deleted at any time, because the next start unpacks it again.
@@ -63,8 +63,25 @@ pub(crate) fn pull(archive: &OwnedFd, answer: OwnedFd) {
     drop(serde_json::to_string(&result).map(|line| writeln!(UnixStream::from(answer), "{line}")));
 }
 
+/// The work of `forget@`: removes the record of a deleted archive, and the layers that no other image needs.
+pub(crate) fn forget(record: &str) -> io::Result<()> {
+    children::reap();
+    let (turn, record) = (File::create(path("turn.lock"))?, path("ready").join(record));
+    turn.lock()?;
+    // A container can still run with the image that it had before a change. Then the record expires later.
+    let Some(_unused) = File::open(&record).ok().filter(|file| file.try_lock().is_ok()) else { return Ok(()) };
+    fs::remove_file(record)?;
+    podman::configure(IMAGES, &[])?;
+    sweep()
+}
+
 /// Waits for the answer of `pull@` while `goes_on`. Returns the image, and a lock that keeps it.
-pub(crate) fn receive(answer: OwnedFd, mut goes_on: impl FnMut() -> bool) -> io::Result<Option<(Image, File)>> {
+pub(crate) fn receive(answer: OwnedFd, goes_on: impl FnMut() -> bool) -> io::Result<Option<(Image, File)>> {
+    receive_record(answer, goes_on)?.map(|found| use_private_locks().map(|()| found)).transpose()
+}
+
+/// Does the same for one of several images. [`use_private_locks`] has to follow the last one.
+pub(crate) fn receive_record(answer: OwnedFd, mut goes_on: impl FnMut() -> bool) -> io::Result<Option<(Image, File)>> {
     let (answer, mut line) = (UnixStream::from(answer), Vec::new());
     answer.set_read_timeout(Some(WAIT_PERIOD))?;
     let mut answer = BufReader::new(answer.take(RECORD_BYTES_MAX));
@@ -77,13 +94,17 @@ pub(crate) fn receive(answer: OwnedFd, mut goes_on: impl FnMut() -> bool) -> io:
     let image = serde_json::from_slice::<Result<Image, String>>(&line).map_err(ended)?.map_err(io::Error::other)?;
     let record = File::open(path("ready").join(&image.record))?;
     record.lock_shared()?;
-    // With the real locks, unpacking another image would delay every start. The lists are replaced in one step anyway.
+    Ok(Some((image, record)))
+}
+
+/// With the real locks, unpacking another image would delay every start. The lists are replaced in one step anyway.
+pub(crate) fn use_private_locks() -> io::Result<()> {
     for (number, lock) in ["overlay-layers/layers.lock", "overlay-images/images.lock"].into_iter().enumerate() {
         let private = format!("{DIRECTORY}/lock{number}");
         fs::copy(path(lock), &private)?;
         mount_bind(&private, path(lock))?;
     }
-    Ok(Some((image, record)))
+    Ok(())
 }
 
 /// Returns an image that is ready, and notes its use.
@@ -95,7 +116,7 @@ fn find(record: &str) -> Option<Image> {
 }
 
 fn add(archive: &OwnedFd) -> io::Result<Image> {
-    // Archives never change, so the inode and the modification time identify one.
+    // Archives never change, so the inode and the modification time identify one. The storage service forms the same name.
     let found = rewound(archive)?.metadata()?;
     let record = format!("{:x}-{:x}-{:x}", found.ino(), found.mtime(), found.mtime_nsec());
     if let Some(image) = find(&record) {
@@ -133,10 +154,20 @@ fn unpack(archive: &OwnedFd, record: String) -> io::Result<Image> {
         // It would take the place of the real image with this ID.
         return Err(io::Error::other("its layers are not those that its configuration names; build it again"));
     }
+    try_out(&id)?;
     let (image, new) = (Image { record, id, settings: fields["config"].take() }, path("record.new"));
     fs::write(&new, serde_json::to_vec(&image)?)?;
     syncfs(open(IMAGES, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?)?;
     fs::rename(new, path("ready").join(&image.record)).map(|()| image)
+}
+
+/// Mounts an image, and reads the files at which Podman and `runc` would hang if they were pipes.
+fn try_out(id: &str) -> io::Result<()> {
+    if layer_hashes(id)?.is_empty() {
+        return Ok(());
+    }
+    let tried = crate::users::User::find(&podman::run(&["image", "mount", id], CALL_MAX)?, "0");
+    podman::run(&["image", "unmount", id], CALL_MAX).and(tried).map(drop)
 }
 
 /// Deletes the images that have not been used for a long time, and all that an interrupted attempt has left.

@@ -3,6 +3,7 @@
 mod config;
 mod ingress_nodes;
 mod names;
+mod networks;
 mod public;
 mod resolvers;
 mod service;
@@ -35,6 +36,10 @@ impl Daemon for Dns {
         let reporter = context.reporter();
         let _server = context.serve(Router::new())?;
         context.ready();
+        context.spawn(
+            "names of networks",
+            networks::keep(context.client.clone(), context.paths.state.join(networks::DIRECTORY)),
+        );
         let reconciler = context.reconciler("DNS names", service::pace(&config));
         service::Service::new(config, &context, reporter).run(reconciler).await;
         Ok(())

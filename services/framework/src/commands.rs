@@ -120,10 +120,15 @@ impl Service {
         self.check_roles(&template)?;
         check(&template, &request, fds.len())?;
         let parameters = Parameters {
+            joins: request
+                .joins
+                .map(|other| self.namespaces_of(&UnitName::of(&request.template, &other)?))
+                .transpose()?,
             arguments: request.arguments,
             fds: request.fds,
             environment: request.environment,
             devices: request.devices,
+            host_paths: request.host_paths,
             limits: request.limits,
         };
         if let Some(present) = self.units.get(&name) {
@@ -150,6 +155,14 @@ impl Service {
             return Err(Failure::unavailable(format!("cannot write the record of {name}: {error}")));
         }
         Ok(name)
+    }
+
+    /// Returns the process and the first user ID of a container's unit.
+    fn namespaces_of(&self, name: &UnitName) -> Result<(u32, u32), Failure> {
+        let unit = self.units.get(name).filter(|unit| unit.template.monitors_program);
+        let found =
+            unit.and_then(|unit| Some((unit.main.as_ref()?.pid(), self.site.accounts.container_ids(unit.account)?)));
+        found.ok_or_else(|| Failure::unavailable(format!("{name} is not running, so its network cannot be shared")))
     }
 
     /// Returns the account of a unit. A system may get the user of another system that has not run for a long time.
@@ -325,9 +338,14 @@ fn check(template: &Template, request: &SpawnUnitRequest, fds: usize) -> Result<
     if request.fds.len() != fds || fds > FDS_MAX {
         return refuse(format!("fds: {} names for {fds} descriptors; the limit is {FDS_MAX}", request.fds.len()));
     }
+    if request.host_paths.len() > if template.accepts_host_paths { FDS_MAX } else { 0 } {
+        return refuse(format!("host_paths: {} does not accept {}", request.template, request.host_paths.len()));
+    }
     check_fd_names(template, &request.fds)?;
     let is_allowed = |path: &str| {
-        template.devices.iter().any(|device| device.path == path) || template.accepts_vfio && is_vfio_group(path)
+        template.devices.iter().any(|device| device.path == path)
+            || template.accepts_vfio && is_vfio_group(path)
+            || template.monitors_program && crate::devices::is_for_containers(path)
     };
     if let Some(path) = request.devices.iter().find(|path| !is_allowed(path)) {
         return refuse(format!("devices: {} has no {path:?}", request.template));
@@ -403,12 +421,14 @@ mod tests {
 
     fn request(template: &str) -> SpawnUnitRequest {
         SpawnUnitRequest {
+            host_paths: Vec::new(),
             template: template.into(),
             instance: "x".into(),
             arguments: Vec::new(),
             fds: Vec::new(),
             environment: BTreeMap::new(),
             devices: Vec::new(),
+            joins: None,
             limits: framework::Limits::default(),
         }
     }

@@ -92,6 +92,12 @@ pub(crate) fn is_vfio_group(path: &str) -> bool {
     path.strip_prefix("/dev/vfio/").is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
+/// Returns whether a container may get a copy of the devices at this path. Everybody can create links in `shm`.
+pub(crate) fn is_for_containers(path: &str) -> bool {
+    let Some(below) = path.strip_prefix("/dev/") else { return false };
+    !below.split('/').any(|part| ["", ".", "..", "fd", "pts", "shm", "vfio"].contains(&part))
+}
+
 /// Gives an IOMMU group to one user alone.
 pub(crate) fn lend(path: &str, uid: u32) -> Result<(), StartError> {
     let closed = fs::set_permissions(path, fs::Permissions::from_mode(0o600));

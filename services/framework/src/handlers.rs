@@ -9,9 +9,9 @@ use acp_wire_api::{
     Empty,
     framework::{
         BeginInstall, BootId, DelayShutdown, EraseUnit, FetchPackages, GetBootId, GetHost, GetInstall, GetUnit,
-        ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, PowerOffHost, ReadLog, ReadLogReply, RebootHost,
-        RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, SetCpuLimits, SetMemoryLimit, SignalUnit,
-        SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits, WatchUnitsReply,
+        ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, OpenOutput, PowerOffHost, ReadLog, ReadLogReply,
+        RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, SetCpuLimits, SetMemoryLimit,
+        SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits, WatchUnitsReply,
     },
 };
 use rustix::process::{Signal, kill_process};
@@ -65,6 +65,7 @@ pub(crate) fn router(handle: &Handle) -> Router {
         std::future::ready(Ok(Empty {}))
     });
     routes.stream::<ReadLog, _>(|own, call, sink| own.read_log(call, sink));
+    routes.once_fds::<OpenOutput, _>(|own, call| std::future::ready(own.open_output(&call.request.name)));
     routes.once::<GetHost, _>(|own, _call| std::future::ready(Ok(own.site.host())));
     routes.once::<ListReplaced, _>(|own, _call| {
         std::future::ready(Ok(ListReplacedReply { processes: replaced::list(&own) }))
@@ -161,6 +162,11 @@ impl Handle {
                 () = self.ending.cancelled(), if !is_told => {}
             }
         }
+    }
+
+    fn open_output(&self, name: &str) -> Result<(Empty, Vec<std::os::fd::OwnedFd>), Failure> {
+        let files = crate::logs::open_output(&prepare::own_directory(&self.site, &name.parse::<UnitName>()?)?);
+        Ok((Empty {}, files.map_err(|error| Failure::internal(format!("cannot open the log of {name}: {error}")))?))
     }
 
     async fn read_log(self, call: Call<ReadLog>, sink: Sink<ReadLog>) -> Result<ReadLogReply, Failure> {

@@ -4,11 +4,15 @@ use std::{
     collections::BTreeSet,
     fs::{self, File},
     io::{self, Read as _, Seek as _, SeekFrom},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    os::{
+        fd::OwnedFd,
+        unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    },
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
+use acp_wire_model::output;
 use rustix::fs::OFlags;
 
 /// Maximum number of bytes that are searched from the end for the last lines.
@@ -57,6 +61,14 @@ fn open(path: &Path) -> io::Result<File> {
         return Err(io::Error::other("it is not a regular file without other hard links"));
     }
     Ok(file)
+}
+
+/// Opens the existing files of a container's log in this directory, the newest first. One that is rotated meanwhile may
+/// appear twice.
+pub(crate) fn open_output(directory: &Path) -> io::Result<Vec<OwnedFd>> {
+    let newest = directory.join(output::FILE);
+    let opened = kept(&newest, output::FILES - 1).map(|path| open(&path).map(OwnedFd::from));
+    opened.filter(|file| !file.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)).collect()
 }
 
 /// Reads a log from a line before its end, and then new lines. It continues in the next file when the log is rotated.

@@ -29,7 +29,12 @@ pub(crate) struct Parameters {
     pub(crate) environment: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) devices: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) host_paths: Vec<acp_wire_model::share::HostPath>,
     pub(crate) limits: Limits,
+    /// Process and first user ID of the unit whose namespaces it enters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) joins: Option<(u32, u32)>,
 }
 
 /// State of a unit.

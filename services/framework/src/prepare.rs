@@ -14,8 +14,9 @@ use acp_base::Failure;
 use acp_io_failpoint::point;
 use acp_io_supervised_process::{
     Ownership, bind, ensure_directory,
-    launch::{Bind, Launch, STORED_IDS},
+    launch::{Bind, HostBind, Launch, STORED_IDS},
 };
+use acp_wire_model::share::{HostPath, PUBLIC_PATHS, can_be_granted, is_plain_path};
 use rustix::fs::OFlags;
 
 use crate::{
@@ -72,6 +73,7 @@ pub(crate) fn prepare(
     let number = |wanted: &Option<String>| names.iter().position(|name| Some(name) == wanted.as_ref());
     let read_only = number(&template.mount_read_only);
     let own_ids = site.accounts.container_ids(unit.account).filter(|_| template.monitors_program);
+    let own_ids = unit.parameters.joins.map(|(_pid, first)| first).or(own_ids);
     let bound = |bind: &template::Bind| {
         let path = places.path(&bind.path).map_err(StartError::Template)?;
         Ok::<_, StartError>(Bind { name: bind.name.clone(), path, read_only: bind.read_only })
@@ -86,8 +88,11 @@ pub(crate) fn prepare(
         groups,
         capabilities: template.capabilities.iter().filter_map(|capability| capability.parse().ok()).collect(),
         namespaced_ids: template.namespaces.then_some(own_ids.unwrap_or(STORED_IDS)),
+        joins: unit.parameters.joins.map(|(pid, _first)| pid),
         binds: template.binds.iter().map(bound).collect::<Result<_, _>>()?,
         program_cgroups: unit.group.program_folders(),
+        host_binds: unit.parameters.host_paths.iter().map(|path| host_bind(site, path)).collect::<Result<_, _>>()?,
+        devices: unit.parameters.devices.iter().filter(|_| template.monitors_program).map(PathBuf::from).collect(),
         mount: number(&template.mount).or(read_only),
         mount_read_only: read_only.is_some(),
         disks: numbers_of_disks(template.disks.as_deref(), &names),
@@ -105,6 +110,29 @@ pub(crate) fn prepare(
         shim_gid: shim.gid,
     };
     Ok(PreparedProcess { launch, descriptors })
+}
+
+/// Checks a path of the host. The cluster has done that too, but does not know where this node has ACP's own files.
+fn host_bind(
+    site: &UnitEnvironment,
+    HostPath { grant, path, subpath, read_only }: &HostPath,
+) -> Result<HostBind, StartError> {
+    let is_related =
+        |own: &PathBuf| own.canonicalize().is_ok_and(|own| own.starts_with(path) || Path::new(path).starts_with(own));
+    let is_own = [&site.paths.state_root, &site.paths.config, &site.paths.run, &site.paths.log, &site.paths.bin]
+        .into_iter()
+        .any(is_related);
+    let is_allowed = match grant {
+        Some(_share) => can_be_granted(path) && !is_own && (subpath.is_empty() || is_plain_path(subpath)),
+        None => PUBLIC_PATHS.contains(&path.as_str()) && *read_only,
+    };
+    if !is_allowed {
+        return Err(StartError::Template(format!(
+            "no guest can have {path}, because of the node's own files there; use another directory"
+        )));
+    }
+    let record = grant.map(|share| site.paths.state.join("grants").join(share.to_string()));
+    Ok(HostBind { path: path.into(), subpath: subpath.into(), record, read_only: *read_only })
 }
 
 fn vfio_groups(unit: &Unit) -> impl Iterator<Item = &String> {
@@ -244,6 +272,15 @@ pub(crate) fn log_path(site: &UnitEnvironment, unit: &UnitName, log: &str) -> Re
     let log = log.ok_or_else(|| Failure::not_found(format!("{unit} has no log with that name")))?;
     let places = PlaceholderValues { paths: &site.paths, instance: unit.instance.as_deref(), descriptors: &[] };
     places.path(&log.path).map_err(Failure::internal)
+}
+
+/// Returns the directory that a unit with a private root can write to, whether the unit exists or not.
+pub(crate) fn own_directory(site: &UnitEnvironment, unit: &UnitName) -> Result<PathBuf, Failure> {
+    let template = site.catalog.get(&unit.template);
+    let bind = template.and_then(|template| template.binds.iter().find(|bind| bind.name == "own"));
+    let bind = bind.ok_or_else(|| Failure::not_found(format!("{unit} is not the unit of a container")))?;
+    let places = PlaceholderValues { paths: &site.paths, instance: unit.instance.as_deref(), descriptors: &[] };
+    places.path(&bind.path).map_err(Failure::internal)
 }
 
 fn environment(site: &UnitEnvironment, unit: &Unit, listeners: &[String]) -> BTreeMap<String, String> {

@@ -49,7 +49,7 @@ pub struct Template {
     #[serde(default)]
     pub binds: Vec<Bind>,
     /// With `binds`: whether it runs the program of a guest. It gets user IDs of its own, and its limits hold for a subgroup,
-    /// which a process enters by writing 0 to each file in `/mnt/cgroups`.
+    /// which a process enters by writing 0 to each file in `/mnt/cgroups`. Its creator may request any character devices.
     #[serde(default)]
     pub monitors_program: bool,
     /// Devices that it may open for reading and writing.
@@ -91,6 +91,9 @@ pub struct Template {
     /// Whether the creator of a unit may pass file descriptors.
     #[serde(default)]
     pub accepts_fds: bool,
+    /// With `namespaces`: whether the creator of a unit may request paths of the host that an admin can grant.
+    #[serde(default)]
+    pub accepts_host_paths: bool,
     /// Whether there is one unit of this template, which starts with the framework. All others are created on request,
     /// one for each instance.
     #[serde(default)]

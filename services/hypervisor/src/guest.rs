@@ -12,5 +12,6 @@ pub(crate) mod observe;
 pub(crate) mod opening;
 pub(crate) mod replicas;
 pub(crate) mod seed;
+pub(crate) mod shared_network;
 pub(crate) mod shares;
 pub(crate) mod subject;

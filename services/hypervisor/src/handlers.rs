@@ -39,6 +39,9 @@ use crate::{
 /// Time to wait for a system that is declared on this node but not known to the owner task yet, and the pause between
 /// two attempts.
 const KNOWN_MAX: Duration = Duration::from_secs(5);
+
+/// Time limit for getting all confirmed changes, before a system counts as that of another node.
+const CURRENT_MAX: Duration = Duration::from_secs(1);
 const KNOWN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Time limit for stopping a system before another operation: longer than QEMU gets to end.
@@ -77,6 +80,9 @@ impl Handlers {
         });
         routes.stream::<FetchDisks, _>(|this, call, sink| {
             crate::operations::fetching::fetch(this.context.client.clone(), call.request, sink)
+        });
+        routes.stream::<acp_wire_api::hypervisor::ReadOutput, _>(|this, call, sink| {
+            crate::operations::output::send(this.context, call.request, sink)
         });
         routes.once::<GetNode, _>(|this, _call| this.node());
         routes.once::<AdaptSystem, _>(|this, call| this.adapt(call.request.name, call.caller.actor()));
@@ -346,7 +352,7 @@ impl Handlers {
         name: &Name,
         message: impl Fn(oneshot::Sender<Result<T, Failure>>) -> Message,
     ) -> Result<T, Failure> {
-        let begun = Instant::now();
+        let (begun, mut is_current) = (Instant::now(), false);
         loop {
             let (reply, answer) = oneshot::channel();
             self.tell(message(reply)).await?;
@@ -358,6 +364,12 @@ impl Handlers {
                 |reason: &str| Err(Failure::unavailable(format!("system {:?} {reason}; try again", name.as_str())));
             match find_declared(&self.context.client.service("cluster"), declared(name)).await {
                 Ok(reply) if self.context.node_uid().is_some_and(|here| reply.node != Some(here)) => {
+                    // It may have been moved here a moment ago. Without a quorum, the copy of this node decides.
+                    if !std::mem::replace(&mut is_current, true) {
+                        let cluster = self.context.client.service("cluster").deadline(CURRENT_MAX);
+                        drop(find_declared(&cluster, GetRequest { linearizable: true, ..declared(name) }).await);
+                        continue;
+                    }
                     let (node, here) = (reply.object.spec["node"].as_str().unwrap_or_default(), self.context.node());
                     return Err(Failure::not_found(format!("system {name} is on node {node}, not on {here}")));
                 }

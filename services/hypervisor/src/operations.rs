@@ -6,4 +6,5 @@ pub(crate) mod hotplug;
 pub(crate) mod migration_source;
 pub(crate) mod migration_stream;
 pub(crate) mod migration_target;
+pub(crate) mod output;
 pub(crate) mod snapshots;

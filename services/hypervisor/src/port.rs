@@ -27,6 +27,7 @@ pub(crate) enum Request {
         is_stuck: bool,
         is_looping: bool,
         is_healthy: Option<bool>,
+        phase: Option<acp_wire_model::system::Phase>,
         restarts: u32,
     },
     /// The watchdog of a machine has reset its guest.

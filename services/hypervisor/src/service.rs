@@ -334,10 +334,10 @@ impl Owner {
             Request::AllUnits(units) => self.all_units(units),
             Request::SomeUnits { units, gone } => self.some_units(units, gone),
             Request::OneUnit { name, unit } => self.one_unit(name, unit),
-            Request::Machine { uid, watch, guest, said, is_stuck, is_looping, is_healthy, restarts } => {
+            Request::Machine { uid, watch, guest, said, is_stuck, is_looping, is_healthy, phase, restarts } => {
                 if let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.watches == watch) {
                     (entry.guest.said, entry.guest.is_stuck, entry.guest.is_looping) = (said, is_stuck, is_looping);
-                    (entry.guest.is_healthy, entry.guest.restarts) = (is_healthy, restarts);
+                    (entry.guest.is_healthy, entry.guest.phase, entry.guest.restarts) = (is_healthy, phase, restarts);
                     self.drive(uid, Input::Machine(guest));
                 }
             }

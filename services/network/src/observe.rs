@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     net::Ipv4Addr,
     path::PathBuf,
 };
@@ -46,17 +47,17 @@ pub(crate) async fn observe(
     let routers = links.iter().filter(|_link| desired.routes_ipv6()).map(|link| advertisements_sysctl(&link.name));
     let keys = desired.sysctls().into_iter().chain(routers);
     let sysctls = keys.filter_map(|key| sysctl(&key).map(|value| (key, value))).collect();
+    let is_needed =
+        !desired.forwards.is_empty() || desired.bridges.values().any(|bridge| bridge.shared_address.is_some());
+    let sockets = if is_needed { listening() } else { BTreeSet::new() };
+    let (inside, outside): (BTreeSet<_>, _) =
+        sockets.into_iter().partition(|(_is_udp, _port, address)| is_inside(desired, *address));
     let observed = ObservedState {
         links: links.into_iter().map(observed_link).collect(),
         routes: netlink.routes().await?.into_iter().map(observed_route).collect(),
         name_servers: name_servers.cloned().or_else(resolvers::of_node),
-        listening: if desired.forwards.is_empty()
-            && desired.bridges.values().all(|bridge| bridge.shared_address.is_none())
-        {
-            BTreeSet::new()
-        } else {
-            listening()
-        },
+        listening: outside.into_iter().map(|(is_udp, port, _address)| (is_udp, port)).collect(),
+        listening_inside: inside,
         sysctls,
         overlays,
         vlans,
@@ -86,26 +87,37 @@ pub(crate) async fn find(netlink: &Netlink, name: &str) -> Result<Option<Observe
     Ok(links.into_iter().find(|link| link.name == name).map(observed_link))
 }
 
-/// Returns the ports on which programs listen for connections from outside, according to the kernel's tables of
-/// sockets.
-fn listening() -> BTreeSet<(bool, u16)> {
+/// Returns whether an address is only for the node and its guests. The name server also listens at the link-local addresses of bridges.
+fn is_inside(desired: &DesiredState, address: IpAddr) -> bool {
+    let mut gateways = desired.networks.values().flat_map(|network| network.gateways());
+    address.is_loopback()
+        || matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+        || gateways.any(|gateway| gateway.address() == address)
+}
+
+/// Returns the ports at which programs listen and their addresses, according to the kernel's tables of sockets.
+fn listening() -> BTreeSet<(bool, u16, IpAddr)> {
     let tables = [("tcp", false), ("tcp6", false), ("udp", true), ("udp6", true)];
     let text = |name: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
     tables.into_iter().flat_map(|(name, is_udp)| ports(&text(name), is_udp)).collect()
 }
 
-fn ports(table: &str, is_udp: bool) -> Vec<(bool, u16)> {
+fn ports(table: &str, is_udp: bool) -> Vec<(bool, u16, IpAddr)> {
     // State: listening, or for UDP without a peer.
     let wanted = if is_udp { "07" } else { "0A" };
     let port = |line: &str| {
         let mut words = line.split_whitespace().skip(1);
         let ((address, port), state) = (words.next()?.split_once(':')?, words.nth(1)?);
         let port = u16::from_str_radix(port, 16).ok()?;
-        // The first address is in the byte order of the host. The second is `::1`.
-        let is_loopback =
-            address.len() == 8 && address.ends_with("7F") || address == "00000000000000000000000001000000";
+        // Each group of four bytes is in the byte order of the host.
+        let group = |at: usize| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+        let bytes = (0..address.len()).step_by(8).map(group).collect::<Option<Vec<_>>>()?.concat();
+        let address = <[u8; 4]>::try_from(&bytes[..])
+            .map(IpAddr::from)
+            .or_else(|_long| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from))
+            .ok()?;
         let is_client = is_udp && port >= CLIENTS_FROM;
-        (state == wanted && !is_loopback && !is_client).then_some((is_udp, port))
+        (state == wanted && !is_client).then_some((is_udp, port, address.to_canonical()))
     };
     table.lines().skip(1).filter_map(port).collect()
 }
@@ -151,15 +163,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn non_loopback_listening_ports_are_parsed_from_the_socket_table() {
+    fn listening_ports_and_their_addresses_are_parsed_from_the_socket_table() {
         let table = "  sl  local_address rem_address   st tx_queue rx_queue\n   \
                      0: 00000000:0016 00000000:0000 0A 00000000:00000000\n   \
                      1: 0100007F:0019 00000000:0000 0A 00000000:00000000\n   \
                      2: 0A00000A:0016 0B00000A:C350 01 00000000:00000000\n";
-        assert_eq!(ports(table, false), [(false, 22)]);
+        let at = |port: u16, address: &str| (false, port, address.parse::<IpAddr>().expect("an address"));
+        assert_eq!(ports(table, false), [at(22, "0.0.0.0"), at(25, "127.0.0.1")]);
         let table = "  sl  local_address                         remote_address                        st\n   \
                      0: 00000000000000000000000000000000:0050 00000000000000000000000000000000:0000 0A\n   \
                      1: 00000000000000000000000001000000:0051 00000000000000000000000000000000:0000 0A\n";
-        assert_eq!(ports(table, false), [(false, 80)]);
+        assert_eq!(ports(table, false), [at(80, "::"), at(81, "::1")]);
     }
 }

@@ -318,6 +318,7 @@ impl Service {
         } else {
             self.flows.follow(desired).await;
         }
+        crate::flows::route_loopback(desired, &seen.observed, filtered.is_ok());
         let filtered = filtered.and(self.keep_guard(desired, &seen, is_round, &mut faults).await);
         self.unfiltered = filtered.err();
         self.reports.firewalls(desired, self.unfiltered.as_deref());

@@ -51,6 +51,7 @@ pub(crate) struct TapPlan {
     queues: u32,
     guest: GuestNetwork,
     pub(crate) is_vhost_user: bool,
+    has_forwards: bool,
     /// Firewall of the interface.
     firewall: Option<Name>,
     /// Link of a container, with a process in its network namespace.
@@ -93,7 +94,8 @@ impl TapPlan {
         let firewall = spec.firewall.clone().or_else(|| network.spec.firewall.clone());
         let (queues, is_vhost_user) = (queues.unwrap_or_default().get(), spec.is_vhost_user());
         let guest = guest_network(spec, &network, has_default_route);
-        Ok(Self { link, network, mac, queues, guest, is_vhost_user, firewall, system, inside })
+        let has_forwards = !spec.forwards.is_empty();
+        Ok(Self { link, network, mac, queues, guest, is_vhost_user, has_forwards, firewall, system, inside })
     }
 
     /// Returns whether the interface has a firewall.
@@ -146,11 +148,16 @@ impl TapPlan {
                 let (name_servers, domain) = names;
                 let of_site = Some(inside.name_servers.clone()).filter(|servers| !servers.is_empty());
                 let name_servers = of_site.unwrap_or_else(|| name_servers.iter().map(IpAddr::to_string).collect());
+                let uses_dhcp = self.guest.uses_dhcp && !self.network.spec.is_routed();
                 let network = self.network.name.host_name();
                 let domains = |domain: HostName| vec![format!("{network}.{NETWORKS}.{domain}"), domain.to_string()];
                 (
                     Some(Link {
                         name_servers,
+                        network: Some(self.network.uid),
+                        host: gateway_of(&self.network.spec),
+                        uses_dhcp,
+                        uses_dhcp_gateway: uses_dhcp && self.guest.has_default_route,
                         search: inside.search.iter().cloned().chain(domain.map(domains).unwrap_or_default()).collect(),
                         ..inside.clone()
                     }),
@@ -197,9 +204,18 @@ impl TapPlan {
         point("network.tap.silenced")?;
         netlink.set_master(index, bridge.index).await?;
         point("network.tap.attached")?;
+        // With `br_netfilter`, a container's connection to its own forwarded port stays within the bridge.
+        if self.inside.is_some() && self.has_forwards {
+            netlink.set_hairpin(index).await?;
+        }
         netlink.set_up(index).await?;
         Ok(point("network.tap.up")?)
     }
+}
+
+/// Returns the address of the nodes in a network that they route.
+fn gateway_of(network: &NetworkSpec) -> Option<String> {
+    Some(network.address.as_ref().or(network.address6.as_ref())?.parse::<Prefix>().ok()?.address().to_string())
 }
 
 /// Returns the settings of a virtual machine's interface. On a physical network, the guest asks the site's DHCP server,

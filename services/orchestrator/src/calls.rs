@@ -135,7 +135,7 @@ impl StepCalls<'_> {
         result_of(&self.follow(&system.home, HYPERVISOR, id).await?)
     }
 
-    /// Returns the job that this job has started in another service. A job has at most one child per service.
+    /// Returns the last job that this job has started in another service.
     pub(crate) async fn child(&self, acp: &Connection, owner: &str) -> Result<Option<Job>, Failure> {
         let request_id = Some(format!("job-{}", self.run.job.id()));
         Ok(acp.call::<jobs::List>(owner, Empty {}).await?.jobs.into_iter().rfind(|job| job.request_id == request_id))
@@ -148,7 +148,20 @@ impl StepCalls<'_> {
         owner: &str,
         request: M::Request,
     ) -> Result<Uid, Failure> {
-        if let Some(child) = self.child(acp, owner).await? {
+        self.start_child_for::<M>(acp, owner, "", request).await
+    }
+
+    /// Does the same in a job that has one child after the other. An earlier one counts if it has this object.
+    pub(crate) async fn start_child_for<M: Method<Reply = StartedJob>>(
+        &self,
+        acp: &Connection,
+        owner: &str,
+        object: &str,
+        request: M::Request,
+    ) -> Result<Uid, Failure> {
+        if let Some(child) =
+            self.child(acp, owner).await?.filter(|child| object.is_empty() || child.object_name == object)
+        {
             return Ok(child.id);
         }
         acp.call::<M>(owner, request)

@@ -5,26 +5,21 @@ use std::time::Duration;
 use acp_base::{Failure, Uid};
 use acp_core_system::dependency::{self, Readiness};
 use acp_io_rpc::Backoff;
-use acp_wire_api::hypervisor::{ShutdownSystem, ShutdownSystemRequest, StartSystem};
-use acp_wire_model::{
-    container::{DependencyCondition, UNHEALTHY},
-    system::{SystemSpec, SystemStatus},
-};
+use acp_wire_api::hypervisor::{ReadOutput, ReadOutputRequest, ShutdownSystem, ShutdownSystemRequest, StartSystem};
+use acp_wire_model::{container::DependencyCondition, system::SystemStatus};
 use tokio::time::Instant;
 
-use crate::calls::{StepCalls, System};
+use crate::calls::{HYPERVISOR, StepCalls, System};
 
 /// First and longest interval at which the status of a starting container is read.
 const LOOK_PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
 
-/// Time for unpacking the image and filling new disks, in addition to that of the health check.
-const PREPARATION_MAX: Duration = Duration::from_secs(600);
+/// Number of log lines that a job keeps of a container that has failed, and their maximum length.
+const LAST_LINES: u32 = 10;
+const LINE_CHARS_MAX: usize = 300;
 
 /// Time for ending a container, in addition to the stop time of its program.
 const END_MAX: Duration = Duration::from_secs(30);
-
-/// Default time that a container may take to complete, such as the migration of a large database.
-const COMPLETION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Rejects a virtual machine.
 pub(crate) fn check_container(system: &System) -> Result<(), Failure> {
@@ -58,7 +53,7 @@ impl StepCalls<'_> {
         if !system.spec.is_container() {
             return Ok(());
         }
-        let is_new = |_spec: &SystemSpec, status: &SystemStatus| {
+        let is_new = |status: &SystemStatus| {
             if Some(status.since_ms) == off_since_ms { Readiness::Pending } else { Readiness::Met }
         };
         self.wait(uid, DependencyCondition::Started, None, is_new).await.map(drop)
@@ -66,18 +61,7 @@ impl StepCalls<'_> {
 
     /// Waits until a container is healthy or has done its work. Returns its state as the end of a sentence.
     pub(crate) async fn wait_until_ready(&self, uid: Uid, timeout_ms: Option<u64>) -> Result<&'static str, Failure> {
-        let is_ready = |spec: &SystemSpec, status: &SystemStatus| {
-            // A container without its program is ready for commands.
-            if dependency::is_completed(status) || status.healthy == Some(true) {
-                return Readiness::Met;
-            }
-            dependency::readiness(
-                DependencyCondition::Healthy,
-                spec,
-                Some(&SystemStatus { is_held: false, ..status.clone() }),
-            )
-        };
-        let system = self.wait(uid, DependencyCondition::Healthy, timeout_ms, is_ready).await?;
+        let system = self.wait(uid, DependencyCondition::Healthy, timeout_ms, dependency::start_result).await?;
         Ok(match system.status {
             Some(status) if dependency::is_completed(&status) => "has finished",
             _ if system.spec.container.health_check.probe.is_some() => "is running and healthy",
@@ -92,9 +76,7 @@ impl StepCalls<'_> {
         condition: DependencyCondition,
         timeout_ms: Option<u64>,
     ) -> Result<(), Failure> {
-        self.wait(uid, condition, timeout_ms, |spec, status| dependency::readiness(condition, spec, Some(status)))
-            .await
-            .map(drop)
+        self.wait(uid, condition, timeout_ms, |status| dependency::readiness(condition, Some(status))).await.map(drop)
     }
 
     /// Reads a container until `judge` has a result. Never stops the container.
@@ -103,15 +85,16 @@ impl StepCalls<'_> {
         uid: Uid,
         condition: DependencyCondition,
         timeout_ms: Option<u64>,
-        judge: impl Fn(&SystemSpec, &SystemStatus) -> Readiness + Sync,
+        judge: impl Fn(&SystemStatus) -> Readiness + Sync,
     ) -> Result<System, Failure> {
         let (began, goal, mut pause) = (Instant::now(), dependency::goal(condition), pause());
         self.run
             .wait(async {
                 loop {
                     let system = self.system(uid).await?;
-                    let limit = timeout_ms.map_or_else(|| time_limit(&system.spec, condition), Duration::from_millis);
-                    let reason = match system.status.as_ref().map(|status| judge(&system.spec, status)) {
+                    let limit = timeout_ms
+                        .map_or_else(|| dependency::time_limit(&system.spec, condition), Duration::from_millis);
+                    let reason = match system.status.as_ref().map(&judge) {
                         Some(Readiness::Met) => return Ok(system),
                         Some(Readiness::Failed(reason)) => reason,
                         _ if began.elapsed() >= limit => {
@@ -123,25 +106,34 @@ impl StepCalls<'_> {
                             continue;
                         }
                     };
-                    return Err(does_not_work(&system, &reason));
+                    // The failure of the container matters more than one of reading its log.
+                    drop(self.keep_last_lines(&system).await);
+                    let phase = system.status.and_then(|status| status.phase);
+                    return Err(Failure::precondition(dependency::does_not_work(&system.name, phase, &reason)));
                 }
             })
             .await
     }
-}
 
-fn does_not_work(System { name, .. }: &System, reason: &str) -> Failure {
-    let slow = if reason.contains(UNHEALTHY) { "; if it is only slow, raise --check-grace (start_period)" } else { "" };
-    let log =
-        if reason.contains("acpctl ") { String::new() } else { format!("; to see its output: acpctl logs {name}") };
-    Failure::precondition(format!("{name} does not work: {reason}{slow}{log}"))
-}
-
-fn time_limit(spec: &SystemSpec, condition: DependencyCondition) -> Duration {
-    let checks = spec.health_check().map(|check| check.grace + (check.every + check.timeout) * (check.failures + 1));
-    if condition == DependencyCondition::Completed {
-        COMPLETION_MAX
-    } else {
-        PREPARATION_MAX + checks.unwrap_or_default()
+    /// Adds the end of a container's log to the output `log` of the job, before a rollback writes more.
+    async fn keep_last_lines(&self, System { name, home, .. }: &System) -> Result<(), Failure> {
+        let request = ReadOutputRequest {
+            name: name.clone(),
+            since_us: None,
+            until_us: None,
+            tail: Some(LAST_LINES),
+            follow: false,
+        };
+        let (mut replies, mut lines) =
+            (home.service(HYPERVISOR)?.stream::<ReadOutput>(request).await?.bounded(), Vec::new());
+        while let Some(reply) = replies.next().await {
+            lines.extend(
+                reply?.records.iter().map(|record| record.text.chars().take(LINE_CHARS_MAX).collect::<String>()),
+            );
+        }
+        let mut log = self.run.output("log");
+        log[name.as_str()] = lines.into();
+        self.run.set_output("log", log);
+        Ok(())
     }
 }

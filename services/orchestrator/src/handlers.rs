@@ -12,8 +12,9 @@ use acp_wire_api::{
     hub::Delegate,
     jobs::{Cancel, JobReply, StartedJob},
     orchestrator::{
-        AbandonJob, Balance, CloneSystem, DiscardUpload, ImportConverted, LaunchSystem, PublishSystem, RebuildSystem,
-        ResumeJob, StartImport, StartStack, TestBackup, UpdateSystem, UploadImportPart,
+        AbandonJob, BackUpStack, Balance, CheckStack, CloneSystem, DiscardUpload, DownStack, ImportConverted,
+        LaunchSystem, PublishSystem, RebuildSystem, RestartStack, RestoreStack, ResumeJob, StartImport, StartStack,
+        StopStack, TestBackup, UpStack, UpdateStack, UpdateSystem, UploadImportPart,
     },
 };
 use acp_wire_model::job::JobState;
@@ -32,7 +33,7 @@ pub(crate) fn router(service: &Service) -> Router {
     procedure::<CloneSystem, _>(&mut router, service, copy::prepare_clone);
     procedure::<PublishSystem, _>(&mut router, service, copy::prepare_publish);
     procedure::<RebuildSystem, _>(&mut router, service, rebuild::prepare);
-    procedure::<StartStack, _>(&mut router, service, stack::prepare);
+    stacks(&mut router, service);
     procedure::<TestBackup, _>(&mut router, service, backup_test::prepare);
     procedure::<Balance, _>(&mut router, service, balance::prepare);
     procedure::<acp_wire_api::orchestrator::RecoverSite, _>(
@@ -50,6 +51,10 @@ pub(crate) fn router(service: &Service) -> Router {
         let (own, is_plan) = (service.clone(), call.context.is_plan);
         prepare_job(service, call, move |acp, request| import::prepare_upload(acp, own, request, is_plan))
     });
+    routes.planned::<acp_wire_api::orchestrator::BuildImage, _>(|service, call| {
+        let uploads = service.uploads.clone();
+        prepare_job(service, call, move |acp, request| crate::procedures::build::prepare(acp, uploads, request))
+    });
     routes.planned::<ImportConverted, _>(|service, call| {
         let (own, is_plan) = (service.clone(), call.context.is_plan);
         prepare_job(service, call, move |acp, request| import::prepare_converted(acp, own, request, is_plan))
@@ -65,6 +70,24 @@ pub(crate) fn router(service: &Service) -> Router {
     routes.once::<ResumeJob, _>(resume);
     routes.once::<AbandonJob, _>(abandon);
     router
+}
+
+fn stacks(router: &mut Router, service: &Service) {
+    procedure::<StartStack, _>(router, service, stack::prepare_start);
+    procedure::<StopStack, _>(router, service, stack::prepare_stop);
+    procedure::<RestartStack, _>(router, service, stack::prepare_restart);
+    procedure::<DownStack, _>(router, service, stack::down::prepare);
+    procedure::<UpdateStack, _>(router, service, stack::update::prepare);
+    procedure::<BackUpStack, _>(router, service, stack::backup::prepare_backup);
+    procedure::<RestoreStack, _>(router, service, stack::backup::prepare_restore);
+    let mut routes = router.with(service);
+    routes.planned::<UpStack, _>(|service, call| {
+        let uploads = service.uploads.clone();
+        prepare_job(service, call, move |acp, request| stack::up::prepare(acp, uploads, request))
+    });
+    routes.once::<CheckStack, _>(|service, call| async move {
+        stack::up::check(service.on_behalf(&call.caller)?, service.uploads, call.request).await
+    });
 }
 
 /// Adds a procedure. `prepare` gets a connection with the rights of the caller that can only read and plan.

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod calls;
+pub mod compose;
 mod config;
 mod containers;
 mod handlers;

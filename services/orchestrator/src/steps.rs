@@ -12,6 +12,7 @@ use crate::{
     procedures::{
         backup_test::BackupTest,
         balance::Migration,
+        build::Build,
         copy::{NewImage, TemporarySnapshot},
         import::{Import, NewVolumes},
         launch::{Fetch, FirstStart, NewSystem},
@@ -19,8 +20,8 @@ use crate::{
         recover::{self, Recovery},
         recover_site,
         schedule_run::ScheduleRun,
-        stack::Stack,
-        update::Update,
+        stack::StackStep,
+        update::{KEPT, Update},
     },
     uploads,
 };
@@ -36,6 +37,9 @@ pub(crate) enum Step {
     TakeSnapshot(TemporarySnapshot),
     DeleteSnapshot(TemporarySnapshot),
     CreateImage(NewImage),
+    CreateBuilder(Build),
+    BuildImage(Build),
+    DeleteBuilder(Build),
     ReplaceDisk(Rebuild),
     CheckUpdate(Update),
     StopForUpdate(Update),
@@ -43,7 +47,7 @@ pub(crate) enum Step {
     SetImage(Update),
     TryImage(Update),
     FinishUpdate(Update),
-    StartStack(Stack),
+    Stack(StackStep),
     RestoreCopy(BackupTest),
     WaitForGuest(BackupTest),
     DeleteCopy(BackupTest),
@@ -65,10 +69,14 @@ impl fmt::Display for Step {
         f.write_str(match self {
             Self::FetchImage(_) => "fetch image",
             Self::CreateSystem(_) => "create system",
-            Self::StartNewSystem(_) | Self::TryImage(_) | Self::StartStack(_) => "start",
+            Self::StartNewSystem(_) | Self::TryImage(_) => "start",
+            Self::Stack(step) => return step.fmt(f),
             Self::TakeSnapshot(_) | Self::SnapshotForUpdate(_) => "snapshot",
             Self::DeleteSnapshot(_) => "delete snapshot",
             Self::CreateImage(_) => "create image",
+            Self::CreateBuilder(_) => "create builder",
+            Self::BuildImage(_) => "build",
+            Self::DeleteBuilder(_) => "delete builder",
             Self::ReplaceDisk(_) => "replace disk",
             Self::CheckUpdate(_) => "check",
             Self::StopForUpdate(_) => "stop",
@@ -100,6 +108,9 @@ impl Step {
             // It expires by itself.
             Self::DeleteSnapshot(snapshot) => snapshot.delete(calls).await.or(Ok(())),
             Self::CreateImage(image) => image.create(calls).await,
+            Self::CreateBuilder(build) => build.create_builder(calls).await,
+            Self::BuildImage(build) => build.run(calls).await,
+            Self::DeleteBuilder(build) => build.delete_builder(calls).await,
             Self::ReplaceDisk(rebuild) => rebuild.run(calls).await,
             Self::CheckUpdate(update) => return update.check(calls).await,
             Self::StopForUpdate(update) => calls.stop(update.system).await,
@@ -107,7 +118,7 @@ impl Step {
             Self::SetImage(update) => update.set_image(calls).await,
             Self::TryImage(update) => update.try_image(calls).await,
             Self::FinishUpdate(update) => update.finish(calls).await,
-            Self::StartStack(stack) => stack.start(calls).await,
+            Self::Stack(step) => return step.run(calls).await,
             Self::RestoreCopy(test) => test.restore(calls).await,
             Self::WaitForGuest(test) => test.wait_for_guest(calls).await,
             Self::DeleteCopy(test) => test.delete_copy(calls).await,
@@ -136,7 +147,11 @@ impl Step {
             Self::ReceiveDisks(volumes) => return volumes.undo(calls).await,
             Self::TakeSnapshot(snapshot) => snapshot.delete(calls).await,
             Self::CreateImage(image) => image.delete(calls).await,
+            Self::CreateBuilder(build) => build.undo(calls).await,
+            Self::BuildImage(_) | Self::DeleteBuilder(_) => return Ok(false),
             Self::ReplaceDisk(rebuild) => rebuild.undo(calls).await,
+            Self::Stack(step) => return step.undo(calls).await,
+            Self::SnapshotForUpdate(_) | Self::SetImage(_) if calls.is_marked(KEPT) => return Ok(false),
             Self::StopForUpdate(update) => update.start_again(calls).await,
             Self::SnapshotForUpdate(update) => update.delete_snapshot(calls).await,
             Self::SetImage(update) => update.restore(calls).await,
@@ -148,7 +163,6 @@ impl Step {
             | Self::DeleteSnapshot(_)
             | Self::CheckUpdate(_)
             | Self::FinishUpdate(_)
-            | Self::StartStack(_)
             | Self::WaitForGuest(_)
             | Self::DeleteUpload(_)
             | Self::Recover(_)

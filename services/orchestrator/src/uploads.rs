@@ -194,15 +194,21 @@ pub(crate) struct Upload {
 
 impl Upload {
     pub(crate) fn open(uploads: &Uploads, request: &ImportMachineRequest) -> Result<Self, Failure> {
-        let (ImportMachineRequest { upload, file_name, .. }, directory) = (request, directory(uploads));
+        let ImportMachineRequest { upload, file_name, file_bytes, .. } = request;
         if !(1..=NAME_BYTES_MAX).contains(&file_name.len()) || file_name.contains(char::is_control) {
             return Err(Failure::invalid("file_name: give the name of the file, like box.ova"));
         }
+        Self::named(uploads, upload, *file_bytes)
+    }
+
+    /// Opens an upload that will have this length.
+    pub(crate) fn named(uploads: &Uploads, upload: &Name, ByteSize(file_bytes): ByteSize) -> Result<Self, Failure> {
+        let directory = directory(uploads);
         let file = File::open(directory.join(upload.as_str())).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Failure::not_found(format!("there is no upload {upload}; send its parts first")),
             _ => failed(error),
         })?;
-        let (received_bytes, file_bytes) = (file.metadata().map_err(failed)?.len(), request.file_bytes.0);
+        let received_bytes = file.metadata().map_err(failed)?.len();
         if received_bytes > file_bytes {
             return Err(Failure::invalid(format!("file_bytes: upload {upload} already has {received_bytes} bytes")));
         }

@@ -10,7 +10,10 @@ use std::{
     process::Command,
 };
 
-use acp_io_supervised_process::{capability::Capability, launch::Launch};
+use acp_io_supervised_process::{
+    capability::Capability,
+    launch::{JOINED, Launch},
+};
 use rustix::{
     fs::{FileType, Mode, OFlags, open},
     io::{Errno, fcntl_dupfd_cloexec},
@@ -23,7 +26,7 @@ use rustix::{
     },
 };
 
-use crate::{namespaces, receive, sandbox, signals};
+use crate::{joined::SharedNamespaces, namespaces, receive, sandbox, signals};
 
 /// Reason why the program does not run: the attempted action and its error.
 #[derive(Debug, thiserror::Error)]
@@ -85,15 +88,31 @@ fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<Infallible, Exec
     }
     match launch.namespaced_ids {
         Some(assigned) => {
+            let joined = launch.joins.map(|pid| SharedNamespaces::open(pid, assigned)).transpose();
+            let joined = joined.trying("find the network of the other container")?;
+            let assigned = joined.as_ref().map_or(assigned, |joined| joined.first);
+            command.envs(launch.joins.map(|pid| (JOINED, pid.to_string())));
             let ids = sandbox::Ids::choose(launch, assigned, received).trying("choose its user IDs")?;
             mount_disks(&launch.disks, received, &ids)?;
             if is_sandboxed {
                 sandbox::enter_root(launch, &ids).trying("create its root directory")?;
             }
             let directory = launch.mount.and_then(|number| received.get_mut(number));
-            let mount = directory.map(namespaces::copy_mount).transpose();
+            let of_host = || {
+                launch
+                    .host_binds
+                    .first()
+                    .filter(|_| !is_sandboxed)
+                    .map(|bind| crate::host_paths::detach_directory(bind, ids.first))
+            };
+            let mount = directory.map(namespaces::copy_mount).or_else(of_host).transpose();
             let mount = mount.trying("mount the directory it was given")?;
-            namespaces::enter(ids.first, mount, launch.mount_read_only).trying("enter namespaces of its own")?;
+            match joined {
+                Some(joined) => joined.enter(ids.first).trying("share the network of the other container")?,
+                None => {
+                    namespaces::enter(ids.first, mount, launch.mount_read_only).trying("enter namespaces of its own")?
+                }
+            }
         }
         None => drop_privileges(launch)?,
     }

@@ -2,6 +2,9 @@
 
 mod exec;
 mod guard;
+mod guest_resources;
+mod host_paths;
+mod joined;
 mod log;
 mod mode;
 mod namespaces;

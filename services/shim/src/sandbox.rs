@@ -23,7 +23,10 @@ use rustix::{
     process::pivot_root,
 };
 
-use crate::namespaces::{has_type, leave_host_mounts};
+use crate::{
+    guest_resources,
+    namespaces::{has_type, leave_host_mounts},
+};
 
 /// Devices that every container has.
 const DEVICES: [&str; 6] = ["full", "null", "random", "tty", "urandom", "zero"];
@@ -50,7 +53,8 @@ impl Ids {
         if assigned == STORED_IDS {
             return Ok(stored);
         }
-        let mapping = mapping(assigned)?;
+        // The host's own IDs stay as they are, because nobody can write to a directory whose owner has no translation.
+        let mapping = mapping(&format!("0 0 {STORED_IDS}\n{STORED_IDS} {assigned} {IDS}"))?;
         let disks = launch.disks.iter().filter_map(|number| received.get(*number));
         let shares = disks.filter(|disk| has_type(disk, FileType::Directory)).map(copy);
         for mount in shares.chain(launch.binds.iter().map(|bind| copy_path(&bind.path))) {
@@ -74,15 +78,14 @@ impl Ids {
     }
 }
 
-/// Returns a user namespace that translates the stored IDs to those from `first`. The host's own stay as they are, because
-/// nobody can write to a directory whose owner has no translation.
-fn mapping(first: u32) -> io::Result<File> {
+/// Returns a user namespace with these lines in its maps of IDs.
+pub(crate) fn mapping(lines: &str) -> io::Result<File> {
     let mut command = Command::new("/usr/bin/unshare");
     command.args(["--user", "/bin/sh", "-c", "echo; read -r _"]).env_clear();
     let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     holder.stdout.take().map_or(Ok(()), |mut ready| ready.read_exact(&mut [0]))?;
     for file in ["uid_map", "gid_map"] {
-        fs::write(format!("/proc/{}/{file}", holder.id()), format!("0 0 {STORED_IDS}\n{STORED_IDS} {first} {IDS}"))?;
+        fs::write(format!("/proc/{}/{file}", holder.id()), lines)?;
     }
     let namespace = File::open(format!("/proc/{}/ns/user", holder.id()))?;
     holder.wait().map(|_status| namespace)
@@ -117,6 +120,9 @@ fn mounts(launch: &Launch, ids: &Ids) -> io::Result<Vec<(PathBuf, OwnedFd)>> {
     {
         mounts.push((path.clone(), copy_path(&path)?));
     }
+    for (number, bind) in launch.host_binds.iter().enumerate() {
+        mounts.push((format!("{MOUNT}/host{number}").into(), crate::host_paths::detach(bind, ids.first)?));
+    }
     for bind in &launch.binds {
         let mount = copy_path(&bind.path)?;
         ids.apply(&mount)?;
@@ -131,6 +137,15 @@ fn mounts(launch: &Launch, ids: &Ids) -> io::Result<Vec<(PathBuf, OwnedFd)>> {
         // In version 2, moving a process also needs the right to write to the common parent. The limits remain root's.
         if cgroup.join("cgroup.controllers").exists() {
             ids.own(cgroup.with_file_name("cgroup.procs"))?;
+            mounts.push((
+                format!("{MOUNT}/guest-cgroup").into(),
+                copy_path(&guest_resources::delegate(cgroup, ids.first)?)?,
+            ));
+        }
+        if let Some(events) =
+            ["memory.events", "memory.oom_control"].map(|name| cgroup.join(name)).iter().find(|path| path.exists())
+        {
+            mounts.push((format!("{MOUNT}/memory-events").into(), copy_path(events)?));
         }
         mounts.push((format!("{MOUNT}/cgroups/{number}").into(), copy_path(&members)?));
     }
@@ -158,6 +173,7 @@ pub(crate) fn enter_root(launch: &Launch, ids: &Ids) -> io::Result<()> {
         }
         move_mount(mount, "", CWD, path, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
     }
+    guest_resources::copy_devices(&launch.devices, Path::new("mnt/devices"), ids.first)?;
     pivot_root(".", ".")?;
     unmount(".", UnmountFlags::DETACH)?;
     std::env::set_current_dir("/")

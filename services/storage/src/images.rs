@@ -326,6 +326,7 @@ async fn above(api: &Api, name: &Name, uid: Uid) -> Result<(Vec<String>, Vec<Str
 
 async fn remove_file(api: &Api, pool: &Name, image: Uid) -> Result<(), Failure> {
     point("storage.image-delete.undeclared")?;
+    jobs::unpacked::forget(api, pool, image).await;
     api.worker(pool).call::<Remove>(FileRequest { file: image_file(image) }).await?;
     Ok(point("storage.image-delete.removed")?)
 }

@@ -6,6 +6,7 @@ mod fetch;
 mod import;
 mod orphans;
 mod receive;
+pub(crate) mod unpacked;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -152,6 +153,7 @@ async fn finish_removal(api: &Api, image: Uid, pool: &Name) -> Result<bool, Fail
         check_spare(api, image).await?;
     }
     tracing::info!(%image, %pool, "removing the file of a deleted image");
+    unpacked::forget(api, pool, image).await;
     let request = FileRequest { file: image_file(image) };
     let removed = api.worker(pool).call::<Remove>(request).await;
     api.check_reply(pool, removed)?;

@@ -14,7 +14,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind,
     object::{DeclaredObject, Facet},
-    share::{ShareSpec, ShareStatus},
+    share::{HostPath, OpenedShare, ShareSpec, ShareStatus},
 };
 
 use crate::{api::Api, view::PoolView};
@@ -47,10 +47,14 @@ async fn look(api: &Api, share: &DeclaredObject<ShareSpec>) -> ShareStatus {
     let reason = opened.err().map(|failure| failure.message).unwrap_or_default();
     let path = api.look(|view| view.pools.get(&share.spec.pool).map(PoolView::path)).unwrap_or_default();
     let end = if share.spec.size_bytes.is_some() { ".ext4" } else { "" };
-    ShareStatus { reason, observed: share.version, path: format!("{path}/shares/{}{end}", share.uid) }
+    let path = share.spec.path.clone().unwrap_or_else(|| format!("{path}/shares/{}{end}", share.uid));
+    ShareStatus { reason, observed: share.version, path }
 }
 
 async fn open(api: &Api, uid: Uid, spec: &ShareSpec) -> Result<(Empty, Vec<OwnedFd>), Failure> {
+    if spec.path.is_some() {
+        return Ok((Empty {}, Vec::new()));
+    }
     api.ready_pool(&spec.pool).await?;
     let (order, worker) =
         (worker::OpenShareRequest { share: uid, size_bytes: spec.size_bytes }, api.worker(&spec.pool));
@@ -58,11 +62,14 @@ async fn open(api: &Api, uid: Uid, spec: &ShareSpec) -> Result<(Empty, Vec<Owned
 }
 
 /// Opens a share for a system.
-pub(crate) async fn open_share(api: Api, call: Call<OpenShare>) -> Result<(Empty, Vec<OwnedFd>), Failure> {
+pub(crate) async fn open_share(api: Api, call: Call<OpenShare>) -> Result<(OpenedShare, Vec<OwnedFd>), Failure> {
     let ShareRequest { share } = call.request;
     let request = GetRequest { local: Some(true), uids: true, ..GetRequest::named(Kind::Share, &share) };
     let found = find_declared(&api.cluster(), request).await?.object;
     let spec = found.spec_as::<ShareSpec>();
     let spec = spec.map_err(|error| Failure::internal(format!("the spec of share {share} cannot be read: {error}")))?;
-    open(&api, found.uid, &spec).await
+    let read_only = spec.read_only;
+    let host_path =
+        spec.path.clone().map(|path| HostPath { grant: Some(found.uid), path, subpath: String::new(), read_only });
+    Ok((OpenedShare { host_path, read_only }, open(&api, found.uid, &spec).await?.1))
 }

@@ -7,7 +7,7 @@ use acp_io_daemon::{Router, Sink};
 use acp_io_qmp::{ErrorClass, ExecuteError};
 use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
-    Empty,
+    Access, Empty, Scope,
     vmm::{
         Apply, AttachConsole, AttachConsoleReply, AttachConsoleRequest, AttachDisplay, AttachProgram, Execute,
         ExecuteReply, ExecuteRequest, ExtendLease, ExtendLeaseRequest, GetProgress, Inspect, MachineState,
@@ -72,7 +72,10 @@ pub(crate) fn router(handlers: &Handlers) -> Router {
         own.agent.listens().await?;
         Ok((Empty {}, move |io| -> ClientFuture { Box::pin(crate::files::transfer(own.agent, call.request, io)) }))
     });
-    routes.upgrade::<AttachProgram, _, _, _>(|own, call| attach_program(own.machine, call.request));
+    routes.upgrade::<AttachProgram, _, _, _>(|own, call| {
+        let is_admin = call.caller.check("this", Access { scope: Scope::Admin, callers: &[] }).is_ok();
+        attach_program(own.machine, call.request, is_admin)
+    });
     routes.stream::<ReadConsole, _>(|own, call, sink| read(own.console, call.request, sink));
     router
 }
@@ -196,12 +199,14 @@ async fn view(
 async fn attach_program(
     machine: Machine,
     program: Program,
+    is_admin: bool,
 ) -> Result<(Empty, impl FnOnce(UpgradedStream) -> ClientFuture + Send), Failure> {
     let broken = |error: std::io::Error| Failure::internal(format!("there is no way to the program: {error}"));
     let (ours, theirs) = std::os::unix::net::UnixStream::pair().map_err(broken)?;
     ours.set_nonblocking(true).map_err(broken)?;
     let mut ours = tokio::net::UnixStream::from_std(ours).map_err(broken)?;
-    let arguments = serde_json::to_value(program).map_err(|error| Failure::internal(error.to_string()))?;
+    let mut arguments = serde_json::to_value(program).map_err(|error| Failure::internal(error.to_string()))?;
+    arguments["is_admin"] = is_admin.into();
     machine.run("exec", arguments, Some(theirs.into())).await.map_err(|error| match error {
         ExecuteOrGone::Execute(ExecuteError::Refused { class: ErrorClass::CommandNotFound, .. }) => {
             Failure::precondition("it is a virtual machine: the agent in its guest runs programs")

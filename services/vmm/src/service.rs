@@ -209,6 +209,7 @@ impl Monitor {
             is_reset: false,
             is_looping: false,
             is_healthy: None,
+            phase: None,
             restarts: 0,
             watchdog_resets: 0,
             reason: String::new(),
@@ -294,7 +295,11 @@ impl Monitor {
 
     async fn take(&mut self, occurrence: Occurrence, client: &Client) {
         match occurrence {
-            Occurrence::Event(event) => self.handle_notice(Notice::read(&event), client).await,
+            Occurrence::Event(event) => {
+                // The monitor of a container may end before it can be asked.
+                self.status.send_if_modified(|status| take_program(status, &event.data));
+                self.handle_notice(Notice::read(&event), client).await;
+            }
             Occurrence::Missed(count) => {
                 warn!(count, "missed events of QEMU");
                 self.refresh(client).await;
@@ -360,7 +365,8 @@ impl Monitor {
                         (status.state, status.run_state) = (state, word);
                     }
                     let is_healthy = answer["healthy"].as_bool();
-                    std::mem::replace(&mut status.is_healthy, is_healthy) != is_healthy || is_new
+                    let is_program_new = take_program(status, &answer);
+                    std::mem::replace(&mut status.is_healthy, is_healthy) != is_healthy || is_new || is_program_new
                 });
             }
             Err(ExecuteError::Closed { .. }) => debug!("the connection to QEMU ended during a query"),
@@ -398,6 +404,15 @@ impl Monitor {
         // The state is set first, so that a caller that waits for a client sees why there is none.
         self.client.send_replace(None);
     }
+}
+
+/// Copies the phase of a container's program and its reason from a message, if it has them. Returns whether they are new.
+fn take_program(status: &mut MachineStatus, message: &Value) -> bool {
+    let Ok(phase @ Some(_)) = serde_json::from_value(message["phase"].clone()) else { return false };
+    let reason = message["reason"].as_str().unwrap_or_default();
+    let is_new = (status.phase, status.reason.as_str()) != (phase, reason);
+    (status.phase, status.reason) = (phase, reason.to_owned());
+    is_new
 }
 
 async fn greet(socket: PathBuf, timeout: Duration, pause: Duration) -> Result<Session, String> {

@@ -82,7 +82,7 @@ fn container(world: &World) -> Result<()> {
     says(world, "run daily -- httpd -f", 0, &["daily is running on", "acpctl shell daily"])?;
     world.node.run(&["exec", "daily", "--", "sh", "-c", "echo written > /note"])?;
     let shown = says(world, "show daily", 0, &[" on default"])?;
-    ensure!(shown.starts_with("daily: running") && shown.lines().count() < 12, "{shown}");
+    ensure!(shown.starts_with("daily: ready") && shown.lines().count() < 12, "{shown}");
     let pid = || world.node.json(&["show", "daily"]).map(|system| system["status"]["pid"].clone());
     let first = pid()?;
     ensure!(!says(world, "set daily --memory 512MiB", 0, &[])?.contains("next start") && pid()? == first);

@@ -144,7 +144,7 @@ fn dependencies(world: &World) -> Result<()> {
     bench.wait("app-db", "\"healthy\":true")?;
     log("job\n")?;
 
-    apply("0", 0, "app-job has finished")?;
+    apply("0", 0, "job  completed")?;
     log("job job web\n")?;
 
     // The start order alone would release the application after a minute. The job is not repeated.

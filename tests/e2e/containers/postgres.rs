@@ -52,12 +52,12 @@ fn slow_import(world: &World) -> Result<()> {
     fs::write(bench.dir.join("compose.yaml"), STACK)?;
 
     // As under Docker, the command gives up, and the database goes on.
-    bench.run("apply -f DIR/compose.yaml", 4, "health check fails")?;
+    bench.run("stack up -f DIR --copy", 4, "health check fails")?;
     let is_up = || bench.inside("shop-db", "pg_isready -q -h 127.0.0.1", "").map_err(|error| format!("{error:#}"));
     acp_dev_testkit::wait_for("the import to end", crate::fixtures::world::BOOT_LIMIT, is_up)?;
     query("select (select count(*) from customers), (select count(*) from orders)", "1000|50000\n")?;
     bench.wait("shop-db", "\"healthy\":true")?;
-    bench.run("apply -f DIR/compose.yaml", 0, "shop-migrate has finished")?;
+    bench.run("stack up -f DIR --copy", 0, "migrate  completed")?;
     query("table totals", "50000\n")?;
     bench.run("system restart shop-db", 0, "")?;
     bench.wait("shop-db", "\"healthy\":true")?;
@@ -67,6 +67,6 @@ fn slow_import(world: &World) -> Result<()> {
     // With a start period, one command waits for the whole import.
     let patient = STACK.replace("name: shop", "name: patient").replace("retries: 3", "retries: 3, start_period: 5m");
     fs::write(bench.dir.join("compose.yaml"), patient)?;
-    bench.run("apply -f DIR/compose.yaml", 0, "patient-migrate has finished")?;
+    bench.run("stack up -f DIR --copy", 0, "migrate  completed")?;
     bench.inside("patient-db", "psql -U postgres -Atc 'table totals'", "50000\n")
 }

@@ -71,30 +71,28 @@ impl<'a> Shop<'a> {
     }
 
     fn delete(&self) -> Result<()> {
-        self.run("system delete --purge --force shop-web shop-migrate shop-db", 0, &[])?;
+        self.run("stack down shop --volumes", 0, &["stack shop is deleted"])?;
         let images = self.world.node.json(&["image", "list", "--where", "name=box-1*"])?;
         for image in images.as_array().into_iter().flatten().filter_map(|image| image["name"].as_str()) {
             self.run(&format!("image delete {image}"), 0, &[])?;
         }
-        ["network delete shop shop-back", "share delete shop-uploads", "manifest delete shop", "registry delete own"]
-            .iter()
-            .try_for_each(|line| self.run(line, 0, &[]).map(drop))
+        self.run("registry delete own", 0, &[]).map(drop)
     }
 }
 
 fn whole_life(world: &World) -> Result<()> {
     let (shop, before) = (Shop::prepare(world, "stack")?, world.specs()?);
-    let plan = shop.run("apply -f DIR --plan", 0, &["+ system shop-db", "6 to create", "box-1 will be fetched"])?;
+    let plan = shop.run(
+        "stack up -f DIR --copy --plan",
+        0,
+        &["3 services", "0 changed, 0 refused", "create system shop-db", "/box:1\n"],
+    )?;
     ensure!(world.specs()? == before && !plan.contains("hunter2"), "{plan}");
     shop.run(&format!("registry create own --host {REGISTRY}"), 0, &[])?;
-    shop.run("apply -f DIR", 75, &["requires a login"])?;
+    shop.run("stack up -f DIR --copy", 75, &["requires a login"])?;
     shop.run("registry delete own", 0, &[])?;
     shop.log_in()?;
-    shop.run(
-        "apply -f DIR",
-        0,
-        &["shop-db is running and healthy", "shop-migrate has finished", "shop-web is running"],
-    )?;
+    shop.run("stack up -f DIR --copy", 0, &["db       ready", "migrate  completed", "web      ready: http://"])?;
 
     // The migration has found the database by its short name, after that was healthy and had its old data.
     shop.inside(
@@ -115,7 +113,8 @@ fn whole_life(world: &World) -> Result<()> {
 
     // Only the changed service is restarted, and local data is not copied again.
     fs::write(shop.dir.join("index.html"), "changed")?;
-    shop.run("apply -f DIR/compose.yaml", 0, &["0 to create, 1 to change", "needs a restart: files"])?;
+    shop.run("apply -f DIR/compose.yaml --plan", 0, &["refused\n  change system shop-web: files\n"])?;
+    shop.run("apply -f DIR/compose.yaml", 0, &[])?;
     shop.inside(
         "shop-web",
         "busybox wget -q -O - http://web/ http://db:5432/rows http://db:5432/starts",
@@ -160,7 +159,7 @@ fn files_are_copied(shop: &Shop<'_>) -> Result<()> {
 fn updates(world: &World) -> Result<()> {
     let shop = Shop::prepare(world, "updates")?;
     shop.log_in()?;
-    shop.run("apply -f DIR", 0, &[])?;
+    shop.run("stack up -f DIR --copy", 0, &[])?;
     shop.run("system update --where stack=shop", 0, &["shop-db is up to date", "shop-web is up to date"])?;
     shop.registry.publish(world, "VERSION=2")?;
     shop.run("system update shop-db", 0, &["runs image box-1_2"])?;
@@ -190,7 +189,7 @@ fn reboots(world: &World) -> Result<()> {
     {
         let shop = Shop::prepare(world, "reboots")?;
         shop.log_in()?;
-        shop.run("apply -f DIR", 0, &[])?;
+        shop.run("stack up -f DIR --copy", 0, &[])?;
         shop.run("system set shop-migrate --autostart", 0, &[])?;
         shop.inside("shop-db", "echo -n later > /data/rows", "")?;
     }

@@ -80,8 +80,8 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
     run(NodeId::N1, "system revert fleet-db first")?;
     web_reads("first\n")?;
 
-    run(NodeId::N1, "system delete --purge --force fleet-web fleet-db")?;
-    for line in ["image delete barge", "network delete fleet", "manifest delete fleet", "pool delete boxes"] {
+    run(NodeId::N1, "stack down fleet --volumes")?;
+    for line in ["image delete barge", "pool delete boxes"] {
         wait_for(line, LIMIT, || run(NodeId::N1, line).map_err(|error| format!("{error:#}")))?;
     }
     Ok(())

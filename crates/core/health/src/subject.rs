@@ -11,7 +11,7 @@ use acp_wire_model::{
     notes::Notes,
     object::{Facet, Slot},
     resource::{Claim, Home, Named, Resource},
-    system::{ExitReason, Kill, PowerIntent, SystemState, SystemStatus},
+    system::{ExitReason, Kill, Phase, PowerIntent, SystemState, SystemStatus},
     unit::{REPEATED, UnitExit, UnitState, UnitStatus},
     upgrade::UpgradeSpec,
 };
@@ -114,6 +114,7 @@ impl Subject {
                 | Kind::Issuer
                 | Kind::Registry
                 | Kind::Manifest
+                | Kind::Stack
                 | Kind::Mute
                 | Kind::Primary
                 | Kind::User
@@ -231,11 +232,16 @@ fn complaint(slot: &Slot, text: String, mend: RemedyKind) -> Option<Complaint> {
     })
 }
 
-/// Returns the complaint of a system. The reason why a stopped system ended is no problem. For a running system, the
+/// Returns the complaint of a system. The reason why a stopped system ended is no problem, unless its program failed. For a running system, the
 /// reason is about its present state, for example a guest that hangs.
 fn of_system(status: &SystemStatus) -> Option<(String, RemedyKind)> {
     let is_up = is_up(status);
-    if status.intent == PowerIntent::On && !status.reason.is_empty() {
+    if status.phase == Some(Phase::Failed) && status.exit == Some(ExitReason::GuestPoweroff) {
+        return Some((status.reason.clone(), RemedyKind::Log));
+    }
+    // The reason then only says what the monitor of a container is doing.
+    let is_unpacking = is_up && status.phase == Some(Phase::Preparing);
+    if status.intent == PowerIntent::On && !status.reason.is_empty() && !is_unpacking && !is_ending(status) {
         let mend = match status.state {
             SystemState::Failed => RemedyKind::Start,
             _ if is_up => RemedyKind::Log,
@@ -244,6 +250,11 @@ fn of_system(status: &SystemStatus) -> Option<(String, RemedyKind)> {
         return Some((status.reason.clone(), mend));
     }
     (!status.problem.is_empty()).then(|| (status.problem.clone(), RemedyKind::Unknown))
+}
+
+/// Returns whether the program of a container has just ended with status 0.
+fn is_ending(status: &SystemStatus) -> bool {
+    status.reason == acp_wire_model::container::FINISHED
 }
 
 /// Returns the complaint of a paused job.

@@ -15,7 +15,7 @@ use acp_wire_model::{
 pub use guests::{default_nic, members, sender, tap_of};
 
 use crate::{
-    Cidr, dhcp::Host, diff::Problem, firewall::Members, guard::Sender, ipv6, isolation::StoragePort, link::bridge_link,
+    Cidr, dhcp::Host, firewall::Members, guard::Sender, ipv6, isolation::StoragePort, link::bridge_link,
     observed::ObservedState, overlay::DesiredOverlay,
 };
 
@@ -237,25 +237,6 @@ impl DesiredState {
         desired
     }
 
-    /// Removes port forwardings that cannot work on this node, and returns the reasons.
-    pub fn remove_unusable_forwards(&mut self, observed: &ObservedState) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        let networks = &self.networks;
-        self.forwards.retain(|DesiredForward { forward, network, system, .. }| {
-            let reason = if observed.listening.contains(&(forward.is_udp, forward.port)) {
-                "a program on this node uses this port: choose another port, or stop the program"
-            } else if networks.get(network).is_none_or(|network| !network.nat) {
-                "port forwarding needs NAT, which is disabled in this network"
-            } else {
-                return true;
-            };
-            let (port, system) = (format!("{}/{}", forward.port, forward.protocol()), system.clone());
-            problems.push(Problem::NotForwarded { network: *network, port, system, reason });
-            false
-        });
-        problems
-    }
-
     /// Records the addresses that the node has on the bridges of the host behind its networks, because guests cannot use them.
     pub fn note_node_addresses(&mut self, observed: &ObservedState) {
         for bridge in self.bridges.values_mut() {
@@ -282,10 +263,13 @@ impl DesiredState {
 
     /// Returns the sysctls that [`plan`](crate::plan) needs, as paths below `/proc/sys`.
     pub fn sysctls(&self) -> BTreeSet<String> {
-        let links = self
-            .bridges
-            .values()
-            .flat_map(|bridge| [crate::no_ipv6_sysctl(&bridge.link), crate::own_arp_sysctl(&bridge.link)]);
+        let links = self.bridges.values().flat_map(|bridge| {
+            [
+                crate::no_ipv6_sysctl(&bridge.link),
+                crate::own_arp_sysctl(&bridge.link),
+                crate::loopback_sysctl(&bridge.link),
+            ]
+        });
         let common = [crate::FORWARDING_SYSCTL, crate::BRIDGE_FILTER_SYSCTL].map(str::to_owned);
         links.chain(common).chain(ipv6::sysctls(self)).collect()
     }

@@ -62,7 +62,9 @@ impl DesiredState {
     pub fn guest_access(&self, observed: &ObservedState) -> GuestAccess {
         let ports = |is_udp: bool, services: Vec<u16>| {
             let forwards = self.forwards.iter().map(|desired| desired.forward);
-            let forwarded = forwards.filter(|forward| forward.is_udp == is_udp).map(|forward| forward.port);
+            let forwarded = forwards
+                .filter(|forward| forward.is_udp == is_udp && !forward.is_local())
+                .flat_map(|forward| forward.ports());
             forwarded.chain(services).collect::<BTreeSet<_>>().into_iter().take(PORTS_MAX).collect()
         };
         GuestAccess {

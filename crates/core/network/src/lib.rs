@@ -28,6 +28,7 @@ mod link;
 mod nft;
 mod observed;
 mod overlay;
+mod ports;
 pub mod rates;
 pub mod shared_address;
 mod step;
@@ -55,6 +56,7 @@ pub use observed::{LinkKind, ObservedLink, ObservedRoute, ObservedState};
 pub use overlay::{
     DesiredOverlay, OVERLAY_PORT, ObservedOverlay, PeerAddresses, TUNNEL_LINK, TUNNEL_PREFIX, overlay_mac,
 };
+pub use ports::loopback_sysctl;
 pub use step::Step;
 pub use storage_servers::StorageServer;
 pub use uplink_order::{Peer, UplinkDecision, turn};

@@ -1,22 +1,19 @@
 //! The table of the family `inet`: isolation, NAT, port forwarding, and firewalls for traffic from other networks.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use acp_base::Uid;
 use acp_wire_model::{firewall::Direction, prefix::Prefix};
 use serde_json::{Value, json};
 
 use crate::{
-    desired::{DesiredFirewall, DesiredForward, DesiredNetwork, DesiredState},
+    desired::{DesiredFirewall, DesiredNetwork, DesiredState},
     expressions::{self, any_of, equals, jump, matches, meta, payload, replacement, subnet, verdict},
     firewall::{chain_name, chains, directions},
     isolation,
     link::BRIDGE_PREFIX,
     observed::ObservedState,
-    overlay,
+    overlay, ports,
 };
 
 /// Family of the table, for both IP versions.
@@ -26,7 +23,7 @@ pub const TABLE_FAMILY: &str = "inet";
 /// the table. It does not change other tables.
 ///
 /// - `isolate_input` and `isolate_forward` limit the traffic into networks, and from guests to nodes and storage.
-/// - `prerouting` and `output` exist if there are port forwardings to guests.
+/// - `prerouting`, `output` and `loopback_guard` exist if there are port forwardings to guests.
 /// - `postrouting` replaces the source address of packets from guests in networks with NAT. It also replaces the source
 ///   address of packets to guests whose default route uses another interface.
 /// - `forward` first limits the segment size of TCP connections to the path MTU known to the node, because many
@@ -48,18 +45,7 @@ pub fn nft_document(desired: &DesiredState, observed: &ObservedState) -> Value {
         commands.extend(["iifname", "oifname"].map(clamp));
         commands.extend(desired.networks.values().filter(|network| network.nat).flat_map(masquerade));
         commands.extend(desired.networks.values().flat_map(stand_for_others));
-        if !desired.forwards.is_empty() {
-            commands.extend([hook("prerouting", "nat", -100), hook("output", "nat", -100)]);
-            commands.extend(
-                desired
-                    .forwards
-                    .iter()
-                    .flat_map(|forward| ["prerouting", "output"].map(|at| lead(at, forward)))
-                    .flatten(),
-            );
-            let targets: BTreeSet<_> = desired.forwards.iter().map(|forward| forward.network).collect();
-            commands.extend(targets.iter().filter_map(|network| desired.networks.get(network)).map(hairpin_nat));
-        }
+        commands.extend(ports::rules(desired, observed));
         commands.extend(overlay::senders(TABLE_FAMILY, desired));
         if !desired.tracks_bridges {
             commands.extend(firewalls(desired));
@@ -123,32 +109,6 @@ fn stand_for_others(network: &DesiredNetwork) -> Vec<Value> {
             .then(|| rule("postrouting", network, json!([out, to_guests(), from_others, { "masquerade": null }])))
     };
     with_protocols(network).filter_map(hide).collect()
-}
-
-/// Forwards a port of the node to a guest. The chain `output` is for connections from the node itself. Connections to
-/// its loopback addresses are not forwarded.
-fn lead(chain: &str, forward: &DesiredForward) -> Vec<Value> {
-    let DesiredForward { forward, address, address6, system, .. } = forward;
-    let to = |family: &str, loopback: Value, address: String| {
-        let local = equals(json!({ "fib": { "result": "type", "flags": ["daddr"] } }), json!("local"));
-        let is_no_loopback = matches("!=", payload(family, "daddr"), loopback);
-        let port = equals(payload(forward.protocol(), "dport"), json!(forward.port));
-        let guest = json!({ "dnat": { "family": family, "addr": address, "port": forward.to } });
-        let expressions = json!([local, is_no_loopback, port, guest]);
-        expressions::rule(TABLE_FAMILY, chain, &format!("system {system}"), expressions)
-    };
-    let old =
-        address.map(|address| to("ip", json!({ "prefix": { "addr": "127.0.0.0", "len": 8 } }), address.to_string()));
-    let new = address6.map(|address| to("ip6", json!("::1"), address.to_string()));
-    old.into_iter().chain(new).collect()
-}
-
-/// Masquerades connections from a guest to a forwarded port that leads to its own network. Otherwise the reply would
-/// come directly from the other guest, and not from the address that was contacted.
-fn hairpin_nat(network: &DesiredNetwork) -> Value {
-    let is_forwarded = matches("in", json!({ "ct": { "key": "status" } }), json!("dnat"));
-    let (from, to) = (link("==", "iifname", &network.link), link("==", "oifname", &network.link));
-    rule("postrouting", network, json!([is_forwarded, from, to, { "masquerade": null }]))
 }
 
 /// Returns the chains of firewalls with guests, and the rules that jump to them. Outgoing rules are checked first,

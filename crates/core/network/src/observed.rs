@@ -122,6 +122,8 @@ pub struct ObservedState {
     pub name_servers: Option<Vec<Ipv4Addr>>,
     /// Ports on which programs of the node accept packets from other hosts: whether it is a UDP port, and its number.
     pub listening: BTreeSet<(bool, u16)>,
+    /// Ports that programs have only at a loopback or gateway address, with that address.
+    pub listening_inside: BTreeSet<(bool, u16, IpAddr)>,
     /// Existing sysctls among the requested ones, by their path below `/proc/sys`, without the newline.
     pub sysctls: BTreeMap<String, String>,
     /// Overlay links, by index.

@@ -165,7 +165,8 @@ fn judge(
         if let Some(reason) = thing.broken.get(name).or(full) {
             return Err(RejectReason::Broken(kind, of, reason.clone()));
         }
-        if kind == Kind::Mapping {
+        // Containers share their devices.
+        if kind == Kind::Mapping && !system.spec.is_container() {
             let others = view.systems_on(name).filter(|other| system.is_on && other.is_on && other.name != system.name);
             let used = others.map(|other| other.spec.devices_from(&of)).sum();
             let free = thing.devices.get(name).map_or(0, |all| all.saturating_sub(used));

@@ -11,6 +11,10 @@ const MAGIC: std::ops::Range<usize> = 257..262;
 /// Number of hexadecimal digits in the checksums that Docker uses as member names.
 const DIGITS: usize = 64;
 
+/// Members with which the archive of a root file system can begin. The last one is that of Proxmox's `vzdump`.
+const TOP_ENTRIES: &str = ".dockerenv afs bin boot dev etc home lib lib32 lib64 libx32 lost+found media mnt opt proc root \
+    run sbin srv sys tmp usr var etc/vzdump/pct.conf";
+
 /// Layout of a container image archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Archive {
@@ -18,12 +22,14 @@ pub enum Archive {
     Oci,
     /// Layout of older versions of `docker save`, and of `podman save`.
     Docker,
+    /// The files of a root file system, like a template of Proxmox VE or LXC.
+    RootFiles,
 }
 
 impl Archive {
     /// Recognises a container image archive by its first members.
     pub(crate) fn recognise(head: &[u8]) -> Option<Self> {
-        members(head).find_map(|name| {
+        let image = members(head).find_map(|name| {
             let name = name.strip_prefix("./").unwrap_or(name);
             if name == "oci-layout" || name.starts_with("blobs/sha256") {
                 return Some(Self::Oci);
@@ -31,7 +37,11 @@ impl Archive {
             let (digits, rest) = name.split_at_checked(DIGITS)?;
             let is_sum = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
             (is_sum && (rest.starts_with('/') || matches!(rest, ".json" | ".tar"))).then_some(Self::Docker)
-        })
+        });
+        let first = members(head)
+            .map(|name| name.trim_start_matches("./").trim_matches('/'))
+            .find(|name| !["", "."].contains(name) && !name.contains("PaxHeader"));
+        image.or_else(|| TOP_ENTRIES.split(' ').any(|entry| Some(entry) == first).then_some(Self::RootFiles))
     }
 
     /// Name of the transport in `skopeo`.
@@ -39,6 +49,7 @@ impl Archive {
         match self {
             Self::Oci => "oci-archive",
             Self::Docker => "docker-archive",
+            Self::RootFiles => "tarball",
         }
     }
 }
@@ -86,6 +97,9 @@ mod tests {
         for name in [format!("{sum}/"), format!("{sum}/layer.tar"), format!("{sum}.json"), format!("{sum}.tar")] {
             assert_eq!(found(&[(&name, 0)]), Some(Archive::Docker), "{name}");
         }
+        assert_eq!(found(&[("./PaxHeaders/.", 90), ("./", 0), ("./dev/", 0)]), Some(Archive::RootFiles));
+        assert_eq!(found(&[("bin", 0)]), Some(Archive::RootFiles));
+        assert_eq!(found(&[("photos/", 0), ("etc/", 0)]), None);
         let cut_off = &archive(&[("disk.raw", 1 << 20), ("oci-layout", 31)])[..4096];
         assert_eq!(Archive::recognise(cut_off), None, "it is beyond what is seen");
         assert_eq!(found(&[("etc/passwd", 5), (&sum, 1)]), None);

@@ -227,7 +227,8 @@ pub const PROGRAMS: [&str; 4] = ["acp", "acp-shim", "acpctl", "acp-backup-worker
 /// replaced by renaming, as by a package manager.
 pub fn install(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
-    for name in PROGRAMS.into_iter().filter(|name| *name == "acp" || from.join(name).exists()) {
+    for name in PROGRAMS.into_iter().chain(["docker-compose"]).filter(|name| *name == "acp" || from.join(name).exists())
+    {
         let (path, aside) = (from.join(name), to.join(format!("{name}.new")));
         // A rename between two links to the same file leaves both.
         drop(std::fs::remove_file(&aside));

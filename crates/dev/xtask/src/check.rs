@@ -61,7 +61,7 @@ fn build_command() -> Command {
 /// compiled twice (ADR 0009).
 pub(crate) fn build() -> Result<()> {
     out::noisy_step("programs and tests", |_note| run(&mut build_command()))?;
-    Build::Debug.link()
+    Build::Debug.link().and_then(|()| Build::Debug.add_compose())
 }
 
 /// Returns whether clippy has the version of `rust-version`. Other versions have other lints, and must not fail.

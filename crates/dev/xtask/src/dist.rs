@@ -137,6 +137,10 @@ pub(crate) fn pack(programs: &Path, book: Option<&Path>, version: &str, keys: &P
         output(command("strip", &["-o"]).arg(place).arg(programs.join(program)))?;
     }
     output(Command::new(tree.join("usr/lib/acp/acp")).arg("link"))?;
+    fs::copy(
+        crate::recipe::build(programs::COMPOSE)?.join(programs::COMPOSE),
+        tree.join("usr/lib/acp").join(programs::COMPOSE),
+    )?;
     for (from, to) in FILES {
         fs::copy(workspace().join(from), made(&tree, to)?).with_context(|| format!("cannot copy {from}"))?;
     }

@@ -7,6 +7,7 @@
 
 mod bench;
 mod check;
+mod compose_corpus;
 mod dist;
 mod docs;
 mod journey;
@@ -91,6 +92,11 @@ enum Action {
     },
     /// Runs one user's whole job with real software, from an empty node to the result.
     Journey(journey::Arguments),
+    /// Counts how many compose files below a directory work as under Docker. It asks the node of ACP_RUN_DIR.
+    ComposeCorpus {
+        /// The directory
+        directory: std::path::PathBuf,
+    },
     /// Builds a fixture of tests/fixtures if necessary, and prints its directory.
     Fixture {
         /// Name of the recipe, without `.sh`
@@ -134,6 +140,7 @@ fn dispatch(action: Action) -> Result<ExitCode> {
         Action::Dist(options) => dist::dist(&options),
         Action::Docs { pictures } => docs::docs(pictures),
         Action::Test(options) => test::test(&options),
+        Action::ComposeCorpus { directory } => compose_corpus::count(&directory),
         Action::Check => check::check(),
         Action::Fix => check::fix(),
         Action::Layers => out::step("layers", |_note| layers::check(&metadata::Metadata::load()?)),

@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::StreamExt;
 use rtnetlink::{
-    AddressMessageBuilder, LinkBridge, LinkMessageBuilder, LinkUnspec, LinkVeth,
+    AddressMessageBuilder, LinkBridge, LinkBridgePort, LinkMessageBuilder, LinkUnspec, LinkVeth,
     packet_core::{
         NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
     },
@@ -204,6 +204,11 @@ impl Netlink {
     /// Adds a link to the bridge or bond `master`.
     pub async fn set_master(&self, index: u32, master: u32) -> Result<(), NetlinkError> {
         self.change(LinkUnspec::new_with_index(index).controller(master).build()).await
+    }
+
+    /// Lets the bridge of a link send frames back through the port on which they have arrived.
+    pub async fn set_hairpin(&self, index: u32) -> Result<(), NetlinkError> {
+        self.change(LinkBridgePort::new(index).hairpin(true).build()).await
     }
 
     /// Removes a link from its bridge or bond.

@@ -25,6 +25,9 @@ pub const STORED_IDS: u32 = 0x7000_0000;
 /// Mount point of the directory for a unit with its own namespaces.
 pub const MOUNT: &str = "/mnt";
 
+/// Variable with the ID of the process whose namespaces a unit has entered.
+pub const JOINED: &str = "ACP_JOINED";
+
 const HEADER: &str = "acp-launch=1";
 
 /// A directory of the host that a unit with a private root sees below [`MOUNT`].
@@ -34,6 +37,19 @@ pub struct Bind {
     pub name: String,
     /// Its path on the host.
     pub path: PathBuf,
+    /// Whether it is read-only.
+    pub read_only: bool,
+}
+
+/// A path of the host that a unit sees with the owners that it has there.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HostBind {
+    /// The granted path.
+    pub path: PathBuf,
+    /// A relative path below it, which a guest may have replaced by a link.
+    pub subpath: PathBuf,
+    /// File that remembers the mount point of the granted path; absent: everybody may read the path.
+    pub record: Option<PathBuf>,
     /// Whether it is read-only.
     pub read_only: bool,
 }
@@ -61,6 +77,8 @@ pub struct Launch {
     /// First of the [`IDS`] host IDs for a unit with its own namespaces, in which it is root. With `None`, the unit
     /// uses the namespaces of the host and runs as the user above.
     pub namespaced_ids: Option<u32>,
+    /// Process whose user and network namespaces the unit enters. `namespaced_ids` are then those of that process.
+    pub joins: Option<u32>,
     /// Index of the descriptor, starting at 0, that is mounted at [`MOUNT`] in the unit's namespaces. It is a
     /// directory, or a file that contains a file system.
     pub mount: Option<usize>,
@@ -73,8 +91,12 @@ pub struct Launch {
     pub cgroups: Vec<PathBuf>,
     /// Directories for a unit with a private root. Without any, it sees the file system of the host.
     pub binds: Vec<Bind>,
+    /// Paths of the host: below [`MOUNT`] as `host0` and so on with a private root, and otherwise the first one at [`MOUNT`].
+    pub host_binds: Vec<HostBind>,
     /// Directories of the cgroups to which a unit with a private root can move processes.
     pub program_cgroups: Vec<PathBuf>,
+    /// Character devices, or directories of them, of which a unit with a private root gets copies in `devices` below [`MOUNT`].
+    pub devices: Vec<PathBuf>,
     /// Maximum number of open files.
     pub open_files_max: Option<u64>,
     /// Maximum size of locked memory in bytes.
@@ -129,6 +151,7 @@ impl Launch {
         self.groups.iter().for_each(|group| text.push("group", group));
         self.capabilities.iter().for_each(|capability| text.push("capability", capability));
         self.namespaced_ids.iter().for_each(|first| text.push("namespaced_ids", first));
+        self.joins.iter().for_each(|pid| text.push("joins", pid));
         self.mount.iter().for_each(|number| text.push("mount", number));
         text.push("mount_read_only", self.mount_read_only);
         self.disks.iter().for_each(|number| text.push("disk", number));
@@ -136,7 +159,13 @@ impl Launch {
         for Bind { name, path, read_only } in &self.binds {
             text.push(if *read_only { "read_only_bind" } else { "bind" }, format!("{name}={}", path.display()));
         }
+        for HostBind { path, subpath, record, read_only } in &self.host_binds {
+            text.push(if *read_only { "read_only_host_bind" } else { "host_bind" }, path.display());
+            text.push("host_subpath", subpath.display());
+            record.iter().for_each(|record| text.push("host_record", record.display()));
+        }
         self.program_cgroups.iter().for_each(|cgroup| text.push("program_cgroup", cgroup.display()));
+        self.devices.iter().for_each(|device| text.push("device", device.display()));
         self.open_files_max.iter().for_each(|count| text.push("open_files_max", count));
         self.locked_bytes_max.iter().for_each(|bytes| text.push("locked_bytes_max", bytes));
         self.oom_score.iter().for_each(|score| text.push("oom_score", score));
@@ -188,6 +217,7 @@ impl Launch {
             "group" => self.groups.push(value.parse().ok()?),
             "capability" => self.capabilities.push(value.parse().ok()?),
             "namespaced_ids" => self.namespaced_ids = Some(value.parse().ok()?),
+            "joins" => self.joins = Some(value.parse().ok()?),
             "mount" => self.mount = Some(value.parse().ok()?),
             "mount_read_only" => self.mount_read_only = value.parse().ok()?,
             "disk" => self.disks.push(value.parse().ok()?),
@@ -196,7 +226,17 @@ impl Launch {
                 let (name, path) = value.split_once('=')?;
                 self.binds.push(Bind { name: name.to_owned(), path: path.into(), read_only: key != "bind" });
             }
+            "host_bind" | "read_only_host_bind" => {
+                self.host_binds.push(HostBind {
+                    path: value.into(),
+                    read_only: key != "host_bind",
+                    ..HostBind::default()
+                });
+            }
+            "host_subpath" => self.host_binds.last_mut()?.subpath = value.into(),
+            "host_record" => self.host_binds.last_mut()?.record = Some(value.into()),
             "program_cgroup" => self.program_cgroups.push(value.into()),
+            "device" => self.devices.push(value.into()),
             "open_files_max" => self.open_files_max = Some(value.parse().ok()?),
             "oom_score" => self.oom_score = Some(value.parse().ok()?),
             "locked_bytes_max" => self.locked_bytes_max = Some(value.parse().ok()?),
@@ -242,13 +282,21 @@ mod tests {
             groups: vec![61_000, 61_007],
             capabilities: vec!["CAP_NET_ADMIN".parse().expect("known")],
             namespaced_ids: Some(0x7000_0000),
+            joins: Some(7),
             mount: Some(1),
             mount_read_only: true,
             disks: vec![0],
             cgroups: vec!["/sys/fs/cgroup/memory/acp/network".into()],
             binds: vec![Bind { name: "images".into(), path: "/var/lib/a=b".into(), read_only: true }],
             program_cgroups: vec!["/sys/fs/cgroup/acp/network/program".into()],
+            devices: vec!["/dev/dri".into()],
             open_files_max: Some(65_536),
+            host_binds: vec![HostBind {
+                path: "/srv".into(),
+                subpath: "a".into(),
+                record: Some("/r".into()),
+                read_only: true,
+            }],
             locked_bytes_max: Some(1 << 30),
             oom_score: Some(0),
             descriptors: 2,

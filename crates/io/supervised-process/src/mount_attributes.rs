@@ -15,6 +15,14 @@ pub fn restrict(mount: BorrowedFd<'_>) -> io::Result<()> {
     set(mount, libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV, 0)
 }
 
+/// Makes the kernel ignore the device files of a mount and those below it.
+///
+/// # Errors
+/// As for [`restrict`].
+pub fn ignore_devices(mount: BorrowedFd<'_>) -> io::Result<()> {
+    set(mount, libc::MOUNT_ATTR_NODEV, 0)
+}
+
 /// Translates the owners of a mount's files with the ID mapping of a user namespace.
 ///
 /// # Errors

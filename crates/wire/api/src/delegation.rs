@@ -12,6 +12,7 @@ pub const LIFETIME_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Methods that the orchestrator may call with the rights of a caller.
 pub const DELEGABLE_METHODS: &[&str] = &[
+    backup::CreateBackup::NAME,
     backup::FetchBackup::NAME,
     backup::ListBackups::NAME,
     backup::ListSeries::NAME,
@@ -19,13 +20,16 @@ pub const DELEGABLE_METHODS: &[&str] = &[
     backup::RunScheduleHere::NAME,
     cluster::ConfirmNodeOff::NAME,
     cluster::Create::NAME,
+    cluster::Delete::NAME,
     cluster::FindCopies::NAME,
     cluster::FindMigrations::NAME,
     cluster::Get::NAME,
     cluster::GetStatus::NAME,
     cluster::List::NAME,
+    cluster::Plan::NAME,
     cluster::PromoteReplica::NAME,
     cluster::Protect::NAME,
+    cluster::Replace::NAME,
     cluster::TakeOverSystem::NAME,
     cluster::Update::NAME,
     cluster::Watch::NAME,
@@ -34,6 +38,7 @@ pub const DELEGABLE_METHODS: &[&str] = &[
     hub::RemoveNode::NAME,
     hypervisor::DeleteSystem::NAME,
     hypervisor::MoveSystem::NAME,
+    hypervisor::ReadOutput::NAME,
     hypervisor::RevertSystem::NAME,
     hypervisor::ShutdownSystem::NAME,
     hypervisor::StartSystem::NAME,
@@ -41,19 +46,22 @@ pub const DELEGABLE_METHODS: &[&str] = &[
     jobs::Cancel::NAME,
     jobs::List::NAME,
     jobs::Watch::NAME,
+    crate::orchestrator::BuildImage::NAME,
     storage::DeleteImage::NAME,
     storage::DeleteSnapshot::NAME,
     storage::DeleteVolume::NAME,
     storage::ImportImage::NAME,
     storage::ReadCatalogue::NAME,
+    storage::UploadImage::NAME,
     storage::WriteVolume::NAME,
+    vmm::AttachProgram::NAME,
     vmm::Execute::NAME,
     vmm::ReadConsole::NAME,
     vmm::TakeScreenshot::NAME,
 ];
 
 /// Kinds whose objects it may change, and whose secrets it may read.
-pub const DELEGABLE_KINDS: &[Kind] = &[Kind::System];
+pub const DELEGABLE_KINDS: &[Kind] = &[Kind::Network, Kind::Share, Kind::Mapping, Kind::System, Kind::Stack];
 
 /// Permission for one job to act for its caller. It contains no secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]

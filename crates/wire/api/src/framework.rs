@@ -36,7 +36,10 @@ interface! {
     /// have ended.
     Once RemoveUnit(UnitRequest) -> RemoveUnitReply, Internal, OWNERS;
     /// Deletes the state and logs of a unit that no longer exists. Fails while the unit exists.
-    Once EraseUnit(UnitRequest) -> Empty, Internal, ["hypervisor", "telemetry", "backup"];
+    Once EraseUnit(UnitRequest) -> Empty, Internal, ["hypervisor", "telemetry", "backup", "storage"];
+    /// Opens the files with the output of a container's unit, which need not exist any more. The reply has their file
+    /// descriptors, the newest first.
+    Once OpenOutput(UnitRequest) -> Empty, Internal, ["hypervisor"];
     /// Sends a signal to a unit's main process (`HUP`, `USR1`, `USR2`).
     Once SignalUnit(SignalUnitRequest) -> Empty, Internal, OWNERS;
     /// Changes the processor limits of running units, until the unit or the framework restarts. Other units are skipped.
@@ -208,9 +211,16 @@ pub struct SpawnUnitRequest {
     /// Additional environment variables; their names must begin with `ACP_`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub environment: BTreeMap<String, String>,
-    /// Devices of the template that the unit may open, by path.
+    /// Devices of the template that the unit may open, by path. A container gets copies of any character devices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<String>,
+    /// Paths of the host, if the template accepts them. A private root directory has them at `/mnt/host0` and so on.
+    /// Otherwise, the first one is mounted at `/mnt`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_paths: Vec<acp_wire_model::share::HostPath>,
+    /// A running instance of the same template whose user and network namespaces the unit enters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub joins: Option<String>,
     /// Lower limits than those of the template.
     #[serde(default)]
     pub limits: Limits,

@@ -1,5 +1,7 @@
 //! `acp.hypervisor`: virtual machines and containers of a node.
 
+mod output;
+
 use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{
     cpu_model::CpuModel,
@@ -11,6 +13,7 @@ use acp_wire_model::{
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
+pub use self::output::{ReadOutputReply, ReadOutputRequest};
 use crate::{Empty, cluster::Retention, jobs::StartedJob};
 
 /// Name of the snapshot that is taken automatically before a revert. Later ones also have a number.
@@ -62,6 +65,8 @@ interface! {
     /// Switches the SATA disks of a running system to virtio with its next restart. Fails unless its guest has a working
     /// virtio driver.
     Once AdaptSystem(SystemRequest) -> AdaptSystemReply, Write, [], system name => POST adaptSystem "/systems/{name}/adapt" "system adapt";
+    /// Sends the log of a container on this node, the oldest lines first.
+    Stream ReadOutput(ReadOutputRequest) -> ReadOutputReply, Read, [], system name;
     /// Returns everything that prevents the migration of a system to another node. Changes nothing. Fails if the system is busy with an operation
     /// that can take hours.
     Once CheckMove(MoveSystemRequest) -> CheckMoveReply, Internal, ["cluster", "node"];

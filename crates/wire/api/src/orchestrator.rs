@@ -1,11 +1,16 @@
 //! `acp.orchestrator`: procedures that consist of several changes.
 
 pub mod import;
+pub mod stack;
 
 use acp_base::{Name, Uid};
 use import::{ImportConvertedRequest, ImportMachineRequest, ImportPartRequest, ImportPlan, UploadRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use stack::{
+    BackUpStackRequest, CheckStackRequest, DownStackRequest, RestoreStackRequest, StackReport, StackRequest,
+    UpStackRequest, UpdateStackRequest,
+};
 use zlink::introspect::Type;
 
 use crate::{
@@ -32,11 +37,29 @@ interface! {
     /// Creates an image from the boot disk of a system.
     Once PublishSystem(PublishSystemRequest) -> StartedJob | Empty, Write, [], system name
         => POST publishSystem "/systems/{name}/publish";
+    /// Builds a container image from an uploaded build context, in a temporary container. The upload stays.
+    Once BuildImage(BuildImageRequest) -> StartedJob | Empty, Write, [], image name => POST buildImage "/images/{name}/build";
     /// Reinstalls a stopped system from an image. Its previous disk is kept as a volume.
     Once RebuildSystem(RebuildSystemRequest) -> StartedJob | Empty, Write, [], system name
         => POST rebuildSystem "/systems/{name}/rebuild";
     /// Starts the containers of a stack in the order of their dependencies. After a failure, the started ones keep running.
-    Once StartStack(StartStackRequest) -> StartedJob | Empty, Write, [], manifest name => POST startStack "/stacks/{name}/start";
+    Once StartStack(StackRequest) -> StartedJob | Empty, Write, [], stack name => POST startStack "/stacks/{name}/start";
+    /// Stops the containers of a stack, each before those that it depends on.
+    Once StopStack(StackRequest) -> StartedJob | Empty, Write, [], stack name => POST stopStack "/stacks/{name}/stop";
+    /// Stops the containers of a stack, and starts them again.
+    Once RestartStack(StackRequest) -> StartedJob | Empty, Write, [], stack name => POST restartStack "/stacks/{name}/restart";
+    /// Reads a compose project with Docker Compose, and reports how each key works and what is missing. It changes nothing.
+    Once CheckStack(CheckStackRequest) -> StackReport, Write, [], node => POST checkStack "/compose/check";
+    /// Fetches and builds the images of a compose project, makes its objects match it, and starts its containers.
+    Once UpStack(UpStackRequest) -> StartedJob | StackReport, Write, [], stack name => POST upStack "/stacks/{name}/up";
+    /// Stops the containers of a stack, and moves them to the recycle bin. Its volumes stay.
+    Once DownStack(DownStackRequest) -> StartedJob | Empty, Write, [], stack name => POST downStack "/stacks/{name}/down";
+    /// Restarts a stack with the newest images of its tags. If it does not become ready, it gets back its images and its disks.
+    Once UpdateStack(UpdateStackRequest) -> StartedJob | Empty, Write, [], stack name => POST updateStack "/stacks/{name}/update";
+    /// Backs up the containers of a stack, and then the shares that they write to.
+    Once BackUpStack(BackUpStackRequest) -> StartedJob | Empty, Write, [], stack name => POST backUpStack "/stacks/{name}/backup";
+    /// Restores the disks of a stack's containers, and the shares that they write to.
+    Once RestoreStack(RestoreStackRequest) -> StartedJob | Empty, Write, [], stack name => POST restoreStack "/stacks/{name}/restore";
     /// Starts a copy of a backup without networks, and checks that its guest responds. The copy is always deleted.
     Once TestBackup(TestBackupRequest) -> StartedJob | Empty, Write, [], backup repository system
         => POST testBackup "/backups/{repository}/{system}/test";
@@ -162,6 +185,37 @@ pub struct PublishSystemRequest {
     pub snapshot: Option<Name>,
 }
 
+/// See [`BuildImage`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct BuildImageRequest {
+    /// The new image.
+    pub name: Name,
+    /// Name of an upload on this node: an uncompressed tar archive of the build context.
+    pub upload: Name,
+    /// Length of the upload.
+    pub file_bytes: acp_base::ByteSize,
+    /// Path of the Dockerfile in the archive. Default: `Dockerfile`, or else `Containerfile`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dockerfile: Option<String>,
+    /// Text of the Dockerfile, instead of a path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dockerfile_inline: Option<String>,
+    /// Values of its `ARG` instructions.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub args: std::collections::BTreeMap<String, String>,
+    /// The stage to build. Default: the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    /// Network of the build. Default: `default`, if it exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<Name>,
+    /// Pool of the new image, and of the disk of the build. Default: `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Name>,
+}
+
 /// See [`RebuildSystem`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -172,25 +226,6 @@ pub struct RebuildSystemRequest {
     /// The image; absent: the image from which the system was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Name>,
-}
-
-/// See [`StartStack`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[serde(deny_unknown_fields)]
-pub struct StartStackRequest {
-    /// The stack.
-    pub name: Name,
-    /// The containers to start; absent: all of the stack.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub systems: Option<Vec<Name>>,
-    /// Whether to start them without waiting for their dependencies.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub ignore_dependencies: bool,
-    /// Time that a container gets to become healthy or to complete, in milliseconds; absent: it follows from its health
-    /// check.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout_ms: Option<u64>,
 }
 
 /// See [`TestBackup`].

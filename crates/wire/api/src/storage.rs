@@ -83,7 +83,7 @@ interface! {
     Stream CopyLayers(CopyLayersRequest) -> CopyReply, Internal, ["hypervisor"];
     /// Opens a share: its directory, or the file with its file system if it has a size. The reply contains the file
     /// descriptor.
-    Once OpenShare(ShareRequest) -> Empty, Internal, ["backup", "hypervisor"];
+    Once OpenShare(ShareRequest) -> acp_wire_model::share::OpenedShare, Internal, ["backup", "hypervisor"];
     /// Opens a file with UEFI variables or a TPM next to a volume, for writing. The reply contains the file descriptor.
     Once OpenFirmware(OpenFirmwareRequest) -> Empty, Internal, ["backup", "hypervisor"];
     /// Returns the UEFI variables and the TPM state of a volume or of one of its layers.

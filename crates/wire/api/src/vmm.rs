@@ -1,6 +1,6 @@
 //! `acp.vmm`: monitor of one running system.
 
-use acp_wire_model::{program::Program, snapshot::Consistency};
+use acp_wire_model::{program::Program, snapshot::Consistency, system::Phase};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use zlink::introspect::Type;
@@ -102,6 +102,9 @@ pub struct MachineStatus {
     /// For a container: whether it is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_healthy: Option<bool>,
+    /// For a container: the phase of its program, as its monitor reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<Phase>,
     /// Number of times that the guest has restarted by itself, since its monitor started.
     #[serde(default)]
     pub restarts: u32,

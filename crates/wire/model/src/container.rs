@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use acp_base::{ByteSize, Name};
+use acp_base::{ByteSize, Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -19,6 +19,9 @@ pub const FINISHED: &str = "its program has done its work";
 
 /// Part of the reason in the status of a container whose health check has failed too often in a row.
 pub const UNHEALTHY: &str = "its health check fails";
+
+/// Value in `hosts` that stands for the address of the container's node.
+pub const HOST_GATEWAY: &str = "host-gateway";
 
 /// Tag of a container whose disks do not have their first content yet; its value lists them. The container starts
 /// without its program meanwhile.
@@ -54,11 +57,18 @@ pub fn stop_signal(text: &str) -> Option<i32> {
 pub struct Container {
     /// Name of the system.
     pub name: Name,
+    /// Identity of the system. A clone has another one, and a restored system the same.
+    pub identity: Uid,
     /// Spec of the system.
     pub spec: SystemSpec,
-    /// Mount points of its disks, in the order of the file descriptors. Those of its shares follow, in the order of the
-    /// spec.
+    /// Mount points of its disks, in the order of the file descriptors.
     pub mounts: Vec<String>,
+    /// The shares whose file descriptors follow, and whether nobody may write to them.
+    #[serde(default)]
+    pub shares: Vec<(Name, bool)>,
+    /// Mount points of the paths of the host, and whether they are read-only. The unit has them at `/mnt/host0` and so on.
+    #[serde(default)]
+    pub host_mounts: Vec<(String, bool)>,
     /// Whether it starts without its program.
     pub is_held: bool,
     /// Memory that its program may use.
@@ -323,6 +333,18 @@ pub struct Link {
     /// IPv6 default gateway.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway6: Option<String>,
+    /// Address of the node in its network; absent: the node is not the router there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// ID of its network, which is also the name of the file with the network's names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<Uid>,
+    /// Whether the container asks a DHCP server for its IPv4 address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_dhcp: bool,
+    /// Whether the router that the DHCP server names becomes the default gateway.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_dhcp_gateway: bool,
     /// Name servers. Each of them can answer all queries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub name_servers: Vec<String>,

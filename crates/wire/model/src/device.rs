@@ -19,6 +19,8 @@ pub enum DeviceClass {
     Pci,
     /// A USB device.
     Usb,
+    /// A character device for containers, or a directory of them, like `/dev/dri`.
+    Path,
 }
 
 impl DeviceClass {

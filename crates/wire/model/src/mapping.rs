@@ -1,4 +1,4 @@
-//! A mapping: PCI or USB devices that virtual machines can use under one name on several nodes.
+//! A mapping: devices that systems can use under one name on several nodes.
 
 use acp_base::Name;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,12 @@ use crate::{
 pub struct MappingSpec {
     /// A node and its devices from `acpctl device list`, like `n1=DEVICE,DEVICE`. A system gets any free one. The host
     /// cannot use a PCI device while it is in a mapping.
+    #[serde(default)]
     pub devices: Named<Vec<String>>,
+    /// For containers: a node and a character device or a directory of them, like `n1=/dev/dri`. Several containers can use it
+    /// at the same time.
+    #[serde(default, skip_serializing_if = "Named::is_empty")]
+    pub paths: Named<String>,
     /// Whether systems on all nodes can use its USB devices, over the network. A live migration unplugs them briefly, so do
     /// not use this for disks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -40,6 +45,9 @@ impl MappingSpec {
 
     /// Returns the class that all its devices have.
     pub fn class(&self) -> Option<DeviceClass> {
+        if !self.paths.is_empty() {
+            return Some(DeviceClass::Path);
+        }
         DeviceClass::of_name(self.all().next()?.1)
     }
 }
@@ -74,6 +82,7 @@ impl Resource for MappingSpec {
 
     fn names(&mut self, each: &mut dyn FnMut(Kind, &mut Name)) {
         self.devices.name(Kind::Node, each);
+        self.paths.name(Kind::Node, each);
     }
 
     fn claims(&self, _name: &Name) -> Vec<Claim> {

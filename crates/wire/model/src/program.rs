@@ -31,7 +31,28 @@ pub struct Program {
     /// Files to copy instead of running a command. The input or the output is a tar archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<FileCopy>,
+    /// Image to build instead of running a command, in a builder. The input is a tar archive of the build context, the output is
+    /// the archive of the image, and the log goes to standard error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build: Option<BuildOrder>,
 }
+
+/// The build of an image.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct BuildOrder {
+    /// Text of the Dockerfile. In place of other images, it names the builder's disks with their images, like `acp-disk:base1`.
+    pub dockerfile: String,
+    /// Values of its `ARG` instructions.
+    #[serde(default)]
+    pub args: std::collections::BTreeMap<String, String>,
+    /// The stage to build; absent: the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+}
+
+/// Text before the name of a disk in [`BuildOrder::dockerfile`].
+pub const BUILD_DISK: &str = "acp-disk:";
 
 /// A copy of files into a container or out of it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
@@ -44,6 +65,9 @@ pub struct FileCopy {
     pub is_upload: bool,
     /// Whether uploaded files keep their owners. Otherwise they belong to the user of the program.
     pub keeps_owners: bool,
+    /// Whether an upload first deletes the content of the directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces: bool,
 }
 
 /// Maximum content of a frame in bytes.

@@ -1,6 +1,8 @@
-//! A share: a directory in a pool that several systems can use at the same time.
+//! A share: a directory in a pool or on the host that several systems can use at the same time.
 
-use acp_base::{ByteSize, Name};
+use std::path::Path;
+
+use acp_base::{ByteSize, Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -23,6 +25,73 @@ pub struct ShareSpec {
     /// Size limit, which the pool reserves. You can only increase it. Default: the space of the pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<ByteSize>,
+    /// A directory or a file of its nodes, in place of a directory in the pool. This needs the scope `admin`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// Whether no system can write to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+}
+
+/// Files of a node that every container may read.
+pub const PUBLIC_PATHS: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/lib/modules"];
+
+/// Directories of a node of which no part is granted. A grant of one of their parents is refused too.
+const CLOSED: [&str; 15] = [
+    "/boot",
+    "/dev",
+    "/etc/acp",
+    "/proc",
+    "/run",
+    "/sys",
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/libexec",
+    "/usr/sbin",
+    "/var/lib/acp",
+    "/var/lib/docker",
+    "/var/log/acp",
+    "/var/run",
+];
+
+/// Returns whether a path consists of plain names, without `.`, `..` or control characters.
+pub fn is_plain_path(relative: &str) -> bool {
+    relative.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains(char::is_control))
+}
+
+/// Returns whether an admin can grant this path of a node.
+pub fn can_be_granted(path: &str) -> bool {
+    let is_related = |closed: &&str| Path::new(path).starts_with(closed) || Path::new(closed).starts_with(path);
+    path.strip_prefix('/').is_some_and(is_plain_path) && !CLOSED.iter().any(is_related)
+}
+
+/// A directory or a file of the host that a unit sees, with the owners that it has on the host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct HostPath {
+    /// ID of the share that grants it; absent: the path is one of [`PUBLIC_PATHS`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grant: Option<Uid>,
+    /// The granted path.
+    pub path: String,
+    /// A relative path below it; empty: all of it.
+    #[serde(default)]
+    pub subpath: String,
+    /// Whether the unit can only read it.
+    #[serde(default)]
+    pub read_only: bool,
+}
+
+/// A share that was opened.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+pub struct OpenedShare {
+    /// Its place on the host, which only the framework can open; absent: the reply has a file descriptor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_path: Option<HostPath>,
+    /// Whether nobody may write to it.
+    #[serde(default)]
+    pub read_only: bool,
 }
 
 fn default_pool() -> Name {
@@ -50,9 +119,14 @@ impl Resource for ShareSpec {
     const IS_ADMINS: bool = false;
     type Status = ShareStatus;
     type Stats = NoStats;
-    const IMMUTABLE: &'static [&'static str] = &["pool"];
-    const COLUMNS: &'static [(&'static str, &'static str)] =
-        &[("POOL", "/spec/pool"), ("SIZE", "/spec/size_bytes"), ("NODES", "/spec/nodes"), ("REASON", "/status/reason")];
+    const IMMUTABLE: &'static [&'static str] = &["pool", "path"];
+    const COLUMNS: &'static [(&'static str, &'static str)] = &[
+        ("POOL", "/spec/pool"),
+        ("SIZE", "/spec/size_bytes"),
+        ("PATH", "/spec/path"),
+        ("NODES", "/spec/nodes"),
+        ("REASON", "/status/reason"),
+    ];
     const LEAVES: &'static str = "its files stay in the pool, below `shares`";
     const DATA_LOSS: &'static str = "access to its files, which stay in the pool";
 

@@ -12,9 +12,10 @@ use std::{
 /// `acp` is this program itself, and the backup worker is built separately.
 const APART: [&str; 4] = ["shim", "acpctl", "acp", "backup-worker"];
 /// Daemons that are not the main program of their service.
-const SECOND: [&str; 9] = [
+const SECOND: [&str; 10] = [
     "acp-block-pool",
     "acp-device-bind",
+    "acp-compose",
     "acp-import",
     "acp-pipeline",
     "acp-storage-worker",

@@ -26,12 +26,6 @@ pub struct ApplyArgs {
         hide_possible_values = true
     )]
     pub prune: Option<Prune>,
-    /// For a compose file: copy the content of Docker's volumes on this machine to the new disks; stop them first
-    #[arg(long)]
-    pub data: bool,
-    /// For a compose file: also create the services of this profile; can be repeated
-    #[arg(long, value_name = "NAME")]
-    pub profile: Vec<String>,
     /// Only show what would change
     #[arg(long)]
     pub plan: bool,

@@ -288,12 +288,17 @@ pub enum BackupPattern {
     One(BackupName),
     /// All systems in this repository.
     All(Name),
+    /// A repository, and a stack.
+    Stack(Name, Name),
 }
 
 impl FromStr for BackupPattern {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if let Some((repository, stack)) = text.split_once("/stack/") {
+            return Ok(Self::Stack(part("repository", repository)?, part("stack", stack)?));
+        }
         match text.strip_suffix("/*") {
             Some(repository) => part("repository", repository).map(Self::All),
             None => text.parse().map(Self::One),

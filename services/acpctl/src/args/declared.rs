@@ -83,7 +83,9 @@ fn name_arg() -> Arg {
 }
 
 /// Fields without a generated option, because ACP or other options set them.
-const NOT_GIVEN: [&str; 11] = [
+const NOT_GIVEN: [&str; 13] = [
+    "builder",
+    "root_keys",
     "restoring",
     "moving_to",
     "if_uploaded_for",

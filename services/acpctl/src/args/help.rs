@@ -28,7 +28,7 @@ pub(crate) const GROUPS: [(&str, &str); 9] = [
     ("Monitoring", "health top history why what-if alarm mute rule element pipeline source event job"),
     ("Cluster", "status cluster node role hub domain ha lease primary service upgrade window"),
     ("Users and access", "web login logout context user grant provider session key access"),
-    ("Automation", "apply manifest object completion"),
+    ("Automation", "stack apply manifest object completion"),
 ];
 
 /// Options of systems in the short help, in this order.

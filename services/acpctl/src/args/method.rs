@@ -233,6 +233,10 @@ fn fill(method: &MethodDescription, request: &mut Value, word: &str, text: &str)
 
 /// Checks a request as the service would.
 fn check(method: &MethodDescription, mut request: Value) -> Result<(), clap::Error> {
+    // The backups of a stack have calls of their own.
+    if request["kind"] == "stack" && method.fields().any(is_backup_kind) {
+        request["kind"] = Value::Null;
+    }
     // The complete IDs, and the names of the systems that meet conditions, are found later.
     match method.target.fields() {
         [field] if has_ids(method) => request[*field] = json!(Uid::from_u128(0)),

@@ -6,11 +6,12 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 pub(super) const PLAN: &str = "plan_only";
 
 /// Commands with this option that are neither common to all kinds nor declared with their methods.
-const WRITTEN: [(&str, &[&str]); 8] = [
+const WRITTEN: [(&str, &[&str]); 9] = [
+    ("stack", &["down", "restart", "start", "stop", "update"]),
     ("snapshot", &["create", "delete", "restore"]),
     ("trash", &["purge", "set"]),
     ("backup", &["test"]),
-    ("image", &["import", "publish"]),
+    ("image", &["build", "import", "prune", "publish"]),
     ("node", &["undrain"]),
     ("system", &["clone", "move", "rebuild", "revert", "snapshot", "stop", "update"]),
     ("upgrade", &["abort", "pause", "resume", "rollback", "skip"]),

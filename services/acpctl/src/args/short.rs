@@ -66,7 +66,8 @@ pub(super) fn with_common_options(command: Command) -> Command {
     let command =
         letters.into_iter().fold(command, |command, (id, letter)| command.mut_arg(id, |arg| arg.short(letter)));
     command.args(cloud()).args([
-        port.action(ArgAction::Append).help("Forward a port of the node to the system, like 8080:80 or 53:53/udp"),
+        port.action(ArgAction::Append)
+            .help("Forward a port of the node to the system, like 8080:80, 53:53/udp or 127.0.0.1:8080:80"),
         size.help("Size of the root disk, or of the disk at / of a container; it can only grow"),
     ])
 }
@@ -161,7 +162,7 @@ pub(super) fn take(spec: &mut Value, matches: &ArgMatches, is_new: bool) {
             .map(Name::to_string)
             .or(given)
             .unwrap_or_else(|| if is_new { "default" } else { FIRST }.to_owned());
-        spec["nics"][nic]["forwards"][format!("{}{}", forward.protocol(), forward.port)] = json!(forward);
+        spec["nics"][nic]["forwards"][forward.key()] = json!(forward);
     }
     if let Some(keys) = matches.try_get_many::<Vec<String>>("key").ok().flatten() {
         spec["vm"]["cloud_init"]["keys"] = keys.flatten().cloned().collect();

@@ -44,12 +44,17 @@ pub enum ImageVerb {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Build a container image from a directory with a Dockerfile, in a temporary container on the node
+    Build(ImageBuild),
+    /// Delete the container images that no system uses, or needs for a rollback or in the recycle bin
+    Prune,
     /// Change which nodes have a copy of images, and the defaults of systems created from them
     Set {
         /// The images.
         #[command(flatten)]
         images: NamesArg,
-        /// Defaults for new systems, like cpus=2,memory=2GiB; KEY is one of cpus, memory, size, firmware, cpu-model, login; '' removes them
+        /// Defaults for new systems, like cpus=2,memory=2GiB; KEY is one of cpus, memory, size, firmware, cpu-model, login,
+        /// system-container; '' removes them
         #[arg(long, value_name = "KEY=VALUE,...", value_parser = template, required_unless_present_any = ["nodes", "unset", "description", "tags"])]
         template: Option<Value>,
         /// The nodes that have a copy: new ones download it now, others delete it once no volume depends on it; `--unset nodes` selects every node
@@ -73,6 +78,38 @@ pub enum ImageVerb {
         #[command(flatten)]
         wait: Wait,
     },
+}
+
+/// Arguments of `image build`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct ImageBuild {
+    /// Name of the new image
+    pub name: Name,
+    /// The build context; it is sent to the node without the files that its .dockerignore names
+    #[arg(value_name = "DIRECTORY")]
+    pub directory: PathBuf,
+    /// The Dockerfile [default: Dockerfile in that directory]
+    #[arg(long, short = 'f', value_name = "FILE")]
+    pub file: Option<PathBuf>,
+    /// Value of an ARG instruction; it is no secret, because the image records it
+    #[arg(long, value_name = "NAME=VALUE", value_parser = build_arg)]
+    pub build_arg: Vec<(String, String)>,
+    /// The stage to build [default: the last one]
+    #[arg(long, value_name = "STAGE")]
+    pub target: Option<String>,
+    /// Network of the build [default: default]
+    #[arg(long)]
+    pub network: Option<Name>,
+    /// The pool for the image [default: default]
+    #[arg(long)]
+    pub pool: Option<Name>,
+    /// Whether to wait.
+    #[command(flatten)]
+    pub wait: Wait,
+}
+
+fn build_arg(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("use the form NAME=VALUE")
 }
 
 /// Returns the template as a patch that replaces the previous one completely.
@@ -243,7 +280,8 @@ mod tests {
         assert_eq!(
             template("cpus=2,memory=2GiB"),
             Ok(
-                json!({"cpus": 2, "memory_bytes": 2_u64 << 30, "firmware": null, "cpu_model": null, "login": null, "size_bytes": null})
+                json!({"cpus": 2, "memory_bytes": 2_u64 << 30, "firmware": null, "cpu_model": null, "login": null, "size_bytes": null,
+                    "system_container": null})
             )
         );
         assert_eq!(template(""), Ok(Value::Null));

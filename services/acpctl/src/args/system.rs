@@ -147,19 +147,7 @@ pub enum SystemVerb {
         /// The file, like web.png; an existing file is overwritten
         file: PathBuf,
     },
-    /// Print the end of a system's console output, also if it is stopped
+    /// Print the log of containers, or the console output of a virtual machine, also if they are stopped
     #[command(name = "logs")]
-    Log {
-        /// The system
-        name: Name,
-        /// Print the messages of its QEMU process instead
-        #[arg(long, conflicts_with = "bytes")]
-        qemu: bool,
-        /// Number of bytes, at most 1048576
-        #[arg(short = 'n', long, default_value_t = 65_536, value_parser = clap::value_parser!(u32).range(0..=1_048_576))]
-        bytes: u32,
-        /// Continue with new output as it is written
-        #[arg(short, long)]
-        follow: bool,
-    },
+    Log(super::LogArgs),
 }

@@ -86,6 +86,7 @@ fn common(kind: Kind) -> &'static [&'static str] {
         Kind::Image => &["list", "show", "rename"],
         Kind::Backup | Kind::Snapshot => &["show"],
         Kind::Certificate => &["list", "show", "delete"],
+        Kind::Stack => &["list", "show"],
         Kind::Manifest => &["list", "show", "rename", "delete"],
         // The deletion of a system is declared with its method.
         Kind::System => &["run", "create", "set", "rename", "list", "show"],

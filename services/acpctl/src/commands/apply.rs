@@ -6,11 +6,8 @@
 //! **Invariant**: an object is in the manifest before it is created, and until it is deleted. So an interrupted run
 //! leaves no object that `--prune` does not know.
 
-mod compose;
 pub(super) mod files;
-mod stack;
 mod steps;
-mod yaml;
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
@@ -28,37 +25,27 @@ use self::{
     files::DesiredObjects,
     steps::{Run, Step, key},
 };
-use super::{
-    container::image::{self, NewImage},
-    declare::settle,
-};
+use super::{declare::settle, stack};
 use crate::{args::ApplyArgs, error, output::to_value, session::Session, wait};
 
 pub(super) async fn run(session: &mut Session, mut args: ApplyArgs) -> Result<u8, Failure> {
-    if let Some(files) = compose::files::find(&args.files)? {
-        return stack::run(session, args, &files).await;
-    }
-    if args.data || !args.profile.is_empty() {
-        return Err(Failure::invalid("--data and --profile are only for compose files"));
+    if args.files.first().is_some_and(|path| stack::is_compose(path)) {
+        let ApplyArgs { files, manifest: name, plan, prune: _ } = args;
+        return stack::up(session, crate::args::UpArgs { name, files, plan, ..Default::default() }).await;
     }
     let (desired, included) = files::read(&args.files)?;
     included.iter().for_each(|note| error::say(note));
     args.manifest = manifest_name(&args, &session.list(Kind::Manifest, Vec::new()).await?)?;
-    let changes = converge(session, &args, &desired, &[]).await?;
+    let changes = converge(session, &args, &desired).await?;
     if changes > 0 && session.out.is_for_people() {
         session.out.writer().text("all changes are made\n")?;
     }
     Ok(crate::DONE)
 }
 
-/// Plans the changes, and makes them unless only the plan is wanted. `images` have to be fetched for them. Returns the
+/// Plans the changes, and makes them unless only the plan is wanted. Returns the
 /// number of changes that were made.
-async fn converge(
-    session: &mut Session,
-    args: &ApplyArgs,
-    desired: &DesiredObjects,
-    images: &[NewImage],
-) -> Result<usize, Failure> {
+async fn converge(session: &mut Session, args: &ApplyArgs, desired: &DesiredObjects) -> Result<usize, Failure> {
     let manifests = session.list(Kind::Manifest, Vec::new()).await?;
     let is_own = |manifest: &Object| args.manifest.as_ref().is_some_and(|name| manifest.name == name.as_str());
     let (mut own, others): (Vec<_>, Vec<_>) = manifests.into_iter().partition(is_own);
@@ -70,10 +57,8 @@ async fn converge(
     }
     let Run { steps, mut manifest, notes } = steps::find(desired, &existing, &recorded, args.prune)?;
     check_owners(&steps, &others)?;
-    let planned = images.iter().map(assumed_image).chain(steps.iter().map(|step| step.change.clone()));
-    let plans = session.acp().objects().plan(planned.collect()).await;
-    let plans =
-        plans.inspect_err(|_failure| notes.iter().for_each(|note| error::say(note)))?.into_iter().skip(images.len());
+    let plans = session.acp().objects().plan(steps.iter().map(|step| step.change.clone()).collect()).await;
+    let plans = plans.inspect_err(|_failure| notes.iter().for_each(|note| error::say(note)))?;
     let is_adopted = |step: &Step| args.manifest.is_some() && !recorded.objects.0.contains_key(&key(step.uid));
     let is_change = |(step, plan): &(Step, ObjectPlan)| {
         step.change.action != PlanAction::Replace || !plan.changes.is_empty() || is_adopted(step)
@@ -82,14 +67,10 @@ async fn converge(
     print(session, &changes)?;
     notes.iter().for_each(|note| error::say(note));
     if args.plan {
-        images.iter().for_each(|new| error::say(&format!("image {} will be fetched from {}", new.name, new.reference)));
         return Ok(0);
     }
     if !changes.is_empty() {
         session.confirm(&format!("make the changes above ({})", summary(&changes)))?;
-    }
-    for new in images {
-        image::fetch(session, new).await?;
     }
     let Some(name) = &args.manifest else { return make(session, &changes).await.map(|()| changes.len()) };
     let before = record(session.acp(), name, own.pop(), &manifest).await?;
@@ -97,14 +78,6 @@ async fn converge(
     let deleted = changes.iter().filter(|(step, _plan)| step.change.action == PlanAction::Delete);
     deleted.for_each(|(step, _plan)| drop(manifest.objects.0.remove(&key(step.uid))));
     record(session.acp(), name, Some(before), &manifest).await.map(|_manifest| changes.len())
-}
-
-/// Returns the step that stands for an image in a plan, before the image is fetched.
-fn assumed_image(NewImage { name, pool, .. }: &NewImage) -> PlanStep {
-    let pool = pool.as_ref().map_or("default", Name::as_str);
-    let spec =
-        json!({ "pool": pool, "format": "oci", "size_bytes": 1, "virtual_size_bytes": 1, "sha256": "0".repeat(64) });
-    PlanStep { spec: Some(spec), ..PlanStep::new(PlanAction::Create, Kind::Image, name.clone()) }
 }
 
 /// Returns the manifest of a run. A single directory names it if the run prunes, or if an earlier run did.

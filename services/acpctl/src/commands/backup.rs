@@ -68,10 +68,19 @@ pub(super) async fn restore(session: &mut Session, arguments: RestoreArgs) -> Re
     for pattern in &arguments.names {
         match pattern {
             BackupPattern::One(name) => names.push(name.clone()),
+            BackupPattern::Stack(repository, stack) => {
+                return super::stack::restore(session, repository, (stack.clone(), None), &arguments).await;
+            }
             BackupPattern::All(repository) => {
                 names.extend(all_in(session, repository, arguments.from.as_deref()).await?)
             }
         }
+    }
+    if let [BackupName { repository, kind: None, system }] = names.as_slice()
+        && super::stack::is_in_place(&arguments)
+        && let Some(stack) = super::stack::of_sharing(session, system.as_str()).await
+    {
+        return super::stack::restore(session, repository, (stack, Some(system.clone())), &arguments).await;
     }
     if names.len() > 1 && arguments.new_name.is_some() {
         return Err(Failure::invalid("--as: give only one system"));

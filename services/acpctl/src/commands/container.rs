@@ -2,6 +2,7 @@
 
 pub(super) mod copy;
 pub(super) mod image;
+pub(super) mod start;
 pub(super) mod update;
 
 use acp_base::Failure;

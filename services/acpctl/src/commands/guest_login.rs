@@ -25,12 +25,21 @@ pub(super) async fn prepare(session: &Session, spec: &mut Value) -> Result<bool,
     let other = || spec["disks"].as_object()?.values().find_map(|disk| disk["image"].as_str());
     let Some(name) = root.or_else(other) else { return Ok(true) };
     if Reference::is_one(name) {
+        if spec["container"]["system_container"] == true {
+            add_root_keys(spec);
+        }
         return Ok(false);
     }
     let image = match session.get(Kind::Image, name).await {
         Err(failure) if failure.code == Code::NotFound => None,
         found => Some(found?.spec),
     };
+    let is_usually_system = image.as_ref().is_some_and(|image| image["template"]["system_container"] == true);
+    let has_command = ["command", "arguments"].iter().any(|field| !spec["container"][field].is_null());
+    if spec["container"]["system_container"].as_bool().unwrap_or(is_usually_system && !has_command) {
+        add_root_keys(spec);
+        return Ok(image.is_some());
+    }
     let (is_found, cloud) = (image.is_some() || root.is_none(), &spec["vm"]["cloud_init"]);
     let is_disk = image.as_ref().is_none_or(|image| matches!(image["format"].as_str(), Some("qcow2" | "raw")));
     if is_disk && cloud["keys"].is_null() {
@@ -47,6 +56,18 @@ pub(super) async fn prepare(session: &Session, spec: &mut Value) -> Result<bool,
         }
     }
     Ok(is_found)
+}
+
+/// Gives root of a system container the keys of `--key`, or else those of the user.
+fn add_root_keys(spec: &mut Value) {
+    let given =
+        spec.pointer_mut("/vm/cloud_init").and_then(Value::as_object_mut).and_then(|cloud| cloud.remove("keys"));
+    if spec["vm"] == json!({ "cloud_init": {} }) {
+        spec.as_object_mut().map(|fields| fields.remove("vm"));
+    }
+    if given.is_some() || spec["container"]["root_keys"].is_null() {
+        spec["container"]["root_keys"] = given.unwrap_or_else(|| json!(own_keys()));
+    }
 }
 
 /// Returns the files `~/.ssh/*.pub`.

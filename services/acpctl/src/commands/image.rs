@@ -1,5 +1,7 @@
 //! `acpctl image`: imports, publishes and manages images.
 
+mod containers;
+
 use std::{
     fs::File,
     io::{self, BufRead as _, Read as _},
@@ -87,6 +89,8 @@ pub(super) async fn run(session: &mut Session, verb: ImageVerb) -> Result<u8, Fa
             let (started, _none) = session.service("storage")?.call_fds::<ImportImage>(request, fds).await?;
             wait::conclude(session, "storage", started, wait, &done).await
         }
+        ImageVerb::Build(build) => containers::build(session, build).await,
+        ImageVerb::Prune => containers::prune(session).await,
         ImageVerb::Publish { name, from: SystemAtSnapshot { system, snapshot }, wait } => {
             let (home, request) =
                 (session.home_of(&system).await, PublishSystemRequest { name: system, image: name, snapshot });

@@ -8,11 +8,15 @@ use acp_wire_api::{
     Method as _, MethodDescription, Scope, Target, Verb,
     backup::DeleteBackup,
     hub::SetRole,
-    hypervisor::{DeleteSystem, RevertSystem, ShutdownSystem},
+    hypervisor::{DeleteSystem, RestartSystem, RevertSystem, ShutdownSystem, StartSystem},
     plan::Plan,
     storage::DeleteVolume,
 };
-use acp_wire_model::{Kind, deletion::keep_in_words, system::SystemSpec};
+use acp_wire_model::{
+    Kind,
+    deletion::keep_in_words,
+    system::{Phase, SystemSpec},
+};
 use serde_json::{Map, Value, json};
 
 use super::{conditions_on, in_turn, short_id::select};
@@ -44,6 +48,9 @@ struct CompletedCall {
 
 pub(super) async fn run(session: &mut Session, calls: MethodCalls) -> Result<u8, Failure> {
     let MethodCalls { method, requests, conditions, wait } = calls;
+    if let Some(status) = super::stack::back_up(session, method.name, &requests, wait).await? {
+        return Ok(status);
+    }
     let Some(verb) = method.verb else { return Err(Failure::internal(format!("{} has no command", method.name))) };
     let kind = match method.target {
         Target::Object { kind, .. } => kind,
@@ -272,6 +279,12 @@ async fn conclude(
             let ended = wait::follow_there(session, &acp, method.service(), job)
                 .await
                 .map_err(|failure| failure.about(&object))?;
+            if [StartSystem::NAME, RestartSystem::NAME].contains(&method.name)
+                && let Ok(name) = names.concat().parse()
+                && super::container::start::wait(session, &acp, &name, &ended).await? == Some(Phase::Completed)
+            {
+                done = format!("{object} has finished");
+            }
             let note =
                 super::procedure::output(&ended, "note").as_str().map(|note| format!("; {note}")).unwrap_or_default();
             session.out.done(&(done + &note), &ended)?;

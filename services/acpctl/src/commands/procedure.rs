@@ -71,6 +71,11 @@ pub(super) async fn until_halted<M: Method<Reply = StartedJob>>(
         .flatten()
         .filter_map(Value::as_str)
         .for_each(|note| error::say(&format!("note: {note}")));
+    for (name, lines) in
+        output(&job, "log").as_object().into_iter().flatten().filter(|_| job.state != JobState::Succeeded)
+    {
+        super::logs::say_last_lines(name, lines.as_array().into_iter().flatten().filter_map(Value::as_str));
+    }
     Ok(Some(job))
 }
 

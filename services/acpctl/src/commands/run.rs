@@ -17,6 +17,10 @@ use crate::{
 /// Length of the output that is printed of a guest that has failed.
 const OUTPUT_BYTES: u32 = 2_000;
 
+/// Number of times that the address of a DHCP server is looked for, and the pause between them.
+const ADDRESS_LOOKS: u32 = 20;
+const ADDRESS_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
+
 /// Endings of files that are no part of the name of their image.
 const ENDINGS: [&str; 10] = [".gz", ".xz", ".zst", ".bz2", ".qcow2", ".raw", ".img", ".iso", ".tar", ".oci"];
 
@@ -80,12 +84,12 @@ pub(super) async fn run(
         error::say(&format!("Fetching {image} ... done"));
     }
     let uid = procedure::output(&job, "system").as_str().unwrap_or_default().to_owned();
-    let system = acp.objects().get(Kind::System, &uid).await;
+    let (system, has_log) = (acp.objects().get(Kind::System, &uid).await, procedure::output(&job, "log").is_object());
     match (procedure::succeeded(job), system) {
         (Ok(job), system) => print(session, &system?, procedure::summary(&job)).await,
         (Err(failure), Err(_gone)) => Err(image::discard(session, is_new.then_some(&image), failure).await),
         (Err(failure), Ok(_kept)) => {
-            if session.out.is_for_people() && session.go_to_system(&name).await.is_ok() {
+            if session.out.is_for_people() && !has_log && session.go_to_system(&name).await.is_ok() {
                 // The failure of the start matters more than one of reading its output.
                 drop(system::log(session, &name, OUTPUT_BYTES, false).await);
             }
@@ -147,6 +151,21 @@ pub(super) async fn free_name(session: &Session, kind: Kind, stem: &str) -> Resu
         .map_err(|_error| Failure::invalid(format!("cannot derive the name of {} from {stem:?}: give one", kind.one())))
 }
 
+/// Returns the address that a container has got from a DHCP server, as soon as its node has reported it.
+async fn seen_address(session: &Session, system: &Object) -> Option<String> {
+    let mut pause = acp_io_rpc::Backoff::new(ADDRESS_PAUSE, ADDRESS_PAUSE);
+    for _look in 0..ADDRESS_LOOKS {
+        let system = session.get(Kind::System, &system.name).await.ok()?;
+        let links = acp_client::view(&system)["stats"]["links"].take();
+        let seen = links.as_array().into_iter().flatten().filter_map(|link| link["addresses"].as_array()).flatten();
+        if let Some(address) = seen.filter_map(Value::as_str).find(|address| address.contains('.')) {
+            return Some(address.to_owned());
+        }
+        pause.wait().await;
+    }
+    None
+}
+
 async fn print(session: &mut Session, system: &Object, outcome: &str) -> Result<u8, Failure> {
     let (name, spec): (_, SystemSpec) = (&system.name, guest::spec_of(system)?);
     let state = if outcome.contains("has finished") { "has finished" } else { "is running" };
@@ -157,7 +176,12 @@ async fn print(session: &mut Session, system: &Object, outcome: &str) -> Result<
         .filter(|nic| nic.assigned_address().is_some())
         .min_by_key(|nic| nic.slot)
         .and_then(|nic| nic.address.as_ref());
-    let address = address.map_or_else(
+    let is_waiting = address.is_none()
+        && spec.is_container()
+        && state == "is running"
+        && spec.nics.0.values().any(|nic| nic.address.is_none());
+    let leased = if is_waiting { seen_address(session, system).await } else { None };
+    let address = address.or(leased.as_ref()).map_or_else(
         || if spec.nics.is_empty() { " without a network" } else { "" }.to_owned(),
         |at| format!(" at {at}"),
     );
@@ -172,8 +196,9 @@ async fn print(session: &mut Session, system: &Object, outcome: &str) -> Result<
         (false, "is running") => format!("Log in: {}", summary::login(name, &spec)),
         (false, _) => format!("Its output: acpctl logs {name}"),
     };
+    let kind = if spec.container.system_container { "system container, " } else { "" };
     let sentence = format!(
-        "{name} {state} on {}{address} ({cpus}, {} memory{disk}). {next}",
+        "{name} {state} on {}{address} ({kind}{cpus}, {} memory{disk}). {next}",
         spec.node,
         summary::size(spec.memory_bytes.0)
     );

@@ -125,13 +125,9 @@ fn headline(system: &Object, spec: &SystemSpec, view: &Value, now_ms: u64) -> St
         .map(|since| format!(" for {}", age(now_ms.saturating_sub(since))))
         .unwrap_or_default();
     let kind = if spec.is_container() { "container" } else { "virtual machine" };
-    let marks = [
-        (status["healthy"] == false, ", unhealthy"),
-        (spec.floating, ", floating"),
-        (system.runtime.protected, ", protected"),
-    ];
+    let marks = [(spec.floating, ", floating"), (system.runtime.protected, ", protected")];
     let marks: String = marks.into_iter().filter_map(|(is_so, mark)| is_so.then_some(mark)).collect();
-    let state = status["state"].as_str().unwrap_or("unknown");
+    let state = status["phase"].as_str().or(status["state"].as_str()).unwrap_or("unknown");
     let reason =
         ["reason", "problem"].into_iter().find_map(|field| status[field].as_str().filter(|text| !text.is_empty()));
     let problem = match (view["age_ms"].as_u64(), reason) {
@@ -139,7 +135,11 @@ fn headline(system: &Object, spec: &SystemSpec, view: &Value, now_ms: u64) -> St
         (Some(old @ STALE_MS..), _) => {
             format!("Problem    {node} has not reported it for {}; see: acpctl health\n", age(old))
         }
-        (_, Some(reason)) if status["intent"] == "off" && status["problem"] == "" => format!("Reason     {reason}\n"),
+        (_, Some(reason))
+            if (status["intent"] == "off" || state == "preparing") && state != "failed" && status["problem"] == "" =>
+        {
+            format!("Reason     {reason}\n")
+        }
         (_, Some(reason)) if reason.contains("acpctl ") => format!("Problem    {reason}\n"),
         (_, Some(reason)) => format!("Problem    {reason}; to see its output: acpctl logs {name}\n"),
         (_, None) => String::new(),
@@ -160,10 +160,8 @@ fn addresses(spec: &SystemSpec, links: &Value) -> Vec<String> {
         let known: Vec<String> = assigned.iter().copied().cloned().chain(observed).collect();
         let address =
             if known.is_empty() { format!("MAC {}", nic.mac.as_deref().unwrap_or_default()) } else { known.join(", ") };
-        let ports = nic.forwards.0.values().map(|forward| {
-            let protocol = if forward.protocol() == "tcp" { String::new() } else { format!("/{}", forward.protocol()) };
-            format!("; port {} -> {}{protocol}", forward.port, forward.to)
-        });
+        let ports =
+            nic.forwards.0.values().map(|forward| format!("; port {} -> {}", forward.outside(), forward.inside()));
         format!("{address} on {}{}", nic.network.as_ref().unwrap_or(name), ports.collect::<String>())
     };
     if nics.is_empty() { vec!["no network".to_owned()] } else { nics.into_iter().map(describe).collect() }

@@ -38,8 +38,8 @@ pub(super) async fn run(session: &mut Session, verb: SystemVerb) -> Result<u8, F
         SystemVerb::Clone { name, .. }
         | SystemVerb::Console { name, .. }
         | SystemVerb::Exec { name, .. }
-        | SystemVerb::Screenshot { name, .. }
-        | SystemVerb::Log { name, .. } => Some(name.clone()),
+        | SystemVerb::Screenshot { name, .. } => Some(name.clone()),
+        SystemVerb::Log(args) if args.names.len() == 1 => args.names.first().cloned(),
         _ => None,
     };
     let acp = session.acp().clone();
@@ -130,17 +130,14 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
                 .done(&format!("the screenshot of {name} is in {file}"), &json!({ "name": name, "file": file }))?;
             Ok(crate::DONE)
         }
-        SystemVerb::Log { name, qemu: true, follow, .. } => {
-            session.go_to_system(&name).await?;
-            let system = session.get(Kind::System, name.as_str()).await?;
-            let unit = UnitArg { name: format!("{}@{name}", template(&system)) };
-            service::run(session, ServiceVerb::Log { unit, lines: QEMU_LINES, follow }).await
-        }
-        SystemVerb::Log { name, bytes, follow, .. } => {
-            session.go_to_system(&name).await?;
-            log(session, &name, bytes, follow).await
-        }
+        SystemVerb::Log(args) => super::logs::run(session, args).await,
     }
+}
+
+/// Prints the messages of the process in which a system runs.
+pub(super) async fn process_log(session: &mut Session, system: &Object, follow: bool) -> Result<u8, Failure> {
+    let unit = UnitArg { name: format!("{}@{}", template(system), system.name) };
+    service::run(session, ServiceVerb::Log { unit, lines: QEMU_LINES, follow }).await
 }
 
 /// Creates or changes systems.

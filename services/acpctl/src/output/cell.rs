@@ -68,8 +68,8 @@ impl Tone {
 
     fn of_state(state: &str) -> Self {
         match state {
-            "running" | "ready" | "up" | "online" | "succeeded" => Self::Good,
-            "failed" | "degraded" | "backoff" | "offline" | "down" => Self::Bad,
+            "running" | "ready" | "up" | "online" | "succeeded" | "completed" => Self::Good,
+            "failed" | "unhealthy" | "restarting" | "degraded" | "backoff" | "offline" | "down" => Self::Bad,
             "stopped" | "cancelled" | "parked" | "drained" | "rebooting" | "shutdown" | "returning" | "" => {
                 Self::Neutral
             }
@@ -97,6 +97,8 @@ const DIGEST_DIGITS: usize = 12;
 impl Style {
     /// Formats a value as a cell. `now_ms` is the present time in milliseconds since 1970, `row` the whole row.
     pub(super) fn cell(self, value: Option<&Value>, row: &Value, now_ms: u64) -> Cell {
+        // The phase of a container refines its state.
+        let value = row["status"].get("phase").filter(|_| self == Self::State && row["kind"] == "system").or(value);
         let value = value.or_else(|| (self == Self::Nodes).then_some(&Value::Null));
         let mut text = value.and_then(|value| self.text(value, now_ms)).filter(|text| !text.is_empty());
         if self == Self::Each("address") {

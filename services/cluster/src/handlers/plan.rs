@@ -65,7 +65,9 @@ pub(super) async fn plan(app: Arc<App>, call: Call<cluster::Plan>) -> Result<Pla
 
 /// Checks the permission and the keys of a step, and gives a new repository its key.
 fn check_step(caller: &Caller, step: &mut PlanStep) -> Result<(), Failure> {
-    check_declares(caller, step.kind)?;
+    // A job plans with a stand-in for an image that it will import.
+    let is_import = (step.action, step.kind) == (PlanAction::Create, Kind::Image) && caller.is_delegated();
+    check_declares(caller, if is_import { Kind::System } else { step.kind })?;
     let Some(spec) = &mut step.spec else { return Ok(()) };
     check_spec_keys(step.kind, spec)?;
     if (step.action, step.kind) == (PlanAction::Create, Kind::Repository) && spec.is_object() && spec["key"].is_null() {

@@ -44,7 +44,7 @@ async fn only_the_listed_kinds_are_open_to_writers() {
         let failure = writer.call::<api::Delete>(api::DeleteRequest { kind, uid: Uid::from_u128(9) }).await;
         open.extend((failure.expect_err("no such object").code != Code::PermissionDenied).then_some(kind.name()));
     }
-    assert_eq!(open, ["firewall", "network", "share", "image", "system", "ingress", "schedule", "manifest"]);
+    assert_eq!(open, ["firewall", "network", "share", "image", "system", "ingress", "schedule", "stack", "manifest"]);
     denied(writer.create(Kind::Pool, "etc", json!({"source": "/etc/acp"})).await, "pool objects");
     denied(writer.create(Kind::Zone, "corp", json!({"domain": "corp.test"})).await, "zone objects");
     let made = node.create(Kind::Zone, "corp", json!({"domain": "corp.test"})).await.expect("root may");

@@ -306,12 +306,14 @@ impl Drop for Node {
 /// Returns a request without optional parameters.
 pub(crate) fn request(template: &str, instance: &str) -> SpawnUnitRequest {
     SpawnUnitRequest {
+        host_paths: Vec::new(),
         template: template.into(),
         instance: instance.into(),
         arguments: Vec::new(),
         fds: Vec::new(),
         environment: BTreeMap::new(),
         devices: Vec::new(),
+        joins: None,
         limits: Limits::default(),
     }
 }

@@ -14,7 +14,6 @@ use acp_io_rpc::{Client, Unit, socket_pair};
 use acp_wire_api::{
     framework::{Limits, SpawnUnitRequest},
     network::{OpenTap, OpenTapRequest},
-    storage::{OpenShare, ShareRequest},
     vmm::{Apply, ApplyRequest, Command, Step},
 };
 use acp_wire_model::{container::Container, image::DiskFormat, system::SystemSpec};
@@ -40,12 +39,13 @@ pub(crate) async fn request(
     disks: Vec<OpenDisk>,
 ) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
     let (mut files, mut names, mut arguments, mut mounts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    let (mut image, client) = (None, &context.client);
+    let (mut images, client) = (Vec::new(), &context.client);
+    let joins = super::shared_network::owner(client, spec).await?;
     for OpenDisk { disk, fds, .. } in disks {
         // The descriptor is the only layer, or a connection to the server of the layers.
         let file = fds.into_iter().next();
         match spec.disks.0.get(&disk.name).and_then(|disk| disk.mount.clone()) {
-            None => image = file,
+            None => images.extend(file.map(|file| (disk.name.clone(), file))),
             Some(mount) => {
                 if !spec.container.layered_disks
                     && disk.layers.first().is_none_or(|layer| layer.format != DiskFormat::Raw)
@@ -64,21 +64,29 @@ pub(crate) async fn request(
             }
         }
     }
-    let image = image.ok_or_else(|| Failure::internal("the container's image is missing"))?;
-    let image = pull(context, image).await.map_err(|failure| failure.context("its image cannot be prepared"))?;
-    for (number, share) in spec.shares.0.keys().enumerate() {
-        let opened =
-            client.service("storage").call_fds::<OpenShare>(ShareRequest { share: share.clone() }, Vec::new()).await;
-        files.extend(opened.map_err(|failure| failure.context("a share cannot be opened"))?.1);
+    let (image, bases) =
+        pull_all(context, spec, images).await.map_err(|failure| failure.context("its image cannot be prepared"))?;
+    let shares = super::shares::open_for_container(client, spec).await?;
+    for (number, directory) in shares.fds.into_iter().enumerate() {
+        files.push(directory);
         // The framework mounts the descriptors whose names begin like this.
         let name = format!("disk-share{number}");
         arguments.push(format!("{{fd:{name}}}"));
         names.push(name);
     }
+    for (number, base) in bases.into_iter().enumerate() {
+        arguments.push(format!("{{fd:base{number}}}"));
+        names.push(format!("base{number}"));
+        files.push(base);
+    }
+    let (spec, devices) = &with_device_paths(context, spec).await?;
     let container = Container {
         name: name.clone(),
+        identity: spec.identity(*uid),
         spec: spec.clone(),
         mounts,
+        shares: shares.of_pools,
+        host_mounts: shares.host_mounts,
         is_held: *is_held,
         memory_limit: ByteSize(memory_limit(spec)),
     };
@@ -86,8 +94,11 @@ pub(crate) async fn request(
     let request = SpawnUnitRequest {
         template: CONTAINER.to_owned(),
         instance: uid.simple(),
+        host_paths: shares.host_paths,
+        joins,
         arguments,
         fds: FDS.map(str::to_owned).into_iter().chain(names).collect(),
+        devices: devices.clone(),
         limits: Limits {
             memory_bytes: Some(memory_limit(spec)),
             cpu_percent: cpu_limit(spec, spec.cpu_max_percent.map(|most| most.get())),
@@ -96,6 +107,40 @@ pub(crate) async fn request(
         ..SpawnUnitRequest::default()
     };
     Ok((request, [image, said].into_iter().chain(files).collect()))
+}
+
+/// Returns the spec with the path of each device in the container, and their paths on this node.
+async fn with_device_paths(context: &Context, spec: &SystemSpec) -> Result<(SystemSpec, Vec<String>), Failure> {
+    let (mut complete, mut paths) = (spec.clone(), Vec::new());
+    for (name, device) in &mut complete.devices.0 {
+        let mapping = crate::host::passthrough::mapping_of(&context.client, name, device).await?;
+        let (node, of) = (&spec.node, &mapping.name);
+        let missing = || {
+            Failure::precondition(format!(
+                "mapping {of} has no path on {node}: acpctl mapping set {of} --path {node}=PATH"
+            ))
+        };
+        let path = mapping.spec.paths.0.get(node).ok_or_else(missing)?;
+        device.path.get_or_insert_with(|| path.clone());
+        paths.push(path.clone());
+    }
+    Ok((complete, paths))
+}
+
+/// Starts to unpack the images of a container's disks. Returns the connection for its own image, and those for the images of a builder.
+async fn pull_all(
+    context: &Context,
+    spec: &SystemSpec,
+    mut images: Vec<(acp_base::Name, OwnedFd)>,
+) -> Result<(OwnedFd, Vec<OwnedFd>), Failure> {
+    images.sort_by(|one, other| one.0.cmp(&other.0));
+    let mut answers = Vec::new();
+    for (_disk, archive) in images {
+        answers.push(pull(context, archive).await?);
+    }
+    // A builder has no image of its own, and never reads this connection.
+    let own = if spec.container.builder { Some(socket_pair()?.1) } else { answers.pop() };
+    Ok((own.ok_or_else(|| Failure::internal("the container's image is missing"))?, answers))
 }
 
 /// Starts a unit that adds an image to the node's store. Returns the connection on which the container's monitor gets the result.
@@ -151,7 +196,8 @@ pub(crate) async fn link(client: &Client, system: Uid, spec: &SystemSpec, checks
         // The first interface with a gateway gets the default route.
         if let Some(link) = &mut reply.inside {
             link.gateway = link.gateway.take().filter(|_| !has_route);
-            has_route |= link.gateway.is_some();
+            link.uses_dhcp_gateway &= !has_route;
+            has_route |= link.gateway.is_some() || link.uses_dhcp_gateway;
         }
         let arguments = serde_json::to_value(reply.inside);
         let arguments = arguments.map_err(|error| Failure::internal(format!("cannot read a link: {error}")))?;

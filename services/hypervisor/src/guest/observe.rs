@@ -73,9 +73,10 @@ pub(crate) async fn machine(client: Client, owner: OwnerHandle, uid: Uid, watch:
                     drop(owner.send(Request::Panicked { uid }).await);
                 }
                 let (is_stuck, is_looping) = (status.run_state == "io-error", status.is_looping);
-                let (is_healthy, restarts) = (status.is_healthy, status.restarts);
+                let (is_healthy, phase, restarts) = (status.is_healthy, status.phase, status.restarts);
                 let (guest, said) = (guest(&status), status.reason);
-                let message = Request::Machine { uid, watch, guest, said, is_stuck, is_looping, is_healthy, restarts };
+                let message =
+                    Request::Machine { uid, watch, guest, said, is_stuck, is_looping, is_healthy, phase, restarts };
                 if owner.send(message).await.is_err() {
                     return;
                 }

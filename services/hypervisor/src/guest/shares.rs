@@ -12,7 +12,10 @@ use acp_wire_api::{
     framework::SpawnUnitRequest,
     storage::{OpenShare, ShareRequest},
 };
-use acp_wire_model::system::{SharedSpec, SystemSpec};
+use acp_wire_model::{
+    share::HostPath,
+    system::{SharedSpec, SystemSpec},
+};
 
 /// Unit template of a share's server.
 const SHARE: &str = "share";
@@ -35,12 +38,15 @@ pub(crate) async fn serve(
 ) -> Result<(String, OwnedFd), Failure> {
     let slot = share.slot.ok_or_else(|| Failure::internal("the spec of the share is incomplete"))?;
     let request = ShareRequest { share: name.clone() };
-    let (_empty, directory) = client.service("storage").call_fds::<OpenShare>(request, Vec::new()).await?;
+    let (opened, directory) = client.service("storage").call_fds::<OpenShare>(request, Vec::new()).await?;
     let (unit, instance) = (unit(client, system, slot.get()), instance(system, slot.get()));
     // The server of an earlier run has ended, but its unit may still exist.
     unit.remove().await?;
-    let fds = vec![if share.read_only { FD_DIRECTORY_TO_READ } else { FD_DIRECTORY }.to_owned()];
-    let parameters = SpawnUnitRequest { fds, ..SpawnUnitRequest::default() };
+    let read_only = share.read_only || opened.read_only || opened.host_path.is_some();
+    let fds =
+        directory.iter().map(|_fd| if read_only { FD_DIRECTORY_TO_READ } else { FD_DIRECTORY }.to_owned()).collect();
+    let host_paths = opened.host_path.map(|path| HostPath { read_only, ..path }).into_iter().collect();
+    let parameters = SpawnUnitRequest { fds, host_paths, ..SpawnUnitRequest::default() };
     unit.spawn_fds(parameters, directory).await.map_err(|failure| {
         let text = format!("{}; if virtiofsd is missing: apt install virtiofsd", failure.message);
         Failure { message: text, ..failure }
@@ -48,6 +54,44 @@ pub(crate) async fn serve(
     let connected = UnixStream::connect(client.run_dir().join(SHARE).join(format!("{instance}.sock")));
     let connection = connected.map_err(|error| Failure::unavailable(format!("its server does not answer: {error}")))?;
     Ok((command_line::share_fd(slot.get()), connection.into()))
+}
+
+/// The shares of a container, and the files of the host that it reads.
+#[derive(Debug, Default)]
+pub(crate) struct ContainerShares {
+    /// Shares of pools, and whether nobody may write to them.
+    pub(crate) of_pools: Vec<(Name, bool)>,
+    pub(crate) fds: Vec<OwnedFd>,
+    pub(crate) host_paths: Vec<HostPath>,
+    /// The mount point of each path of the host, and whether it is read-only.
+    pub(crate) host_mounts: Vec<(String, bool)>,
+}
+
+/// Opens the shares of a container.
+pub(crate) async fn open_for_container(client: &Client, spec: &SystemSpec) -> Result<ContainerShares, Failure> {
+    let mut all = ContainerShares::default();
+    for (name, share) in &spec.shares.0 {
+        let opened =
+            client.service("storage").call_fds::<OpenShare>(ShareRequest { share: name.clone() }, Vec::new()).await;
+        let (opened, fds) = opened.map_err(|failure| failure.context("a share cannot be opened"))?;
+        let Some(granted) = opened.host_path else {
+            all.of_pools.push((name.clone(), opened.read_only));
+            all.fds.extend(fds);
+            continue;
+        };
+        for mount in share.mounts() {
+            let read_only = mount.read_only || granted.read_only;
+            all.host_paths.push(HostPath { subpath: mount.subpath.unwrap_or_default(), read_only, ..granted.clone() });
+            all.host_mounts.push((mount.mount, read_only));
+        }
+    }
+    // Programs work without them, and Debian 13 has no /etc/timezone.
+    for (inside, path) in spec.container.host_files.iter().filter(|(_inside, path)| std::path::Path::new(path).exists())
+    {
+        all.host_paths.push(HostPath { path: path.clone(), read_only: true, ..HostPath::default() });
+        all.host_mounts.push((inside.clone(), true));
+    }
+    Ok(all)
 }
 
 /// Removes the servers of all shares of a system whose QEMU has ended.

@@ -9,7 +9,6 @@ use acp_wire_api::cluster::{Get, GetRequest};
 use acp_wire_model::{
     Kind, Object,
     container::{DependencyCondition, DependencySpec},
-    system::SystemSpec,
 };
 
 use super::{Message, Owner};
@@ -32,18 +31,15 @@ impl Owner {
 
     fn readiness(&self, entry: &Entry, name: &Name, wanted: &DependencySpec) -> Readiness {
         if let Some(other) = self.find(name) {
-            return dependency::readiness(wanted.condition, &other.spec, other.published.as_ref());
+            return dependency::readiness(wanted.condition, other.published.as_ref());
         }
         match self.remote_systems.get(name) {
             None => Readiness::Pending,
             Some(None) => Readiness::Failed("it does not exist".to_owned()),
-            Some(Some(other)) => match (other.spec_as::<SystemSpec>(), other.status_as()) {
+            Some(Some(other)) => match other.status_as() {
                 // The node of a completed job may be lost. A floating container has already been started after the job.
-                (_, None) if entry.spec.floating && wanted.condition == DependencyCondition::Completed => {
-                    Readiness::Met
-                }
-                (Ok(spec), status) => dependency::readiness(wanted.condition, &spec, status.as_ref()),
-                (Err(_), _) => Readiness::Pending,
+                None if entry.spec.floating && wanted.condition == DependencyCondition::Completed => Readiness::Met,
+                status => dependency::readiness(wanted.condition, status.as_ref()),
             },
         }
     }

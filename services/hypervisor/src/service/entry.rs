@@ -79,6 +79,8 @@ pub(crate) struct GuestState {
     pub(crate) is_looping: bool,
     /// For a container: whether it is healthy.
     pub(crate) is_healthy: Option<bool>,
+    /// For a container: the phase that its monitor reports.
+    pub(crate) phase: Option<acp_wire_model::system::Phase>,
     /// Number of times the guest has rebooted by itself, or the program of a container was restarted.
     pub(crate) restarts: u32,
     /// CPU usage at the last measurement.

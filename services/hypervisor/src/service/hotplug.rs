@@ -270,8 +270,9 @@ impl Entry {
         }
         let Some(started) = &mut self.started else { return };
         if plugged.has_no_stale_usb {
-            let pci = started.devices_of(DeviceClass::Pci).0;
-            started.devices = self.spec.devices_of(DeviceClass::Usb).0.into_iter().chain(pci).collect();
+            let fixed = [DeviceClass::Pci, DeviceClass::Path].map(|class| started.devices_of(class).0);
+            started.devices =
+                self.spec.devices_of(DeviceClass::Usb).0.into_iter().chain(fixed.into_iter().flatten()).collect();
         }
         let is_disk_there = |name: &Name| {
             let missing = [Change::PlugDisk(name.clone()), Change::GrowDisk(name.clone())];

@@ -1,13 +1,13 @@
 //! Publishes the status and measurements of the systems and the node.
 
 use acp_base::{ByteSize, Uid};
-use acp_core_system::Report;
+use acp_core_system::{Report, phase};
 use acp_io_daemon::{boot_now, wall_now};
 use acp_wire_api::{framework::Unit, hypervisor::GetNodeReply};
 use acp_wire_model::{
     Kind,
     object::Facet,
-    system::{ExitReason, SystemState, SystemStats, SystemStatus},
+    system::{ExitReason, Phase, PowerIntent, SystemState, SystemStats, SystemStatus},
 };
 
 use super::{Owner, full_pools, pool_servers};
@@ -100,12 +100,12 @@ impl Owner {
                      system log {name}"
                 )
             }
-            // The machine monitor knows the exit status of the program.
+            // The machine monitor knows the exit status of the program. A stop on request needs no reason.
             false
                 if report.exit == Some(ExitReason::GuestPoweroff)
                     && !runs
-                    && entry.spec.is_container()
-                    && !entry.guest.said.is_empty() =>
+                    && report.intent == PowerIntent::Off
+                    && entry.spec.is_container() =>
             {
                 entry.guest.said.clone()
             }
@@ -125,6 +125,7 @@ impl Owner {
             entry.accelerator.filter(|_| runs && (spec.is_container() || self.verdict.borrow().is_some()));
         let status = SystemStatus {
             state: if is_new { SystemState::Creating } else { report.state },
+            phase: phase_of(entry, report),
             intent: report.intent,
             problem_field: (report.exit == Some(ExitReason::OutOfMemory) && !runs).then(|| "memory_bytes".to_owned()),
             reason: match reason.is_empty() {
@@ -293,6 +294,12 @@ const fn runs(state: SystemState) -> bool {
     matches!(state, SystemState::Running | SystemState::Paused)
 }
 
+fn phase_of(Entry { spec, guest, is_run_held, .. }: &Entry, report: &Report) -> Option<Phase> {
+    let program =
+        phase::Program { phase: guest.phase, is_healthy: guest.is_healthy, reason: &guest.said, is_held: *is_run_held };
+    phase::of_container(report, &program).filter(|_| spec.is_container())
+}
+
 /// Explains the state of a container whose program ends repeatedly.
 fn looping_container(entry: &Entry) -> String {
     let (name, said) = (&entry.name, entry.guest.said.as_str());
@@ -325,5 +332,9 @@ fn reason(report: &Report, lease: &str) -> String {
 
 /// Adapts a text of the state machine, which calls the main process of every system QEMU.
 fn in_terms_of(entry: &Entry, text: &str) -> String {
-    if entry.spec.is_container() { text.replacen("QEMU", "the container", 1) } else { text.to_owned() }
+    match entry.spec.is_container() {
+        true if text == "the guest powered off" && !entry.guest.said.is_empty() => entry.guest.said.clone(),
+        true => text.replace("QEMU", "the container").replace("service log qemu@", "service log container@"),
+        false => text.to_owned(),
+    }
 }

@@ -72,7 +72,7 @@ async fn find_image(acp: &Connection, spec: &mut Value) -> Result<Option<Fetch>,
     if is_reference {
         let reference = Reference::parse(&text)?;
         // Programs of such images expect a network.
-        if spec.get("nics").is_none() {
+        if spec.get("nics").is_none() && spec["container"]["network_of"].is_null() {
             spec["nics"] = json!({ "default": {} });
         }
         let Some(found) = reference.find(&images, pool.as_ref()) else {
@@ -127,7 +127,16 @@ pub(crate) struct Fetch {
 impl Fetch {
     pub(super) fn new(reference: &Reference, pool: Option<Name>, images: &[Object]) -> Result<Self, Failure> {
         let name = reference.free_name(|name| images.iter().any(|image| image.name == name))?;
-        Ok(Self { url: Some(reference.url().to_owned()), name, pool })
+        Ok(Self::named(reference, name, pool))
+    }
+
+    pub(super) fn named(reference: &Reference, name: Name, pool: Option<Name>) -> Self {
+        Self { url: Some(reference.url().to_owned()), name, pool }
+    }
+
+    /// Returns the image that the step with this name has fetched, or has found to be the same.
+    pub(super) fn result(calls: &StepCalls<'_>, name: &str) -> Option<String> {
+        calls.run.output(&format!("image {name}")).as_str().map(str::to_owned)
     }
 
     pub(super) fn plan(&self) -> Plan {
@@ -143,7 +152,7 @@ impl Fetch {
         let (acp, Self { url, name, pool }) = (&calls.acp, self.clone());
         let request =
             ImportImageRequest { name, pool, url, volume: None, source: None, checksum: None, allow_local: false };
-        let id = match calls.start_child::<ImportImage>(acp, STORAGE, request).await {
+        let id = match calls.start_child_for::<ImportImage>(acp, STORAGE, self.name.as_str(), request).await {
             Err(failure) if self.url.is_none() && matches!(failure.code, Code::Conflict | Code::AlreadyExists) => {
                 let jobs = acp.call::<acp_wire_api::jobs::List>(STORAGE, Empty {}).await?.jobs;
                 let is_it =
@@ -171,14 +180,16 @@ impl Fetch {
         let images = acp.objects().list(Kind::Image, Vec::new()).await?;
         let Some(new) = new else {
             // An earlier attempt has deleted the duplicate, after it had recorded the older image.
-            return if calls.run.output("image").is_string() {
+            return if Self::result(calls, self.name.as_str()).is_some() {
                 Ok(())
             } else {
                 Err(Failure::not_found("the new image was deleted"))
             };
         };
         let old = reference.find_same(&images, &new, self.pool.as_ref());
-        calls.run.set_output("image", old.map_or(&new.name, |old| &old.name));
+        for key in ["image".to_owned(), format!("image {}", self.name)] {
+            calls.run.set_output(&key, old.map_or(&new.name, |old| &old.name));
+        }
         if old.is_some() {
             calls.run.store_outputs()?;
             acp.call::<DeleteImage>(STORAGE, ImageRequest { name: self.name.clone() }).await?;

@@ -36,6 +36,9 @@ const REVERTING: &str = "is_reverting";
 const STARTED: &str = "is_started";
 const STOPPED: &str = "is_stopped";
 
+/// Mark of a job whose steps are not undone.
+pub(crate) const KEPT: &str = "is_kept";
+
 /// Time for which the snapshots are kept, in milliseconds.
 const KEEP_MS: u64 = 7 * 24 * 3_600_000;
 
@@ -46,6 +49,11 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateSystemRequest) -> Re
     let system = System::read(&acp, &request.name).await?;
     check_container(&system)?;
     let (name, spec) = (&system.name, &system.spec);
+    if spec.container.system_container {
+        return Err(Failure::precondition(format!(
+            "{name} is a system container, which keeps its image; update it with its own package manager: acpctl shell {name}"
+        )));
+    }
     let old = spec.image().cloned().ok_or_else(|| Failure::precondition(format!("container {name} has no image")))?;
     let (image, fetch) = match (request.rollback, request.image) {
         (true, Some(_)) => {
@@ -62,6 +70,7 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateSystemRequest) -> Re
         was_on: system.is_on(),
         completes: request.complete && !request.rollback,
         timeout_ms: request.timeout_ms,
+        fetched_as: None,
     };
     let mut plan = match (&update.image, &fetch) {
         (Some(image), _) => {
@@ -178,9 +187,43 @@ pub(crate) struct Update {
     /// Whether the container runs to its end.
     completes: bool,
     timeout_ms: Option<u64>,
+    /// In a job that fetches several images: the name of the step for this one.
+    #[serde(default)]
+    fetched_as: Option<Name>,
 }
 
 impl Update {
+    /// Returns the part of a stack's update for one container. Without a new image, it keeps its own, and only gets a snapshot.
+    pub(super) async fn in_stack(system: &System, fetched_as: Option<Name>, rollback: bool) -> Result<Self, Failure> {
+        check_reverts(system).await?;
+        let old = system
+            .spec
+            .image()
+            .cloned()
+            .ok_or_else(|| Failure::precondition(format!("container {} has no image", system.name)))?;
+        let previous = if rollback { Some(previous_image(system).await?) } else { None };
+        let image = previous.clone().or_else(|| fetched_as.is_none().then(|| old.clone()));
+        Ok(Self {
+            system: system.object.uid,
+            image,
+            old,
+            old_previous: previous,
+            was_on: false,
+            completes: false,
+            timeout_ms: None,
+            fetched_as,
+        })
+    }
+
+    pub(super) fn changes_image(&self, calls: &StepCalls<'_>) -> Result<bool, Failure> {
+        Ok(self.new_image(calls)? != self.old)
+    }
+
+    /// Returns the name of an output or a mark that belongs to this container.
+    fn own(&self, key: &str) -> String {
+        format!("{key} {}", self.system)
+    }
+
     const fn is_rollback(&self) -> bool {
         self.old_previous.is_some()
     }
@@ -199,7 +242,11 @@ impl Update {
     }
 
     fn new_image(&self, calls: &StepCalls<'_>) -> Result<Name, Failure> {
-        self.image.clone().map_or_else(|| to_name(calls.run.output("image").as_str().unwrap_or_default()), Ok)
+        let fetched = match &self.fetched_as {
+            Some(name) => Fetch::result(calls, name.as_str()),
+            None => calls.run.output("image").as_str().map(str::to_owned),
+        };
+        self.image.clone().map_or_else(|| to_name(&fetched.unwrap_or_default()), Ok)
     }
 
     fn change(&self, image: &Name, previous: Option<&Name>, if_version: Option<u64>) -> UpdateRequest {
@@ -289,7 +336,9 @@ impl Update {
                 TakeSnapshotRequest { name: system.name.clone(), snapshot, keep_ms: Some(KEEP_MS), memory: false };
             system.home.call::<TakeSnapshot>(HYPERVISOR, request).await?;
         }
-        calls.run.set_output("stopped_ms", calls.system(self.system).await?.status.map(|status| status.since_ms));
+        calls
+            .run
+            .set_output(&self.own("stopped_ms"), calls.system(self.system).await?.status.map(|status| status.since_ms));
         Ok(())
     }
 
@@ -306,13 +355,14 @@ impl Update {
     pub(crate) async fn set_image(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         let (system, image) = (self.newest(calls).await?, self.new_image(calls)?);
         if !self.is_set(&system, &image) {
-            let has_run = calls.run.output("stopped_ms") != json!(system.status.as_ref().map(|status| status.since_ms));
-            if (has_run || system.spec.image() != Some(&self.old)) && !calls.is_marked(REVERTING) {
+            let has_run = calls.run.output(&self.own("stopped_ms"))
+                != json!(system.status.as_ref().map(|status| status.since_ms));
+            if (has_run || system.spec.image() != Some(&self.old)) && !calls.is_marked(&self.own(REVERTING)) {
                 // The snapshot must have the newest data of the old image.
                 self.take_snapshot(calls).await?;
             }
             if self.is_rollback() {
-                calls.mark(REVERTING)?;
+                calls.mark(&self.own(REVERTING))?;
                 self.revert(calls, &system, to_name(BEFORE_UPDATE)?).await?;
             }
             self.write(calls, &self.newest(calls).await?, &image, self.new_previous()).await?;
@@ -329,7 +379,7 @@ impl Update {
         let Some(system) = System::find(&calls.acp, &self.system).await? else { return Ok(()) };
         let is_set = self.is_set(&system, &self.new_image(calls)?);
         // A rollback reverts the disks before it sets the image.
-        if is_set || (calls.is_marked(REVERTING) && system.spec.image() == Some(&self.old)) {
+        if is_set || (calls.is_marked(&self.own(REVERTING)) && system.spec.image() == Some(&self.old)) {
             self.revert(calls, &system, self.snapshot()?).await?;
             self.write(calls, &self.newest(calls).await?, &self.old, self.old_previous.as_ref()).await?;
         }

@@ -87,6 +87,9 @@ pub(crate) struct ImportedFile {
     /// Actual source of the file, if it was not known before.
     #[serde(default)]
     source: Option<String>,
+    /// Whether it is a container image with an init system.
+    #[serde(default)]
+    starts_init: bool,
 }
 
 impl ImportedFile {
@@ -94,7 +97,7 @@ impl ImportedFile {
         let (size_bytes, virtual_size_bytes) = (info.file_bytes, info.virtual_size_bytes);
         let format = if reply.iso { ImageFormat::Iso } else { info.format.into() };
         let ImportReply { firmware, source, .. } = reply;
-        Self { format, size_bytes, virtual_size_bytes, sha256, firmware, source }
+        Self { format, size_bytes, virtual_size_bytes, sha256, firmware, source, starts_init: false }
     }
 
     /// Describes a file that already existed.
@@ -151,7 +154,7 @@ async fn run(api: Api, job: JobHandle, mut detail: ImportDetail, fds: Vec<OwnedF
         let fetched = tokio::select! {
             () = api.context.drain.cancelled() => return,
             () = job.cancelled() => Err(cancelled()),
-            fetched = fetch(&api, &job, &detail, fds) => fetched,
+            fetched = fetch_and_try(&api, &job, &detail, fds) => fetched,
         };
         match api.check_reply(&detail.pool, fetched) {
             Ok(imported) => detail.done = Some(imported),
@@ -178,6 +181,21 @@ async fn end(api: &Api, job: &JobHandle, detail: &ImportDetail, result: Result<(
     metrics::job_ended(detail.verb(), result.is_ok());
     api.changed(&detail.pool).await;
     job.finish(result);
+}
+
+/// Fetches the file. A new container image is also unpacked; copies of known ones have passed that on another node.
+async fn fetch_and_try(
+    api: &Api,
+    job: &JobHandle,
+    detail: &ImportDetail,
+    fds: Vec<OwnedFd>,
+) -> Result<ImportedFile, Failure> {
+    let mut file = fetch(api, job, detail, fds).await?;
+    if file.format == ImageFormat::Oci && detail.sha256.is_none() {
+        job.step("unpacking", None);
+        file.starts_init = super::unpacked::try_out(api, &detail.pool, detail.uid).await?;
+    }
+    Ok(file)
 }
 
 async fn fetch(api: &Api, job: &JobHandle, detail: &ImportDetail, fds: Vec<OwnedFd>) -> Result<ImportedFile, Failure> {
@@ -342,7 +360,10 @@ async fn declare(api: &Api, detail: &ImportDetail) -> Result<(), Failure> {
         sha256: done.sha256.clone(),
         source: done.source.clone().unwrap_or_else(|| detail.source.clone()),
         firmware: done.firmware,
-        template: detail.template.clone(),
+        template: match done.starts_init {
+            true => Some(Template { system_container: true, ..detail.template.clone().unwrap_or_default() }),
+            false => detail.template.clone(),
+        },
     };
     let spec = serde_json::to_value(spec).map_err(|error| Failure::internal(format!("the image's spec: {error}")))?;
     let request = CreateRequest::new(Kind::Image, detail.name.clone(), Some(detail.uid), spec);

@@ -140,6 +140,8 @@ const RULES: &[Rule] = &[
     Rule("state/network/jobs/*", 'f', Is(NETWORK), Is(NETWORK), &[0o600]),
     // The same for the files of the DNS servers and of nginx.
     Rule("state/dns", 'd', Is(DNS), Is(DNS), &[0o711]),
+    Rule("state/dns/networks", 'd', Is(DNS), Is(DNS), &[0o711]),
+    Rule("state/dns/networks/*", 'f', Is(DNS), Is(DNS), &[0o644]),
     Rule("state/dns/*", 'f', Is(DNS), Is(DNS), &[0o600, 0o644]),
     Rule("state/ingress", 'd', Is(INGRESS), Is(INGRESS), &[0o711]),
     // nginx reads these files as a member of the group.

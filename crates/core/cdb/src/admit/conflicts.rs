@@ -50,7 +50,7 @@ pub(crate) fn resolve(state: &State, system: Uid, spec: &mut SystemSpec) -> Vec<
             .address6
             .take()
             .filter(|text| keeps(conflict(text, fits(NicSpec { address6: Some(text.clone()), ..bare.clone() }))));
-        nic.forwards.0.retain(|_name, forward| keeps(taken(Claim::Port(forward.protocol(), forward.port))));
+        nic.forwards.0.retain(|_name, forward| keeps(forward.claims().find_map(taken)));
         true
     });
     spec.disks.0.retain(|_name, disk| {

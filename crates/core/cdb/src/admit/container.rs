@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use acp_base::{ByteSize, Name};
 use acp_wire_model::{
     Kind,
-    container::{CAPABILITIES, GRANTED_CAPABILITIES, NO_PROBE, ULIMITS, stop_signal, ulimit, words},
+    container::{CAPABILITIES, GRANTED_CAPABILITIES, HOST_GATEWAY, NO_PROBE, ULIMITS, stop_signal, ulimit, words},
     image::ImageFormat,
     registry::RegistrySpec,
     resource::CONCEALED,
@@ -40,24 +40,33 @@ const PATH_BYTES_MAX: usize = 255;
 /// Maximum size of a command, a variable or a file, in bytes. Larger data belongs on a disk.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
+/// Maximum length of a host name in the kernel, in bytes.
+const HOST_NAME_BYTES_MAX: usize = 64;
+
 /// Maximum number of dependencies: far more than the services of compose files have.
 const DEPENDENCIES_MAX: usize = 64;
 
 /// Paths that cannot be mount points: kernel file systems, and `/dev`, which is created anew at each start.
 const TAKEN: [&str; 3] = ["/proc", "/sys", "/dev"];
 
+/// Whether a disk is only an image. A builder has one for each image that its Dockerfile names.
+fn is_image(is_builder: bool, name: &Name, disk: &DiskSpec) -> bool {
+    name.as_str() == ROOT || (is_builder && disk.image.is_some())
+}
+
 /// Fills in the pool of the image, and the volumes of the other disks.
 pub(super) fn complete(state: &State, subject: Subject<'_>, spec: &mut SystemSpec) -> Result<(), Refusal> {
-    if !spec.disks.0.keys().any(|name| name.as_str() == ROOT) {
+    let is_builder = spec.container.builder;
+    if !is_builder && !spec.disks.0.keys().any(|name| name.as_str() == ROOT) {
         return Err(Refusal::invalid(format!(
             "disks: a container needs a disk named {ROOT} with its image: --image IMAGE"
         )));
     }
     let old = old_spec(subject);
     for (name, disk) in &mut spec.disks.0 {
-        let completed = match name.as_str() {
-            ROOT => complete_root(state, disk),
-            _ => complete_disk(state, subject, name, old.and_then(|old| old.disks.0.get(name)), disk),
+        let completed = match is_image(is_builder, name, disk) {
+            true => complete_root(state, disk),
+            false => complete_disk(state, subject, name, old.and_then(|old| old.disks.0.get(name)), disk),
         };
         completed.map_err(|refusal| refusal.at(format!("disks.{name}")))?;
     }
@@ -66,14 +75,21 @@ pub(super) fn complete(state: &State, subject: Subject<'_>, spec: &mut SystemSpe
 
 /// Checks that each disk except the image, each share, each file and each tmpfs has a path of its own.
 fn admit_mounts(spec: &SystemSpec) -> Result<(), Refusal> {
-    let disks = spec.disks.0.iter().filter(|(name, _disk)| name.as_str() != ROOT);
+    let disks = spec.disks.0.iter().filter(|(name, disk)| !is_image(spec.container.builder, name, disk));
     let all = (disks.map(|(name, disk)| ("disks", name, "mount", disk.mount.clone())))
         .chain(spec.shares.0.iter().map(|(name, share)| ("shares", name, "mount", share.mount.clone())))
+        .chain(spec.shares.0.iter().flat_map(|(name, share)| {
+            share.also.0.values().map(move |one| ("shares", name, "also", Some(one.mount.clone())))
+        }))
+        .chain(spec.disks.0.keys().take(1).flat_map(|any| {
+            spec.container.host_files.keys().map(move |path| ("", any, "host_files", Some(path.clone())))
+        }))
         .chain(spec.container.tmpfs.0.iter().map(|(name, tmpfs)| ("tmpfs", name, "mount", Some(tmpfs.mount.clone()))))
         .chain(spec.container.files.0.iter().map(|(name, file)| ("files", name, "path", Some(file.absolute_path()))));
     let mut taken = BTreeSet::new();
     for (parts, name, field, path) in all {
-        let refuse = |reason: String| Err(Refusal::invalid(format!("{field}: {reason}")).at(format!("{parts}.{name}")));
+        let place = if parts.is_empty() { "container".to_owned() } else { format!("{parts}.{name}") };
+        let refuse = |reason: String| Err(Refusal::invalid(format!("{field}: {reason}")).at(&place));
         let Some(path) = path else {
             return refuse("give the path in the container, like mount=/var/lib/data".to_owned());
         };
@@ -131,8 +147,13 @@ fn admit_program(spec: &SystemSpec) -> Result<(), Refusal> {
         long_text(&format!("env.{name}"), value)?;
     }
     for (name, address) in &spec.container.hosts.0 {
-        check(&format!("hosts.{name}"), address.parse::<IpAddr>().is_ok(), "this is not an IP address")?;
+        let is_valid = address.split(',').all(|one| one == HOST_GATEWAY || one.parse::<IpAddr>().is_ok());
+        check(&format!("hosts.{name}"), is_valid, "this is not an IP address, or host-gateway")?;
     }
+    let is_short = spec.container.hostname.as_ref().is_none_or(|name| name.as_str().len() <= HOST_NAME_BYTES_MAX);
+    check("hostname", is_short, "the kernel allows at most 64 characters")?;
+    let is_size = spec.container.log_size_bytes.is_none_or(|size| acp_wire_model::output::SIZES.contains(&size));
+    check("log_size_bytes", is_size, "give a size from 64KiB to 4GiB")?;
     for (name, value) in &spec.container.sysctls.0 {
         let (field, is_own) = (format!("sysctls.{name}"), name.as_str().starts_with("net."));
         check(&field, is_own, "a container can only set parameters that begin with net.; set others on its node")?;
@@ -208,6 +229,27 @@ pub(super) fn admit_dependencies(state: &State, name: &Name, spec: &SystemSpec) 
     Ok(())
 }
 
+/// Checks a container that shares the network of another one, which may be created later.
+pub(super) fn admit_shared_network(state: &State, name: &Name, is_new: bool, spec: &SystemSpec) -> Result<(), Refusal> {
+    let Some(other) = &spec.container.network_of else { return Ok(()) };
+    let reason = match state.require(Kind::System, other).ok().map(|record| &record.spec) {
+        _ if other == name => "a container cannot share its own network; name another one".to_owned(),
+        _ if !spec.nics.is_empty() || !spec.container.dns.is_empty() => {
+            format!("it uses the interfaces, ports and name servers of {other}; set them there")
+        }
+        Some(Spec::System(found)) if !found.is_container() => format!("{other} is a virtual machine; name a container"),
+        Some(Spec::System(found)) if found.container.network_of.is_some() => {
+            format!("{other} shares the network of another container; name that one")
+        }
+        // They are moved one after the other.
+        Some(Spec::System(found)) if is_new && found.node != spec.node => {
+            format!("{other} is on {0}; add --node {0}", found.node)
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal::invalid(format!("network_of: {reason}")))
+}
+
 /// Checks a text that may have several lines.
 fn long_text(field: &str, text: &str) -> Result<(), Refusal> {
     let reason = match text {
@@ -234,7 +276,7 @@ pub(super) fn admit_registry(spec: &RegistrySpec) -> Result<(), Refusal> {
 
 /// Checks the content and the size of each disk except the image.
 fn admit_disks(spec: &SystemSpec) -> Result<(), Refusal> {
-    for (name, disk) in spec.disks.0.iter().filter(|(name, _disk)| name.as_str() != ROOT) {
+    for (name, disk) in spec.disks.0.iter().filter(|(name, disk)| !is_image(spec.container.builder, name, disk)) {
         let refuse = |reason: String| Err(Refusal::invalid(reason).at(format!("disks.{name}")));
         if disk.image.is_some() {
             return refuse("a container's disk is created empty or from a snapshot: omit the image".to_owned());
@@ -279,6 +321,7 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         admit_environment(spec)?;
         admit_mounts(spec)?;
         admit_disks(spec)?;
+        super::system_container::admit(old, spec)?;
     } else if let Some((name, _disk)) = spec.disks.0.iter().find(|(_name, disk)| disk.mount.is_some()) {
         return Err(Refusal::invalid(
             "mount: only containers have mount points; a virtual machine mounts its disks itself",
@@ -293,7 +336,6 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         }
         Workload::Container(_) => {
             let parts = vec![
-                ("devices", !spec.devices.is_empty()),
                 ("reserve", disks().any(|disk| disk.reserve)),
                 ("bus", disks().any(|disk| disk.bus.is_some())),
                 ("iops", disks().any(|disk| disk.iops.is_some())),

@@ -24,6 +24,9 @@ const INSTALLER: (u32, ByteSize, ByteSize) = (2, ByteSize::mib(2048), ByteSize::
 /// Name and size of the disk with the files that a container writes.
 const CONTAINER_DISK: (&str, ByteSize) = ("own", ByteSize::mib(10 * 1024));
 
+/// Time for a system container to shut down, in seconds. systemd gives each service 90 s.
+const SHUTDOWN_S: u32 = 120;
+
 /// The private ranges, each as its first address and its number of subnets with 256 addresses.
 const RANGES: [(Ipv4Addr, u32); 3] =
     [(Ipv4Addr::new(10, 0, 0, 0), 65_536), (Ipv4Addr::new(172, 16, 0, 0), 4_096), (Ipv4Addr::new(192, 168, 0, 0), 256)];
@@ -46,7 +49,10 @@ impl State {
         }
         let node = spec["node"].as_str().and_then(|node| node.parse().ok());
         let network = self.find(Kind::Network, "default");
-        if spec["nics"].is_null() && network.is_some_and(|network| node.is_none_or(|node| network.nodes.is_on(&node))) {
+        if spec["nics"].is_null()
+            && spec["container"]["network_of"].is_null()
+            && network.is_some_and(|network| node.is_none_or(|node| network.nodes.is_on(&node)))
+        {
             spec["nics"] = json!({ "default": {} });
         }
         let image = |name: &Value| match &self.find(Kind::Image, name.as_str()?)?.spec {
@@ -56,7 +62,10 @@ impl State {
         let has_image =
             spec["disks"].as_object().is_some_and(|disks| disks.values().any(|disk| disk["image"].is_string()));
         match (image(&spec["disks"]["root"]["image"]), image(&spec["vm"]["cd"][0])) {
-            (Some(image), _) if image.format == ImageFormat::Oci => add_container_disk(spec, image),
+            (Some(image), _) if image.format == ImageFormat::Oci => {
+                add_system_container(spec, image);
+                add_container_disk(spec, image);
+            }
             (Some(image), None) if image.format == ImageFormat::Iso => {
                 let installer = spec["disks"]["root"].as_object_mut().and_then(|root| root.remove("image"));
                 let others = spec["vm"]["cd"].as_array().cloned().unwrap_or_default();
@@ -118,6 +127,23 @@ fn add_machine(spec: &mut Value, image: &ImageSpec, (cpus, memory, disk): (u32, 
     let is_given = !root["size_bytes"].is_null() || !root["snapshot"].is_null();
     if size > image.virtual_size_bytes && !has_others && !is_attached && !is_given {
         spec["disks"]["root"]["size_bytes"] = json!(size);
+    }
+}
+
+/// Makes a system container of an image with an init system, unless the spec has a command, and gives it room for its services.
+fn add_system_container(spec: &mut Value, image: &ImageSpec) {
+    let own = &spec["container"];
+    let is_open = ["system_container", "command", "arguments"].iter().all(|field| own[field].is_null());
+    if is_open
+        && (own.is_null() || own.is_object())
+        && image.template.as_ref().is_some_and(|template| template.system_container)
+    {
+        spec["container"]["system_container"] = json!(true);
+    }
+    for (field, value) in [("memory_bytes", json!(CLOUD.1)), ("stop_timeout_s", json!(SHUTDOWN_S))] {
+        if spec["container"]["system_container"] == true && spec[field].is_null() {
+            spec[field] = value;
+        }
     }
 }
 

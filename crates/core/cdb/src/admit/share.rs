@@ -4,13 +4,13 @@ use acp_base::{ByteSize, Code, Name};
 use acp_wire_model::{
     Kind,
     pool::{PoolDriver, PoolSpec},
-    share::ShareSpec,
+    share::{PUBLIC_PATHS, ShareSpec, can_be_granted, is_plain_path},
     system::SystemSpec,
 };
 
 use super::Subject;
 use crate::{
-    limits::{DISK_MAX, SHARE_MIN, SHARE_STEP, TAG_BYTES_MAX},
+    limits::{DISK_MAX, PATH_BYTES_MAX, SHARE_MIN, SHARE_STEP, TAG_BYTES_MAX},
     refusal::Refusal,
     spec::Spec,
     state::State,
@@ -36,6 +36,9 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: ShareSpec) -> Res
     if let Some(Spec::Share(old)) = subject.old {
         stays(old, &spec)?;
     }
+    if let Some(path) = &spec.path {
+        return admit_path(path, &spec).map(|()| spec);
+    }
     let (pool, lies_in) = (&spec.pool, pool_of(state, &spec.pool));
     if lies_in.is_some_and(|pool| pool.driver != PoolDriver::Directory) {
         return Err(Refusal::precondition(format!(
@@ -52,6 +55,18 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: ShareSpec) -> Res
     Ok(spec)
 }
 
+fn admit_path(path: &str, spec: &ShareSpec) -> Result<(), Refusal> {
+    super::text("path", path)?;
+    let reason = if !can_be_granted(path) {
+        "give an absolute path without a final slash, which neither contains the node's own files nor is a part of them"
+    } else if spec.size_bytes.is_some() || spec.pool.as_str() != "default" {
+        "a share with a path has neither a pool nor a size"
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::invalid(format!("path: {path:?} cannot be granted: {reason}")))
+}
+
 fn is_size(size: ByteSize) -> Result<(), Refusal> {
     if size < SHARE_MIN || size > DISK_MAX || !size.bytes().is_multiple_of(SHARE_STEP.bytes()) {
         let bytes = size.bytes();
@@ -64,9 +79,9 @@ fn is_size(size: ByteSize) -> Result<(), Refusal> {
 
 /// Refuses changes that would leave the files of a share behind, and smaller sizes.
 fn stays(old: &ShareSpec, new: &ShareSpec) -> Result<(), Refusal> {
-    if old.pool != new.pool || old.size_bytes.is_some() != new.size_bytes.is_some() {
+    if old.pool != new.pool || old.path != new.path || old.size_bytes.is_some() != new.size_bytes.is_some() {
         return Err(Refusal::precondition(
-            "the pool of a share cannot change, and a size limit cannot be added or removed, because the files would \
+            "the pool of a share cannot change, nor its path, and a size limit cannot be added or removed, because the files would \
              be left behind; create another share",
         ));
     }
@@ -81,6 +96,28 @@ fn stays(old: &ShareSpec, new: &ShareSpec) -> Result<(), Refusal> {
 /// Checks that all shares of a system exist. They are not created implicitly, because a misspelt name would create an
 /// empty share.
 pub(super) fn are_there(state: &State, spec: &SystemSpec) -> Result<(), Refusal> {
+    for (name, share) in &spec.shares.0 {
+        let refuse = |reason: &str| Err(Refusal::invalid(reason).at(format!("shares.{name}")));
+        if !spec.is_container() && (share.subpath.is_some() || share.no_copy || !share.also.is_empty()) {
+            return refuse("only containers support subpath, no_copy and also");
+        } else if !spec.is_container() && !share.read_only && is_writable_path(state, name) {
+            return refuse(
+                "a virtual machine can only read a path of its node; add read_only=yes, or use a share in a pool",
+            );
+        } else if !share
+            .mounts()
+            .iter()
+            .flat_map(|mount| &mount.subpath)
+            .all(|path| is_plain_path(path) && path.len() <= PATH_BYTES_MAX)
+        {
+            return refuse("subpath: give a relative path like site/public");
+        }
+    }
+    if let Some(path) = spec.container.host_files.values().find(|path| !PUBLIC_PATHS.contains(&path.as_str())) {
+        return Err(Refusal::invalid(format!(
+            "host_files: {path:?} needs a grant: acpctl share create NAME --path PATH"
+        )));
+    }
     match spec.shares.0.keys().find(|name| state.find(Kind::Share, name.as_str()).is_none()) {
         None => Ok(()),
         Some(name) => Err(Refusal::new(
@@ -91,6 +128,12 @@ pub(super) fn are_there(state: &State, spec: &SystemSpec) -> Result<(), Refusal>
             ),
         )),
     }
+}
+
+/// Returns whether a share is a writable path. Any user of the console of a virtual machine could write files of root there.
+fn is_writable_path(state: &State, share: &Name) -> bool {
+    let found = state.find(Kind::Share, share.as_str()).map(|found| &found.spec);
+    matches!(found, Some(Spec::Share(spec)) if spec.path.is_some() && !spec.read_only)
 }
 
 /// Returns the pool of a share.

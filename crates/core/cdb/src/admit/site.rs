@@ -151,13 +151,6 @@ fn admit_nic(spec: &SystemSpec, nic: &NicSpec, network: &Name, site: &NetworkSpe
              leave out the port forwarding"
         )));
     }
-    if spec.is_container() && nic.address.is_none() && nic.address6.is_none() {
-        let address = if site.range.is_some() { "auto" } else { "ADDRESS" };
-        return Err(Refusal::invalid(format!(
-            "address: a container cannot ask the DHCP server of the {kind} {network}; give it a static \
-             address: --nic {network},address={address}"
-        )));
-    }
     for (site, address) in Site::both(site)?.iter().zip([nic.assigned_address(), nic.address6.as_ref()]) {
         let (Some(address), suffix) = (address, site.suffix) else { continue };
         match site.subnet {

@@ -82,6 +82,7 @@ impl State {
                 // If the other log has this system on a different node, it has been moved there.
                 if kind != Kind::System && !there.nodes.is_on(node) {
                     let patch = match &moved.spec {
+                        Spec::Mapping(spec) if !spec.paths.is_empty() => serde_json::json!({ "paths": spec.paths }),
                         Spec::Mapping(spec) => serde_json::json!({ "devices": spec.devices }),
                         _ => serde_json::json!({ "nodes": moved.nodes.named() }),
                     };

@@ -107,14 +107,21 @@ fn check_private(network: &NetworkSpec) -> Result<(), Refusal> {
     )))
 }
 
+/// Returns a field that gives a container more than Docker's defaults. Whoever chooses its program could use that.
+fn grant_of(spec: &SystemSpec) -> Option<String> {
+    let own = &spec.container;
+    let capability = own.cap_add.iter().find(|name| !acp_wire_model::container::CAPABILITIES.contains(&name.as_str()));
+    let device = spec.devices.0.keys().next().filter(|_| spec.is_container());
+    (capability.map(|name| format!("cap_add: {name}")))
+        .or_else(|| device.map(|name| format!("devices: {name}")))
+        .or_else(|| own.system_container.then(|| "system_container: this".to_owned()))
+}
+
 fn check_system(old: Option<&SystemSpec>, new: &SystemSpec) -> Result<(), Refusal> {
-    let is_granted = |name: &&String| {
-        acp_wire_model::container::CAPABILITIES.contains(&name.as_str())
-            || old.is_some_and(|old| old.container.cap_add.contains(name))
-    };
-    if let Some(name) = new.container.cap_add.iter().find(|name| !is_granted(name)) {
+    if let Some(grant) = old.into_iter().chain([new]).find_map(grant_of) {
         return Err(denied(format!(
-            "cap_add: {name} needs the scope admin, because it exposes more of the node's kernel; ask an admin"
+            "{grant} needs the scope admin, also for each later change of the container, because it exposes more of the node's \
+             kernel; ask an admin"
         )));
     }
     let old_nics = || old.into_iter().flat_map(|old| &old.nics.0);
@@ -135,11 +142,12 @@ fn check_system(old: Option<&SystemSpec>, new: &SystemSpec) -> Result<(), Refusa
         }
         let is_reserved = |port: u16| port < UNPRIVILEGED_FROM || NODE_PORTS.contains(&port);
         let mut added = nic.forwards.0.values().filter(|forward| !forwarded.contains(forward));
-        if let Some(forward) = added.find(|forward| is_reserved(forward.port)) {
+        if let Some(port) =
+            added.find_map(|forward| forward.ports().find(|port| forward.port > 0 && is_reserved(*port)))
+        {
             return Err(denied(format!(
-                "nics.{name}: forwarding port {} needs the scope admin, because it is reserved for the services of the \
-                 nodes; choose another port from {UNPRIVILEGED_FROM} up, use an ingress, or ask an admin",
-                forward.port
+                "nics.{name}: forwarding port {port} needs the scope admin, because it is reserved for the services of the \
+                 nodes; choose another port from {UNPRIVILEGED_FROM} up, use an ingress, or ask an admin"
             )));
         }
     }

@@ -14,10 +14,11 @@ use acp_wire_model::{
     merge,
     pool::PoolDriver,
     resource::Secret,
+    system::SystemSpec,
 };
 use serde_json::Value;
 
-use super::{Preview, State};
+use super::{Preview, State, WriterLimits};
 use crate::{refusal::Refusal, spec::Spec};
 
 /// Kinds whose objects name a server that the nodes trust; see [`server`].
@@ -67,9 +68,38 @@ impl State {
     fn admin_reason(&self, spec: &Spec) -> Option<String> {
         match spec {
             Spec::Ingress(ingress) => self.ingress_reason(ingress),
+            Spec::Share(share) => {
+                share.path.as_ref().map(|path| format!("it grants {path} of the nodes; ask an admin"))
+            }
+            Spec::System(system) => self.granted_path(system).or_else(|| self.joined_reason(system)),
             Spec::Manifest(manifest) => self.manifest_reason(manifest),
             _ => None,
         }
+    }
+
+    fn named(&self, kind: Kind, name: &Name) -> Option<&Spec> {
+        name.as_str()
+            .parse()
+            .ok()
+            .and_then(|uid| self.get(uid))
+            .or_else(|| self.find(kind, name.as_str()))
+            .map(|found| &found.spec)
+    }
+
+    fn granted_path(&self, system: &SystemSpec) -> Option<String> {
+        system.shares.0.keys().find_map(|name| {
+            let Spec::Share(share) = self.named(Kind::Share, name)? else { return None };
+            Some(format!("it mounts {} of its node; ask an admin", share.path.as_ref()?))
+        })
+    }
+
+    /// A container that uses the network of another one also has its user namespace.
+    fn joined_reason(&self, system: &SystemSpec) -> Option<String> {
+        let other = self.named(Kind::System, system.container.network_of.as_ref()?)?;
+        let Spec::System(spec) = other else { return None };
+        let is_closed = self.granted_path(spec).is_some()
+            || WriterLimits { subnets: Vec::new() }.check(Some(other), Some(other)).is_err();
+        is_closed.then(|| "it uses the network of a container that only admins may change; ask an admin".to_owned())
     }
 
     /// The nodes resolve the host of an ingress to themselves. So an admin has to introduce each host.

@@ -49,3 +49,76 @@ fn a_container_image_creates_a_container_and_its_spec_is_validated() {
     world.update(Kind::System, web, onto("newer")).expect("its files lie above whichever image");
     world.update(Kind::System, web, onto("base")).expect_err("a disk's image");
 }
+
+fn container(own: serde_json::Value) -> serde_json::Value {
+    json!({"node": "n1", "type": "container", "disks": {"root": {"image": "debian"}}, "container": own})
+}
+
+#[test]
+fn containers_share_the_paths_of_a_mapping_and_machines_get_none() {
+    let mut world = World::furnished();
+    world.create(Kind::Image, "debian", with(image("default"), "format", json!("oci"))).expect("an image");
+    for path in ["/dev", "/dev/", "/dev/../etc", "/dev/shm/link", "/dev/vfio/1", "dri"] {
+        world.create(Kind::Mapping, "gpu", json!({"paths": {"n1": path}})).expect_err(path);
+    }
+    world
+        .create(Kind::Mapping, "gpu", json!({"paths": {"n1": "/dev/dri"}, "devices": {"n1": ["usb-1"]}}))
+        .expect_err("both");
+    world.create(Kind::Mapping, "gpu", json!({"paths": {"n1": "/dev/dri"}})).expect("a mapping");
+    world.create(Kind::Mapping, "dongle", json!({"devices": {"n1": ["usb-1"]}})).expect("a mapping");
+    for name in ["one", "two"] {
+        world.create(Kind::System, name, with(container(json!({})), "devices", json!({"gpu": {}}))).expect(name);
+    }
+    for (spec, devices, expected) in [
+        (json!({"node": "n1"}), json!({"gpu": {}}), "only containers can use"),
+        (container(json!({})), json!({"dongle": {}}), "is for virtual machines"),
+        (container(json!({})), json!({"gpu": {"path": "/etc"}}), "cannot be a device"),
+    ] {
+        let refused = world.create(Kind::System, "other", with(spec, "devices", devices)).expect_err(expected);
+        assert!(refused.message.contains(expected), "{refused}");
+    }
+}
+
+#[test]
+fn a_system_container_keeps_its_kind_and_its_image() {
+    let mut world = World::furnished();
+    for name in ["debian", "newer"] {
+        world.create(Kind::Image, name, with(image("default"), "format", json!("oci"))).expect("an image");
+    }
+    world.create(Kind::System, "host", container(json!({"system_container": true}))).expect("a container");
+    let host = world.uid_of(Kind::System, "host");
+    world
+        .update(Kind::System, host, json!({"disks": {"root": {"image": "newer"}}}))
+        .expect_err("its files would be lost");
+    world.update(Kind::System, host, json!({"container": {"system_container": false}})).expect_err("another kind");
+    world
+        .create(Kind::System, "app", container(json!({"root_keys": ["ssh-ed25519 AAAAC3"]})))
+        .expect_err("nobody reads them");
+    world
+        .create(Kind::System, "app", container(json!({"builder": true, "command": "sh"})))
+        .expect_err("it runs no program");
+}
+
+#[test]
+fn only_admins_create_or_change_a_container_with_a_grant() {
+    let spec = |spec| acp_core_cdb::Spec::System(serde_json::from_value(spec).expect("a spec"));
+    let (limits, plain) =
+        (acp_core_cdb::WriterLimits { subnets: Vec::new() }, spec(container(json!({"cap_add": ["CHOWN"]}))));
+    limits.check(None, Some(&plain)).expect("Docker's default");
+    for granted in [
+        container(json!({"cap_add": ["NET_ADMIN"]})),
+        container(json!({"system_container": true})),
+        with(container(json!({})), "devices", json!({"gpu": {}})),
+    ] {
+        let mut changed = granted.clone();
+        changed["container"]["command"] = json!("sh");
+        let (granted, changed) = (spec(granted), spec(changed));
+        for (before, after) in
+            [(None, &granted), (Some(&plain), &granted), (Some(&granted), &changed), (Some(&granted), &plain)]
+        {
+            let refused = limits.check(before, Some(after)).expect_err("it needs an admin");
+            assert!(refused.message.contains("needs the scope admin"), "{refused}");
+        }
+        limits.check(Some(&granted), Some(&granted)).expect("nothing changes");
+    }
+}

@@ -112,6 +112,7 @@ fn examples(kind: Kind) -> Vec<Value> {
             {"location": "/srv/b", "key": "the key of a test", "nodes": ["n1"], "append_only": true}]),
         Kind::Schedule => json!([{"systems": "*"}, {"systems": "db", "replicate": ["n2"], "keep": 3},
             {"systems": "web-*", "backup": "nas", "every_s": 3600, "at": "02:30", "keep": "daily=7,last=3"}]),
+        Kind::Stack => json!([{}, {"directory": "/srv/shop"}]),
         Kind::Manifest => json!([{}, {"objects": {"1": {"kind": "system", "name": "db"}}}]),
         _ => json!([{}]),
     };

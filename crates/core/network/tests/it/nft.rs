@@ -88,7 +88,57 @@ fn a_port_is_forwarded_to_a_guest_unless_the_host_listens_on_it() {
     assert_eq!(problems, [taken]);
     let document = nft_document(&desired, &observed).to_string();
     let targets = document.matches(r#""dnat":{"addr":"10.77.0.9","family":"ip","port":22}"#).count();
-    assert_eq!((targets, document.matches(r#""masquerade":null"#).count()), (2, 2), "{document}");
+    assert_eq!((targets, document.matches(r#""masquerade":null"#).count()), (3, 3), "{document}");
+}
+
+/// Returns the chain and the conditions of each rule that forwards, and the number of problems.
+fn forwarding_rules(forward: &str, bound: &[(u16, [u8; 4])]) -> (Vec<String>, usize) {
+    let nic = serde_json::json!({ "slot": 1, "network": "lan", "address": "10.77.0.9", "forwards": { "it": forward } });
+    let spec = serde_json::from_value(serde_json::json!({ "node": "here", "nics": { "lan": nic } })).expect("valid");
+    let name = "demo".parse().expect("a good name");
+    let system = SystemInput { uid: Uid::from_u128(7), name, version: 1, runtime: Default::default(), spec };
+    let mut desired = DesiredState::from_specs(&[], &[network(1, "lan", "10.77.0.1/24", true)], &[system]);
+    let listening_inside = bound.iter().map(|(port, address)| (false, *port, (*address).into())).collect();
+    let observed = ObservedState { listening_inside, ..ObservedState::default() };
+    let problems = desired.remove_unusable_forwards(&observed).len();
+    let document = nft_document(&desired, &observed);
+    assert_eq!(document.to_string().contains("loopback_guard"), problems == 0);
+    let describe = |rule: &serde_json::Value| {
+        let expressions = rule["expr"].as_array().filter(|all| all.iter().any(|one| one["dnat"].is_object()))?;
+        let tests = expressions.iter().map(|one| &one["match"]).filter(|test| test["left"]["payload"].is_object());
+        let tests = tests
+            .filter(|test| test["right"]["prefix"].is_null())
+            .map(|test| format!(" {}{}", test["op"], test["right"]));
+        Some(format!("{}{}", rule["chain"], tests.collect::<String>()).replace('"', ""))
+    };
+    (
+        document["nftables"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .filter_map(|command| describe(&command["add"]["rule"]))
+            .collect(),
+        problems,
+    )
+}
+
+#[test]
+fn a_forwarding_answers_only_at_its_addresses_and_takes_no_port_of_the_node() {
+    let (localhost, gateway) = ([127, 0, 0, 1], [10, 77, 0, 1]);
+    let cases = [
+        ("127.0.0.1:80:80", &[][..], "output ==127.0.0.1 ==80", 0),
+        ("127.0.0.1:80:80", &[(80, localhost)], "", 1),
+        ("80:80", &[(80, localhost)], "prerouting ==80, output ==80", 0),
+        ("53:53", &[(53, gateway)], "prerouting !=10.77.0.1 ==53, output !=10.77.0.1 ==53, output ==127.0.0.1 ==53", 0),
+        ("127.0.0.2:5-9:5-9", &[(7, localhost)], "output ==127.0.0.2 =={range:[5,9]}", 0),
+        ("127.0.0.1:5-6:7-8", &[], "output ==127.0.0.1 ==5, output ==127.0.0.1 ==6", 0),
+        ("192.0.2.1:80:80", &[], "", 1),
+        ("[::]:80:80", &[], "", 1),
+    ];
+    for (forward, bound, rules, problems) in cases {
+        let found = forwarding_rules(forward, bound);
+        assert_eq!((found.0.join(", ").as_str(), found.1), (rules, problems), "{forward}");
+    }
 }
 
 /// This also applies if the kernel passes packets within a bridge through `forward`.

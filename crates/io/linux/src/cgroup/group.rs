@@ -97,7 +97,10 @@ impl Group {
     /// Returns the directories of the subgroups, and then those of the group.
     fn all_folders(&self) -> Vec<PathBuf> {
         let parts = [MONITOR, PROGRAM].into_iter().filter(|_| self.has_monitor).flat_map(|name| self.part(name).places);
-        parts.chain(self.places.clone()).map(|place| place.folder).collect()
+        parts
+            .flat_map(|place| with_subgroups(place.folder))
+            .chain(self.places.iter().map(|place| place.folder.clone()))
+            .collect()
     }
 
     /// Returns the directories of the subgroup for a monitor's program.
@@ -275,6 +278,16 @@ impl Group {
     pub fn remove(&self) -> Result<(), CgroupError> {
         self.all_folders().iter().try_for_each(|folder| remove(folder))
     }
+}
+
+/// Returns the directories of all groups below one, the deepest first, and then its own. A system container creates such groups.
+fn with_subgroups(folder: PathBuf) -> Vec<PathBuf> {
+    let below = fs::read_dir(&folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    below.flat_map(|entry| with_subgroups(entry.path())).chain([folder]).collect()
 }
 
 /// Returns the files of one hierarchy and their values for these limits.

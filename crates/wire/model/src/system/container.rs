@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use acp_base::ByteSize;
+use acp_base::{ByteSize, Name};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 use super::Restart;
 use crate::{
+    alias::Alias,
     container::{DependencySpec, FileSpec, Seconds, TmpfsSpec},
-    host_name::HostName,
     resource::{BoundedU32, Named},
     section::is_default,
 };
@@ -36,8 +36,9 @@ pub struct ContainerSpec {
     pub workdir: Option<String>,
     /// Host name in a container. Default: the name of the system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hostname: Option<HostName>,
-    /// Additional entries of a container's `/etc/hosts`: addresses by host name.
+    pub hostname: Option<Alias>,
+    /// Additional entries of a container's `/etc/hosts`: addresses by host name, separated by commas. `host-gateway` is
+    /// the address of its node.
     #[serde(default, skip_serializing_if = "Named::is_empty")]
     pub hosts: Named<String>,
     /// Kernel parameters of a container's network, for example `net.core.somaxconn`.
@@ -74,6 +75,9 @@ pub struct ContainerSpec {
     /// Restart policy of a container. Default: `failure`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Restart>,
+    /// Number of restarts after which a container's program stays off. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarts_max: Option<u32>,
     /// Whether a container starts its program with an init process, which removes zombie processes. Default: yes, unless
     /// the program is an init itself. Use `no` for other programs that must be process 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -81,12 +85,32 @@ pub struct ContainerSpec {
     /// Whether a container's program has a terminal, which also takes the input of its console. Otherwise it writes to pipes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tty: bool,
+    /// Whether the input of a container's program stays open without a terminal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stdin_open: bool,
+    /// Files of the node that a container reads, by their path in it: `/etc/localtime`, `/etc/timezone` or `/lib/modules`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_files: BTreeMap<String, String>,
+    /// Any text. When it changes, the files that a container has written outside its volumes are set aside for 7 days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
     /// Capabilities that a container loses, like `NET_RAW` or `ALL`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cap_drop: Vec<String>,
     /// Capabilities that a container gets, like `NET_ADMIN`. Those beyond Docker's defaults need the scope `admin`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cap_add: Vec<String>,
+    /// Whether a container boots a whole operating system with its own init, like systemd. This needs the scope `admin`, and cannot
+    /// be changed. Default in commands and forms: yes for a root file system archive, or an image that starts systemd.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub system_container: bool,
+    /// Public SSH keys for root of a system container. They are added at its first start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub root_keys: Vec<String>,
+    /// Whether a container runs no program, and only builds an image from the images of its disks. `acpctl image build` creates
+    /// such a container, and deletes it afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub builder: bool,
     /// Whether setuid programs and file capabilities have no effect in a container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_new_privileges: bool,
@@ -108,6 +132,12 @@ pub struct ContainerSpec {
     /// Further domains in which a container looks for names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dns_search: Vec<String>,
+    /// Another container on its node whose interfaces, addresses and ports it shares. It has no interface of its own then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_of: Option<Name>,
+    /// Size limit of a container's log, from 64 KiB to 4 GiB. The oldest lines are deleted. Default: 64 MiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_size_bytes: Option<ByteSize>,
     /// Health check of its program.
     #[serde(default, skip_serializing_if = "is_default")]
     pub health_check: HealthCheckSpec,

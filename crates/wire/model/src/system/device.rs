@@ -1,4 +1,4 @@
-//! PCI and USB devices of a virtual machine.
+//! Devices of a node that a system uses.
 
 use acp_base::Name;
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use zlink::introspect::Type;
 use super::{SlotNumber, SystemSpec};
 use crate::{device::DeviceClass, resource::Named};
 
-/// A PCI or USB device that is passed through to a virtual machine.
+/// A PCI or USB device of a virtual machine, or a path below `/dev` of a container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
@@ -18,6 +18,9 @@ pub struct DeviceSpec {
     /// Mapping that provides the device. Default: the mapping with the name of the device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mapping: Option<Name>,
+    /// Path in a container. Default: the same as on its node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
     /// Class of the mapping's devices; set automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<DeviceClass>,

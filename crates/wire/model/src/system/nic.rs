@@ -10,6 +10,7 @@ use zlink::introspect::Type;
 
 use super::SlotNumber;
 use crate::{
+    alias::Alias,
     bit_rate::BitRate,
     forward::Forward,
     prefix::Prefix,
@@ -74,12 +75,12 @@ pub struct NicSpec {
     /// Whether the guest's default route uses this interface. Default: the first interface whose network has a gateway.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub default_route: bool,
-    /// Port forwarding from its node, for example `2222:22`. Needs a network with NAT.
+    /// Port forwarding from its node, like `2222:22`, `127.0.0.1:8080:80`, or `80` for a free port. Needs a network with NAT.
     #[serde(default, skip_serializing_if = "Named::is_empty")]
     pub forwards: Named<Forward>,
-    /// Short names by which the containers of this network find the system, for example `db`.
+    /// Names by which the containers of this network find the system, for example `db`. Several systems can have the same one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub aliases: Vec<Name>,
+    pub aliases: Vec<Alias>,
     /// Network card: `virtio`, `e1000e` for guests without virtio drivers, or `vhost_user` for DPDK. Default: `virtio`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<NicModel>,

@@ -52,7 +52,12 @@ impl SystemSpec {
             ("watchdog", now.vm.watchdog != then.vm.watchdog),
             ("boot", now.vm.boot != then.vm.boot),
             ("shares", now.shares != then.shares),
-            ("devices", now.devices_of(DeviceClass::Pci) != then.devices_of(DeviceClass::Pci)),
+            (
+                "devices",
+                [DeviceClass::Pci, DeviceClass::Path]
+                    .iter()
+                    .any(|class| now.devices_of(*class) != then.devices_of(*class)),
+            ),
             ("cloud-init", now.vm.cloud_init != then.vm.cloud_init),
             ("command", now.container.command != then.container.command),
             ("arguments", now.container.arguments != then.container.arguments),
@@ -82,7 +87,14 @@ impl SystemSpec {
                     != (then.container.burst_memory, then.container.burst_cpus),
             ),
             ("layered-disks", now.container.layered_disks != then.container.layered_disks),
-            ("restart", now.container.restart != then.container.restart),
+            (
+                "restart",
+                (now.container.restart, now.container.restarts_max)
+                    != (then.container.restart, then.container.restarts_max),
+            ),
+            ("stdin-open", now.container.stdin_open != then.container.stdin_open),
+            ("host-files", now.container.host_files != then.container.host_files),
+            ("revision", now.container.revision != then.container.revision),
             ("init", now.container.init != then.container.init),
             ("tty", now.container.tty != then.container.tty),
             ("cap-drop", now.container.cap_drop != then.container.cap_drop),
@@ -93,6 +105,8 @@ impl SystemSpec {
             ("pids-limit", now.container.pids_limit != then.container.pids_limit),
             ("shm-size", now.container.shm_size_bytes != then.container.shm_size_bytes),
             ("dns", now.container.dns != then.container.dns),
+            ("network-of", now.container.network_of != then.container.network_of),
+            ("log-size", now.container.log_size_bytes != then.container.log_size_bytes),
             ("dns-search", now.container.dns_search != then.container.dns_search),
         ];
         plain.into_iter().filter(|(_, is_other)| *is_other).map(|(field, _)| field.to_owned()).collect()

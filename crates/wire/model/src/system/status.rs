@@ -40,6 +40,43 @@ pub enum SystemState {
     Failed,
 }
 
+/// Phase of a container's program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum Phase {
+    /// The program does not exist yet. The reason says what the container waits for.
+    Preparing,
+    /// The program exists, and its health check has not passed yet.
+    Running,
+    /// Its health check passes. Without one, it has run for 2 s.
+    Ready,
+    /// Its health check fails.
+    Unhealthy,
+    /// The program has ended or could not start, and is tried again.
+    Restarting,
+    /// The program has ended with status 0, and is not restarted.
+    Completed,
+    /// The program has ended otherwise or could not start, and is not restarted.
+    Failed,
+}
+
+impl Phase {
+    /// Returns its name, as in JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Preparing => "preparing",
+            Self::Running => "running",
+            Self::Ready => "ready",
+            Self::Unhealthy => "unhealthy",
+            Self::Restarting => "restarting",
+            Self::Completed => "completed",
+            Self::Failed => "failed",
+        }
+    }
+}
+
 /// Why a system last stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -87,6 +124,9 @@ const fn is_zero(count: &u32) -> bool {
 pub struct SystemStatus {
     /// State of the system.
     pub state: SystemState,
+    /// For a container: the phase of its program. Absent if an operator has stopped or paused it, or has not started it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<Phase>,
     /// Whether its node should run it.
     pub intent: PowerIntent,
     /// Reason for the state, as a sentence; empty if there is none.

@@ -15,7 +15,7 @@ use acp_wire_model::{
 use serde_json::{Map, Value, json};
 use zlink::{idl::Type, introspect::Type as _};
 
-use super::yaml;
+use acp_core_compose::yaml;
 
 /// Maximum depth of directories. It also ends a loop of symbolic links.
 const DEPTH_MAX: usize = 8;

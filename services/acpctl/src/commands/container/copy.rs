@@ -40,7 +40,15 @@ pub(crate) async fn run(session: &mut Session, from: &str, to: &str, keeps_owner
         (None, Some((name, path))) => match Machine::find(session, &name).await? {
             Some(_machine) if from == STREAM => return Err(no_stream()),
             Some(machine) => machine.upload(Path::new(from), &path, keeps_owners).await?,
-            None => upload(session, &name, Path::new(from), &path, keeps_owners).await?,
+            None => {
+                upload(
+                    session,
+                    &name,
+                    Path::new(from),
+                    FileCopy { path, is_upload: true, keeps_owners, replaces: false },
+                )
+                .await?
+            }
         },
         (Some((name, path)), None) => match Machine::find(session, &name).await? {
             Some(_machine) if to == STREAM => return Err(no_stream()),
@@ -60,19 +68,12 @@ pub(crate) async fn run(session: &mut Session, from: &str, to: &str, keeps_owner
 }
 
 /// Copies a local file or directory into a container. A path that ends with `/.` stands for the content.
-pub(crate) async fn upload(
-    session: &mut Session,
-    name: &Name,
-    from: &Path,
-    path: &str,
-    keeps_owners: bool,
-) -> Result<(), Failure> {
+pub(crate) async fn upload(session: &mut Session, name: &Name, from: &Path, copy: FileCopy) -> Result<(), Failure> {
     let (source, unreadable) =
         (from.to_owned(), |error| Failure::invalid(format!("cannot read {}: {error}", from.display())));
     if from != Path::new(STREAM) {
         from.metadata().map_err(unreadable)?;
     }
-    let copy = FileCopy { path: path.to_owned(), is_upload: true, keeps_owners };
     let (local, remote) = transfer(session, name, copy, move |archive| pack(&source, archive)).await?;
     match local {
         // The container has closed the connection, and says why.
@@ -85,7 +86,8 @@ pub(crate) async fn upload(
 async fn download(session: &mut Session, name: &Name, path: &str, to: &Path) -> Result<(), Failure> {
     let top = Path::new("/").join(path).file_name().map(PathBuf::from);
     let top = top.ok_or_else(|| Failure::invalid("name a file or a directory below /"))?;
-    let (target, copy) = (to.to_owned(), FileCopy { path: path.to_owned(), is_upload: false, keeps_owners: false });
+    let (target, copy) =
+        (to.to_owned(), FileCopy { path: path.to_owned(), is_upload: false, keeps_owners: false, replaces: false });
     let (local, remote) = transfer(session, name, copy, move |archive| unpack(archive, &target)).await?;
     let unwritable = |error| Failure::invalid(format!("cannot write {}: {error}", to.display()));
     let unpacked = remote.and_then(|()| local.map_err(unwritable))?;

@@ -111,6 +111,13 @@ impl Devices {
                 ready += u32::from(prepared.is_ok());
                 problems.extend(prepared.err().map(|reason| format!("{name}: {reason}")));
             }
+            if let Some(path) = mapping.spec.paths.0.get(&node) {
+                // The shim checks a path that this service may not read.
+                ready = u32::from(Path::new(path).try_exists().unwrap_or(true));
+                problems.extend(
+                    (ready == 0).then(|| format!("{path} does not exist; plug it in, or load its kernel module")),
+                );
+            }
             let status = MappingStatus { reason: summary(&problems), observed: mapping.version, ready };
             self.reporter.put(Kind::Mapping, mapping.uid, None, Facet::Status, &status);
         }
@@ -147,7 +154,7 @@ impl Devices {
             DeviceClass::Pci => {
                 self.models.entry(device.id.clone()).or_insert_with_key(|id| pci_model(id).unwrap_or_default())
             }
-            DeviceClass::Usb | DeviceClass::Disk | DeviceClass::Lun => &device.model,
+            DeviceClass::Usb | DeviceClass::Disk | DeviceClass::Lun | DeviceClass::Path => &device.model,
         };
         let (class, path, model) =
             (device.class, device.addresses().into_iter().next().unwrap_or_default(), model.clone());

@@ -25,6 +25,7 @@ fn status(state: MachineState, guest_shutdown: bool) -> MachineStatus {
         is_reset: false,
         is_looping: false,
         is_healthy: None,
+        phase: None,
         restarts: 0,
         watchdog_resets: 0,
         reason: String::new(),

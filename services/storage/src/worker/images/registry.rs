@@ -104,6 +104,9 @@ impl Layout {
         if taken.as_ref().is_err_and(has_several) && layout.take(staged, Archive::Docker, config).await?.is_ok() {
             taken = Ok(());
         }
+        if taken.is_ok() && archive == Archive::RootFiles {
+            layout.start_init().map_err(WorkerError::io("make an image of the root file system"))?;
+        }
         taken.map(|()| layout).map_err(|error| match error {
             error if has_several(&error) => {
                 let cure = "save each image to a separate file: docker save -o FILE IMAGE";
@@ -133,6 +136,24 @@ impl Layout {
             taken = command.args(["--dest-compress", &format!("dir:{staging}/{}", self.name)]).run_ok() => Ok(taken.map(drop)),
             error = full(&self.directory) => Err(error),
         }
+    }
+
+    /// Gives the image of a root file system the command of a system container.
+    fn start_init(&self) -> io::Result<()> {
+        let root = PathBuf::from(self.path());
+        let mut manifest: serde_json::Value = serde_json::from_slice(&fs::read(root.join("manifest.json"))?)?;
+        let old = root.join(manifest["config"]["digest"].as_str().unwrap_or_default().trim_start_matches("sha256:"));
+        let made: serde_json::Value = serde_json::from_slice(&fs::read(&old)?)?;
+        // The other fields have the time of the import.
+        let (architecture, settings) = (&made["architecture"], json!({ "Cmd": ["/sbin/init"] }));
+        let config =
+            json!({ "architecture": architecture, "os": "linux", "rootfs": made["rootfs"], "config": settings })
+                .to_string();
+        let digest = to_hex(&Sha256::digest(&config));
+        (manifest["config"]["digest"], manifest["config"]["size"]) =
+            (json!(format!("sha256:{digest}")), json!(config.len()));
+        fs::remove_file(old).and_then(|()| fs::write(root.join(digest), config))?;
+        fs::write(root.join("manifest.json"), manifest.to_string())
     }
 
     /// Turns the directory of `skopeo` into an OCI layout. If `skopeo` did that, it would also convert Docker's format, which

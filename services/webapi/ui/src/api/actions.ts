@@ -95,7 +95,7 @@ const LISTS = {
 } as const satisfies Partial<Record<Kind, PathWith<"post">>>;
 type DeclaredKind = keyof typeof LISTS;
 const scopeOf = (kind: Kind) =>
-  ["system", "image", "share", "network", "firewall", "ingress", "schedule", "manifest"].includes(kind)
+  ["system", "image", "share", "network", "firewall", "ingress", "schedule", "stack", "manifest"].includes(kind)
     ? "write"
     : "admin";
 const creation = (kind: DeclaredKind, name: string, spec: object): Action => ({

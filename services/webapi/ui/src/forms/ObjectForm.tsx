@@ -17,7 +17,7 @@ import { SchemaForm } from "./SchemaForm";
 import { concealed, differ } from "./values";
 
 /** `acpctl` has no options for these kinds, and reads the settings of cloud-init from files. */
-const WITHOUT_OPTIONS: Kind[] = ["alarm", "certificate", "manifest"];
+const WITHOUT_OPTIONS: Kind[] = ["alarm", "certificate", "manifest", "stack"];
 const hasOptions = (kind: Kind, spec: JsonObject): boolean =>
   !WITHOUT_OPTIONS.includes(kind) && !(hasField<SystemSpec>(spec, "vm") && spec.vm?.cloud_init);
 

@@ -16,14 +16,14 @@ export default function NodeDevices({ node }: { node: string }) {
       kind: "mapping" as const,
       uid: mapping?.uid,
       variant: `${node} ${device}`,
-      initial: { spec: { devices: { [node]: [...(mapping?.spec.devices[node] ?? []), device] } } },
+      initial: { spec: { devices: { [node]: [...(mapping?.spec.devices?.[node] ?? []), device] } } },
     });
     return { ...Object.fromEntries(mappings.map((one) => [`Add to ${one.name}`, form(one)])), "New mapping": form() };
   };
   const row = (device: Resource<"device">) => {
     const { name } = device;
     const { model, path, note, state } = statusOf(device);
-    const mapping = mappings.find(({ spec }) => spec.devices[node]?.includes(name));
+    const mapping = mappings.find(({ spec }) => spec.devices?.[node]?.includes(name));
     const Icon = name.startsWith("usb-") ? IconUsb : IconCpu2;
     return (
       <li key={name} className="row roomy">

@@ -34,14 +34,26 @@ struct Reader {
     /// Values with an anchor, each with its number of values.
     anchors: BTreeMap<usize, (Value, usize)>,
     count: usize,
+    is_typed: bool,
 }
 
 /// Returns the documents of a file.
 ///
 /// # Errors
 /// The line and the problem.
-pub(super) fn read(text: &str) -> Result<Vec<Value>, String> {
-    let mut reader = Reader::default();
+pub fn read(text: &str) -> Result<Vec<Value>, String> {
+    read_with(text, Reader::default())
+}
+
+/// Does the same for the output of a program, in which unquoted integers and truth values are no texts.
+///
+/// # Errors
+/// The line and the problem.
+pub fn read_typed(text: &str) -> Result<Vec<Value>, String> {
+    read_with(text, Reader { is_typed: true, ..Reader::default() })
+}
+
+fn read_with(text: &str, mut reader: Reader) -> Result<Vec<Value>, String> {
     for event in Parser::new_from_str(text.trim_start_matches('\u{feff}')) {
         let (event, span) = event.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
         reader.take(event).map_err(|reason| format!("line {}: {reason}", span.start.line()))?;
@@ -56,9 +68,19 @@ impl Reader {
             | Event::SequenceStart { tag: Some(_), .. }
             | Event::MappingStart { tag: Some(_), .. } => Err("YAML tags such as !secret are not supported".to_owned()),
             Event::Scalar { value, style, anchor_id, .. } => {
-                let is_null = matches!(style, ScalarStyle::Plain { .. }) && matches!(&*value, "" | "~" | "null");
+                let is_plain = matches!(style, ScalarStyle::Plain { .. });
+                let is_key = self.open.last().is_some_and(|open| open.value.is_object() && open.key.is_none());
+                let value = match &*value {
+                    "" | "~" | "null" if is_plain => Value::Null,
+                    text if is_plain && self.is_typed && !is_key => text
+                        .parse()
+                        .ok()
+                        .filter(|typed: &Value| typed.is_boolean() || typed.is_i64())
+                        .unwrap_or_else(|| text.into()),
+                    text => text.into(),
+                };
                 self.count += 1;
-                self.end(if is_null { Value::Null } else { value.into_owned().into() }, anchor_id, 1)
+                self.end(value, anchor_id, 1)
             }
             Event::Alias { anchor_id, .. } => {
                 let (value, count) =

@@ -1,0 +1,165 @@
+//! Translations of projects as Docker Compose prints them.
+
+#[cfg(test)]
+mod tests {
+    use acp_core_compose::{Cluster, Project, Translation, stack_name, translate};
+    use acp_wire_api::orchestrator::stack::{KeyVerdict, StackSource};
+    use acp_wire_model::{Kind, Object};
+    use serde_json::{Value, json};
+
+    /// Translates the services of `shop`, in a cluster that has the objects of an earlier translation.
+    fn shop(services: &Value, source: &Value, earlier: Option<&Translation>) -> Translation {
+        let volumes = json!({ "data": { "name": "shop_data" } });
+        let document = json!({ "name": "shop", "services": services, "volumes": volumes, "networks": { "default": { "name": "shop_default" } } });
+        let all_services = services.as_object().into_iter().flat_map(|all| all.keys().cloned()).collect();
+        let mut source: StackSource =
+            serde_json::from_value(with(source, &json!({ "directory": "/srv/shop" }))).expect("a source");
+        source.accept = false;
+        let object = |kind, name: &str, spec: Value| {
+            let (name, uid) = (name.to_owned(), acp_base::Uid::from_u128(1));
+            Object { kind, name, uid, version: 1, spec, runtime: Default::default(), slots: Vec::new() }
+        };
+        let mut objects = Vec::from_iter(earlier.map(|earlier| object(Kind::Stack, "shop", json!(earlier.stack))));
+        objects.extend(
+            earlier
+                .iter()
+                .flat_map(|earlier| &earlier.objects)
+                .map(|((kind, name), spec)| object(*kind, name.as_str(), spec.clone())),
+        );
+        translate(
+            &stack_name("shop"),
+            &Project { document, all_services },
+            &source,
+            &Cluster { node: stack_name("n1"), architecture: "amd64", objects },
+        )
+    }
+
+    fn with(value: &Value, patch: &Value) -> Value {
+        let mut value = value.clone();
+        acp_wire_model::merge(&mut value, patch);
+        value
+    }
+
+    fn spec<'a>(translation: &'a Translation, system: &str) -> &'a Value {
+        &translation.objects[&(Kind::System, stack_name(system))]
+    }
+
+    fn not_same(translation: &Translation) -> Vec<String> {
+        let keys = translation.report.keys.iter().filter(|key| key.verdict != KeyVerdict::Same);
+        keys.map(|key| format!("{:?} {}", key.verdict, key.path)).collect()
+    }
+
+    #[test]
+    fn a_key_that_nothing_reads_is_refused_at_any_depth() {
+        let web = json!({
+            "image": "nginx", "x-note": { "a": 1 }, "new": 1, "privileged": true, "build": { "context": "/srv", "ssh": ["a"] },
+            "deploy": { "resources": { "limits": { "cpus": "0.5", "new": 1 } } }, "healthcheck": { "new": 1 },
+            "ports": [{ "target": 80, "protocol": "tcp", "new": 1 }], "volumes": [{ "type": "volume", "target": "/a", "volume": { "new": 1 } }],
+            "networks": { "default": { "new": 1 } }, "ulimits": { "core": { "soft": 1, "new": 1 } },
+        });
+        let found =
+            not_same(&shop(&json!({ "web": web }), &json!({}), None)).join(",").replace("Refused services.web.", "");
+        let expected = "build.ssh.0,deploy.resources.limits.new,healthcheck.new,networks.default.new,new,ports.0.new,\
+            Changed services.web.privileged,ulimits.core.new,volumes.0.volume.new";
+        let sorted = |text: &str| text.split(',').map(str::to_owned).collect::<std::collections::BTreeSet<_>>();
+        assert_eq!(sorted(&found), sorted(expected));
+    }
+
+    #[test]
+    fn only_the_outermost_path_is_granted_and_only_once() {
+        let bind = |source: &str, read_only| json!({ "type": "bind", "source": source, "target": source, "read_only": read_only });
+        let volumes =
+            [bind("/srv/a/b", true), bind("/srv/a", false), bind("/films", true), bind("/etc/localtime", false)];
+        let services = json!({ "web": { "image": "nginx", "volumes": volumes } });
+        let first = shop(&services, &json!({}), None);
+        assert_eq!(first.report.needs.grants, ["/films (read-only)", "/srv/a"]);
+        let second = shop(&services, &json!({}), Some(&first));
+        assert!(
+            second.report.needs.grants.is_empty()
+                && spec(&first, "shop-web")["shares"] == spec(&second, "shop-web")["shares"]
+        );
+        for closed in ["/", "/etc", "/var/lib", "/proc/1", "/srv/../etc", "/var/lib/acp/x", "/home/docker.sock"] {
+            let refused =
+                shop(&json!({ "web": { "image": "nginx", "volumes": [bind(closed, true)] } }), &json!({}), None);
+            assert_eq!(not_same(&refused), ["Refused services.web.volumes.0"], "{closed}");
+        }
+    }
+
+    #[test]
+    fn an_interrupted_copy_is_repeated_and_a_finished_one_is_not() {
+        let services = json!({ "db": { "image": "postgres", "volumes": [{ "type": "volume", "source": "data", "target": "/data" }] } });
+        let data = json!({ "docker_volumes": { "shop_data": 20_u64 << 30 } });
+        let begun = shop(&services, &data, None);
+        assert_eq!(spec(&begun, "shop-db")["disks"]["shop-data"]["size_bytes"], 40_u64 << 30);
+        assert_eq!(shop(&services, &data, Some(&begun)).report.copies, begun.report.copies);
+        assert_eq!(shop(&services, &json!({}), Some(&begun)).report.verdict, KeyVerdict::Refused);
+        let done = shop(&services, &with(&data, &json!({ "has_copied": true })), Some(&begun));
+        assert!(spec(&done, "shop-db")["notes"]["tags"]["unfilled"].is_null());
+        assert!(shop(&services, &data, Some(&done)).report.copies.is_empty());
+    }
+
+    #[test]
+    fn a_copy_that_was_ever_writable_is_neither_replaced_nor_left_behind_silently() {
+        let up = |(service, source, read_only): (&str, &str, bool), digest: &str, earlier: Option<&Translation>| {
+            let volume = json!({ "type": "bind", "source": source, "target": "/d", "read_only": read_only });
+            let source = json!({ "copy": true, "has_copied": true, "files": { source: { "digest": digest } } });
+            shop(
+                &json!({ service: { "image": "a", "volumes": [volume] }, "z": { "image": "a", "volumes": [with(&volume, &json!({ "read_only": true }))] } }),
+                &source,
+                earlier,
+            )
+        };
+        let first = ("a", "/srv/shop/d", false);
+        let written = up(first, "1", Some(&up(first, "1", None)));
+        let later = up(("a", "/srv/shop/d", true), "2", Some(&written));
+        assert!(later.report.copies.is_empty() && later.report.verdict == KeyVerdict::Changed);
+        assert_eq!(up(("a", "/srv/shop/e", false), "1", Some(&written)).report.verdict, KeyVerdict::Same);
+        assert_eq!(up(("b", "/srv/shop/e", false), "1", Some(&written)).report.verdict, KeyVerdict::Changed);
+    }
+
+    #[test]
+    fn services_keep_their_own_systems_disks_and_rights() {
+        let services = json!({
+            "app": { "image": "mine", "build": { "context": "/srv/shop" }, "scale": 2, "ports": [{ "published": "9000-9010", "target": 80, "protocol": "tcp" }] },
+            "worker": { "image": "mine:latest", "x-acp": { "container": { "cap_add": ["NET_ADMIN"], "init": true } } },
+        });
+        let all = shop(&services, &json!({}), None);
+        assert_eq!(spec(&all, "shop-worker")["disks"]["root"], spec(&all, "shop-app")["disks"]["root"]);
+        assert_eq!(spec(&all, "shop-app-2")["nics"]["default"]["forwards"], json!({ "tcp9001": "9001:80" }));
+        assert_eq!(all.report.needs.grants, [r#"services.worker.x-acp.container.cap_add: ["NET_ADMIN"]"#]);
+        assert!(shop(&services, &json!({}), Some(&all)).report.needs.grants.is_empty());
+        assert_eq!(
+            not_same(&shop(&with(&services, &json!({ "app-2": { "image": "a" } })), &json!({}), None)),
+            ["Refused services.app-2"]
+        );
+    }
+
+    #[test]
+    fn an_updated_image_stays_until_the_file_names_another_one() {
+        let mut first = shop(&json!({ "web": { "image": "nginx:1" } }), &json!({}), None);
+        first
+            .objects
+            .values_mut()
+            .filter_map(|spec| spec.pointer_mut("/disks/root/image"))
+            .for_each(|image| *image = json!("newer"));
+        let image = |text: &str| {
+            spec(&shop(&json!({ "web": { "image": text } }), &json!({}), Some(&first)), "shop-web")["disks"]["root"]["image"].clone()
+        };
+        assert_eq!([image("nginx:1"), image("nginx:2")], ["newer", "nginx-2"]);
+    }
+
+    #[test]
+    fn long_names_stay_apart_and_ranges_of_ports_are_joined() {
+        let ports = Vec::from_iter(
+            (0..3).map(|n| json!({ "published": (8000 + n).to_string(), "target": 80 + n, "protocol": "udp" })),
+        );
+        let (long, web) = ("x".repeat(70), json!({ "image": "nginx", "ports": ports }));
+        let all = shop(
+            &json!({ format!("{long}a"): { "image": "nginx" }, format!("{long}b"): { "image": "nginx" }, "web": web }),
+            &json!({}),
+            None,
+        );
+        assert_eq!(all.objects.keys().filter(|(kind, _name)| *kind == Kind::System).count(), 3);
+        assert_eq!(spec(&all, "shop-web")["nics"]["default"]["forwards"], json!({ "udp8000": "8000-8002:80-82/udp" }));
+    }
+}
