@@ -81,6 +81,8 @@ run acpctl stack stop site
 run prints '^kept$' inside site app 'cat /db/rows'
 run acpctl --yes stack down site --volumes
 run not prints site- acpctl volume list
+run up site --copy
+run not inside site app 'cat /db/rows'
 
 step "A granted path has the owners of the host, and its links lead nowhere"
 project home 'services: {web: {<<: *box, volumes: ["./data:/data", "./data/sub:/sub", "./conf:/conf:ro", "/etc/localtime:/etc/localtime"]}}'
@@ -101,10 +103,11 @@ run acpctl share create own --path "$work/lab/n1/state/cluster"
 run prints "node's own files" acpctl system create spy --image box --share own,mount=/d --start
 
 step "Replicas share a name and a volume"
-project many 'services: {app: {<<: *box, deploy: {replicas: 2}, volumes: ["v:/data"]}}
-volumes: {v: }'
+project many 'services: {app: {<<: *box, deploy: {replicas: 2}, volumes: ["files:/data"]}}
+volumes: {files: }'
 run up many
-run prints '^2 seed 1000$' inside many app 'echo $(nslookup -type=a app. 127.0.0.11 | grep -c "^Address: 10") $(ls /data; stat -c %u /data)'
+run acpctl exec many-app-2 -- touch /data/both
+run prints '^2 both seed 1000$' inside many app 'echo $(nslookup -type=a app. 127.0.0.11 | grep -c "^Address: 10") $(ls /data; stat -c %u /data)'
 
 step "A build from a Git repository, and a limit for restarts"
 git init --quiet --initial-branch main code.git && mkdir code.git/sub && printf 'FROM box\nRUN echo cloned >/word\n' >code.git/sub/Dockerfile

@@ -27,7 +27,7 @@ run prints "^default via $router " ssh pihole ip route
 run prints "^nameserver $router$" ssh pihole cat /etc/resolv.conf
 run not ssh pihole 'ip address | grep 192.0.2.9 || grep 0123456789abcdef /etc/machine-id'
 run prints '^0$' ssh pihole 'useradd ann && echo "ann ALL=NOPASSWD: ALL" >/etc/sudoers.d/ann && runuser -u ann sudo -- id -u'
-eventually prints 'pihole login:' acpctl logs pihole
+eventually prints 'pihole login:' acpctl console pihole --screen
 
 step "Packages install and start, also those that systemd confines"
 run ssh pihole 'DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-download --no-install-recommends postgresql redis-server' >apt.log

@@ -16,7 +16,7 @@ pub enum StackVerb {
     Down {
         /// The stack
         name: Name,
-        /// Delete its volumes, networks and grants too
+        /// Delete its volumes, networks and grants too, without the recycle bin; this needs the scope admin
         #[arg(long)]
         volumes: bool,
     },

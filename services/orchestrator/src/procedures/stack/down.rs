@@ -87,7 +87,7 @@ impl Removal {
         if let Some((node, volumes)) = &self.volumes {
             for (volume, pool) in volumes {
                 let request: DeleteVolumeRequest =
-                    serde_json::from_value(json!({ "pool": pool, "volume": volume, "if_exists": true }))
+                    serde_json::from_value(json!({ "pool": pool, "volume": volume, "if_exists": true, "purge": true }))
                         .map_err(|error| Failure::internal(error.to_string()))?;
                 optional(calls.acp.on(node.as_ref()).call::<DeleteVolume>(STORAGE, request).await)?;
             }
