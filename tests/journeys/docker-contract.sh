@@ -1,49 +1,58 @@
 #!/bin/bash
 # One compose file runs under Debian's Docker and under ACP. Its programs must see the same, except for the listed differences.
-# packages: docker.io docker-compose libcap2-bin busybox zstd socat
+# packages: docker.io docker-registry openssl libcap2-bin busybox zstd socat
 . "$(dirname "$0")/lib.sh"
 
-compose=$journeys/docker-contract/compose.yaml
-services=$(sed -n '/^services:/,$s/^  \([a-z]*\):$/\1/p' "$compose")
-export DOCKER_HOST=unix://$work/docker.sock
+node=198.18.8.11
+export DOCKER_HOST=unix://$work/docker.sock DOCKER_BUILDKIT=0
 docker() { /usr/bin/docker "$@"; }
-# observations COMMAND...: prints the lines of each service, whose name is appended to the command.
-observations() {
-    local service
-    for service in $services; do
-        eventually prints '^end: yes' "${@:1:$#-1}" "${!#}$service" >/dev/null
-        "${@:1:$#-1}" "${!#}$service" 2>&1 | grep --invert-match '^\[acp: ' | sed "s/^/$service /" | sort --unique
-    done
-}
-docker_id() { docker ps --quiet --filter "label=com.docker.compose.service=$1"; }
-docker_logs() { docker logs "$(docker_id "$1")"; }
+compose() { DOCKER_CONFIG=$work "$bin/docker-compose" --project-directory "$work/docker-files" "$@"; }
+docker_id() { compose ps --all --quiet "$1" | sed -n 1p; }
+. "$journeys/docker-contract/observe.sh"
 stop_nodes() {
-    docker-compose --file "$compose" down --volumes
+    compose down --volumes
     [ ! -e lab ] || lab down --purge
 }
 
-step "Docker builds the image, and runs the file"
-start_site
+step "Docker builds the image. Both sides get it, with a network, a volume and an outdated image"
+start_site --host-record=wiki.example.org,$router
+start_registry
 serve client unshare --mount --propagation slave dockerd --host "$DOCKER_HOST" --data-root "$work/docker" \
-    --exec-root "$work/docker-run" --pidfile "$work/docker.pid" --config-file <(echo '{}')
+    --exec-root "$work/docker-run" --pidfile "$work/docker.pid" --config-file <(echo '{}') --insecure-registry "$registry"
 . "$journeys/docker-contract/image.sh"
 eventually docker version --format '{{.Server.Version}}'
 run docker import base.tar base
 run docker build --quiet --tag box .
 run docker save --output box.tar box
-run docker-compose --file "$compose" up --detach
-observations docker_logs '' >docker.txt
+run docker save --output base-image.tar base
+publish() { printf 'FROM box\nENV VERSION=%s\n' "$1" | docker build --quiet --tag "$registry/fresh:1" - && docker push --quiet "$registry/fresh:1"; }
+run publish old
+start_nodes 1
+run on n1 ip address add $node/24 dev eth1
+run acpctl registry create site --host "$registry" --ca @trust/ca.crt
+run acpctl image import box "$work/box.tar"
+run acpctl image import base "$work/base-image.tar"
+run acpctl image import fresh "docker://$registry/fresh:1"
+old=$(docker images --quiet "$registry/fresh:1")
+run publish new
+run docker tag "$old" "$registry/fresh:1"
+run docker network create --subnet 10.79.2.0/24 existing
+run acpctl network create existing --address 10.79.2.1/24
+run docker run --user root --volume older:/kept box touch /kept/old
+run acpctl share create older
+run acpctl system create filler --image box --share older,mount=/kept --start
+run acpctl system exec filler --user root -- touch /kept/old
+
+step "Docker runs the file"
+observe docker $client at client >docker.txt
+# Compose passes no MAC address to Docker 20.10, so these lines get the expected value.
+sed --in-place 's/ mac: .*/ mac: 1 /' docker.txt
 
 step "ACP runs the same"
-start_nodes 1
-run acpctl image import box "$work/box.tar"
-cp "$compose" .
-run acpctl stack up contract -f "$work/compose.yaml" --grant >apply.log
-observations acpctl logs contract- >acp.txt
+observe acp $node on n1 >acp.txt
 cat acp.txt
 diff docker.txt acp.txt | tee differences || :
-run diff <(sed -n 's/^"\(.*\)" = .*/\1/p' "$journeys/../contract/docker-differences.toml" | sort) \
-    <(sed -n 's/^[<>] \([^:]*\):.*/\1/p' differences | sort --unique)
+run diff <(listed docker-differences.toml) <(sed -n 's/^[<>] \([^:]*\):.*/\1/p' differences | sort --unique)
 
 step "The health check of the image only reports. Each container has IDs of its own, and all share the layers"
 run acpctl system create checked --image box --start
@@ -78,8 +87,7 @@ run prints '/etc/passwd is not a file' acpctl image import pipe "$work/pipe.tar"
 run acpctl system restart zstd
 
 step "A sender that keeps its socket follows a port from one container to the next"
-run on n1 ip address add 198.18.8.11/24 dev eth1
-serve client socat -u 'SYSTEM:while echo packet; do sleep 0.2; done' UDP-SENDTO:198.18.8.11:5000
+serve client socat -u 'SYSTEM:while echo packet; do sleep 0.2; done' UDP-SENDTO:$node:5000
 # The second one gets the address of the first, and the third one another.
 for name in first second third; do
     [ $name != third ] || run acpctl system create spacer --image box
@@ -97,3 +105,6 @@ for number in 1 2 3 4 5; do acpctl system create quick$number --image zstd --com
 time on n1 sh -c 'for name in quick1 quick2 quick3 quick4 quick5; do
     acpctl system start $name --no-wait && until acpctl system exec $name -- true; do sleep 0.05; done
 done' &>/dev/null
+
+step "Each key of Compose's schema has a case, or is not the same as under Docker, or is listed with a reason"
+. "$journeys/docker-contract/keys.sh"

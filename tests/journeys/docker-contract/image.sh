@@ -13,6 +13,9 @@ printf 'root:x:0:\napp:x:1000:\nvideo:x:44:app\n' >tree/etc/group
 install /dev/stdin tree/bin/observe <<'END'
 #!/bin/sh
 show() { echo "$1: $(eval "$2" 2>&1 | tr '\n' ' ')"; }
+address() { nslookup -type=a "$1" 127.0.0.11 2>&1 | sed -n 's/^Address: //p'; }
+start() { echo >>/tmp/starts; echo "start-$(wc -l </tmp/starts): yes"; }
+await_go() { echo 'end: yes'; until [ -e /host/go ]; do sleep 0.2; done; }
 eval "$1"
 echo 'end: yes'
 exec sleep 3600

@@ -1,0 +1,1 @@
+services: {base: {environment: {EXTENDED: "yes"}}}
