@@ -1,6 +1,6 @@
 #!/bin/bash
 # Compose files that ACP once refused or misread. In each of them, the service `check` must end with status 0.
-# packages: busybox libcap2-bin git
+# packages: busybox libcap2-bin git socat
 . "$(dirname "$0")/lib.sh"
 
 up() { acpctl stack up --file "$work/$1" "${@:2}"; }
@@ -99,8 +99,26 @@ rmdir home/data/sub && ln -s /etc home/data/sub
 run prints 'a link leads out of the granted path' acpctl stack start home
 run prints 'needs the scope admin' acpctl --key-file "$work/key" share create mine --path /srv
 run prints 'needs the scope admin' acpctl --key-file "$work/key" system create thief --image box --share home-data,mount=/d
+run prints 'only admins may change' acpctl --key-file "$work/key" share create theirs --volume home-web-own
 run acpctl share create own --path "$work/lab/n1/state/cluster"
 run prints "node's own files" acpctl system create spy --image box --share own,mount=/d --start
+
+step "A daemon that was taken over gets no path and no device that an admin has not granted"
+# as_daemon NOUN SERVICE METHOD PARAMETERS
+as_daemon() {
+    printf '{"method": "acp.%s.%s", "parameters": %s}\0' "$2" "$3" "$4" >call
+    on n1 setpriv --reuid "$(stat --format %u "lab/n1/state/$1")" --regid "$(stat --format %g "lab/n1/run/$2.sock")" --clear-groups \
+        socat -T2 "OPEN:$work/call,ignoreeof!!STDOUT" "UNIX-CONNECT:$work/lab/n1/run/$2.sock" | tr -d '\0'
+}
+spawn() { as_daemon hypervisor framework SpawnUnit "{\"template\": \"container\", \"instance\": \"spy\", $1}"; }
+granted() { echo "\"host_paths\": [{\"grant\": $(acpctl --output json share show "$1" | jq .uid), \"path\": \"$2\"}]"; }
+run prints 'no share or mapping grants this access to /root' spawn "$(granted home-data /root)"
+run prints 'no share or mapping grants' spawn "$(granted home-conf "$work/home/conf")"
+run prints 'no share or mapping grants this access to /dev/kmsg' spawn '"devices": ["/dev/kmsg"]'
+run prints 'it grants /root' as_daemon backup cluster Create '{"kind": "share", "name": "mine", "spec": {"path": "/root"}}'
+run acpctl mapping create stick --path n1=/dev/zero
+run prints 'cannot change mapping' as_daemon hypervisor cluster Update \
+    "{\"kind\": \"mapping\", \"uid\": $(acpctl --output json mapping show stick | jq .uid), \"patch\": {\"paths\": {\"n1\": \"/dev/kmsg\"}}}"
 
 step "Replicas share a name and a volume"
 project many 'services: {app: {<<: *box, deploy: {replicas: 2}, volumes: ["files:/data"]}}

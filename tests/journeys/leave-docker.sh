@@ -1,5 +1,5 @@
 #!/bin/bash
-# A shop moves from Docker to ACP with its data, and survives a broken update, a mistake and a restart of the job's daemon.
+# A shop moves from Docker to ACP with its data, and survives a cut pull, broken updates, a mistake, and the loss of a node.
 # packages: docker.io docker-compose docker-registry openssl nmap
 # fixtures: oci-images nginx-image redis-image
 . "$(dirname "$0")/lib.sh"
@@ -50,15 +50,21 @@ dump under_docker exec -T db >before.sql
 curl http://$client:8080/uploads/photo | sha256sum >before.sum
 
 step "The plan, and the move"
-start_nodes 1
-run on n1 ip address add $node/24 dev eth1
+start_nodes 3
+for number in 1 2 3; do run on n$number ip address add 198.18.8.1$number/24 dev eth1; done
 run acpctl registry create site --host "$registry" --ca @trust/ca.crt
 run prints 'still runs under Docker' stack up --grant --data
 run under_docker stop
 run stack up --plan | tee plan.log
 run grep '^Stack shop: 5 services, [0-9]* keys as under Docker, 0 changed, 0 refused' plan.log
 run grep "^Needs --grant: $work/shop/html (read-only), $work/shop/site.conf (read-only)" plan.log
-run stack up --grant --data | tee up.log
+run at router tc qdisc add dev n1 root tbf rate 40mbit burst 64kb latency 50ms
+run stack up --grant --data >up.log &
+moving=$!
+eventually prints 'bytes_sent:[0-9]{7}' at router ss --tcp --info sport = :5000 dst $node
+run at router ss --kill --tcp sport = :5000 dst $node
+run at router tc qdisc delete dev n1 root
+run wait $moving
 run grep -E '^migrate +completed' up.log
 is_as_before
 has_cart
@@ -95,8 +101,17 @@ run grep --quiet 'has its previous images and disks again' update.log
 is_as_before
 push "$fixtures/oci-images/postgres.tar" postgres:15
 
-step "A new web server fails after the application could write to its share: the stack stops and asks"
-push_broken "$fixtures/nginx-image/nginx.tar" nginx:1 :
+step "A new web server deletes the uploads, which the application also mounts: they come back"
+push_broken "$fixtures/nginx-image/nginx.tar" nginx:1 'rm /srv/uploads/photo'
+echo 'services: {web: {volumes: ["uploads:/srv/uploads"]}}' >shop/compose.override.yaml
+run stack up
+run not acpctl stack update shop 2>&1 | tee update.log
+run grep --quiet 'has its previous images and disks again' update.log
+is_as_before
+
+step "It fails after it could write to a directory of the host: the stack stops and asks"
+echo 'services: {web: {volumes: ["./logs:/logs"]}}' >shop/compose.override.yaml
+run stack up --grant
 run prints 'is stopped with its new images.*stack update shop --rollback' acpctl stack update shop
 run acpctl --yes stack update shop --rollback
 run acpctl stack start shop
@@ -114,3 +129,18 @@ eventually prints '^shop-db ' acpctl list
 run kill -9 "$(acpctl service show orchestrator --output json | jq .status.pid)"
 run wait $again
 is_as_before
+
+step "A floating copy loses its node"
+push "$fixtures/nginx-image/nginx.tar" nginx:1
+run acpctl stack stop shop
+run install -d -o "$(stat --format %u lab/n1/state/storage)" nas
+run acpctl pool create nas --source "$work/nas" --shared
+printf 'x-acp: {pool: nas, floating: true}\nnetworks: {default: {x-acp: {encrypt: false}}}\n' >shop/compose.override.yaml
+sed -i 's/8080:80/8081:80/' shop/compose.yaml
+run stack up copy --copy --accept
+run curl --data item=pears http://$node:8081/orders
+run acpctl stack run copy app -- sh -c 'echo saved >/uploads/photo && sync'
+run lab kill n1
+from_survivors() { curl "http://198.18.8.12:8081/$1" || curl "http://198.18.8.13:8081/$1"; }
+eventually prints pears from_survivors orders
+run prints '^saved' from_survivors uploads/photo

@@ -64,6 +64,21 @@ run acpctl --yes backup restore near/pihole --restart
 eventually prints '^first$' sql pihole 'table t'
 run test "$(identity pihole)" = "$before"
 
+step "A container of Proxmox VE stays the same host"
+mkdir -p lxc/etc/{vzdump,ssh} lxc/root/.ssh && cp key.pub lxc/root/.ssh/authorized_keys
+ssh-keygen -q -t ed25519 -N '' -f lxc/etc/ssh/ssh_host_ed25519_key
+printf '%s\n' 'arch: amd64' 'cores: 1' 'hostname: wiki' 'memory: 768' 'mp0: /tank/films,mp=/films' 'ostype: debian' 'unprivileged: 1' \
+    'net0: name=eth0,bridge=vmbr0,hwaddr=BC:24:11:00:00:01,ip=dhcp,type=veth' 'rootfs: local-lvm:vm-101-disk-0,size=4G' >lxc/etc/vzdump/pct.conf
+tar --directory lxc --skip-old-files --numeric-owner --extract --file rootfs.tar.zst
+tar --directory lxc --create --format=posix --numeric-owner --sparse ./etc/vzdump/pct.conf --exclude ./etc/vzdump ./ |
+    zstd -q -1 -o vzdump-lxc-101.tar.zst
+run prints 'add --accept mp0' acpctl system import "$work/vzdump-lxc-101.tar.zst" --network wire
+run acpctl system import "$work/vzdump-lxc-101.tar.zst" --network wire --accept mp0 --start
+run grep 'bc:24:11:00:00:01 .* wiki ' leases
+run test "$(ssh wiki cat /etc/ssh/ssh_host_ed25519_key.pub)" = "$(cat lxc/etc/ssh/ssh_host_ed25519_key.pub)"
+run test "$(acpctl --output json system show wiki | jq .spec.memory_bytes)" = $((768 << 20))
+run acpctl --yes system delete --force --purge wiki
+
 step "Devices and shares of the node. Root may mount, but cannot lift the limits of what it was given"
 run acpctl mapping create tunnel --path n1=/dev/net
 run acpctl mapping create stick --path n1=/dev/zero

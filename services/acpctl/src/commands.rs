@@ -227,6 +227,9 @@ async fn show(session: &mut Session, kind: Kind, names: &[String]) -> Result<u8,
 }
 
 async fn print(session: &mut Session, object: &Object) -> Result<u8, Failure> {
+    if object.kind == Kind::Stack && session.out.is_for_people() {
+        return Box::pin(stack::show(session, object)).await;
+    }
     let row = view(object);
     per_node::print(session, object.kind, &row)?;
     if object.kind == Kind::Pool && session.out.is_for_people() {

@@ -59,6 +59,9 @@ pub(crate) struct JobDetail {
     /// The schedule that has requested it.
     pub(crate) schedule: Option<Name>,
     pub(crate) until_ms: Option<u64>,
+    /// The snapshot to store; absent: the present state.
+    #[serde(default)]
+    pub(crate) snapshot: Option<Name>,
 }
 
 /// Starts the job.
@@ -113,8 +116,18 @@ async fn back_up_system(api: &Api, job: &JobHandle, order: &JobDetail, repositor
     api.service("hypervisor").call::<RecordReplica>(note).await?;
     let layers = api.service("storage").call::<ListLayers>(ListLayersRequest { system: order.system }).await?.layers;
     let stored = to.stored(identity_of(&system.shown)).to_vec();
-    let attempt = Attempt { api, job, to: &to, repository, system, stored, layers, restore_point: new_uid() };
-    let done = attempt.run().await;
+    let find = |name: &Name| {
+        let label = layers.iter().map(|layer| &layer.label).find(|label| label.snapshot.as_ref() == Some(name));
+        label.cloned().ok_or_else(|| Failure::precondition(format!("snapshot {}/{name} was deleted", system.name)))
+    };
+    let snapshot = order.snapshot.as_ref().map(find).transpose()?;
+    let restore_point = snapshot.as_ref().map_or_else(new_uid, |label| label.restore_point);
+    let attempt = Attempt { api, job, to: &to, repository, system, stored, layers, restore_point };
+    let done = match snapshot {
+        // Its layers are copies, which no merge changes.
+        Some(label) => attempt.store(label.taken_ms, false).await,
+        None => attempt.run().await,
+    };
     // The new restore point replaces the last one as the base of the next backup. If the backup has failed, the last one stays.
     let base = if done.is_ok() { Some(attempt.restore_point) } else { attempt.last_base() };
     // A full copy does not tell what has changed since.

@@ -104,6 +104,9 @@ pub(crate) async fn prepare(
             request.system.clone()
         }
     });
+    if kind == Kind::Share {
+        shares::check_own_backups(&api, &name).await?;
+    }
     if kind == Kind::Share && !is_admin {
         shares::check_writer(&api, &name).await?;
     }
@@ -170,7 +173,7 @@ pub(crate) async fn perform(api: &Api, repository: &Repository, order: &JobDetai
         // A copy has the pool and the size of the original.
         let original = api.find(Kind::Share, backup.state.system_name.as_str()).await?;
         let mut spec = original.and_then(|share| share.spec.as_object().cloned()).unwrap_or_default();
-        spec.retain(|field, _value| !["nodes", "path", "read_only"].contains(&field.as_str()));
+        spec.retain(|field, _value| !["nodes", "path", "volume", "read_only"].contains(&field.as_str()));
         spec.extend(pool.as_ref().map(|pool| ("pool".to_owned(), json!(pool))));
         let spec = spec.into();
         api.service("cluster")

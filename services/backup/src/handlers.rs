@@ -11,8 +11,8 @@ use acp_io_jobs::JobHandle;
 use acp_wire_api::{
     Access, Empty, Method as _, Scope,
     backup::{
-        BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, DeleteBackupRequest, DeleteReplica,
-        FetchBackup, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, ReadFiles, RestoreBackup, SyncReplica,
+        BackupsRequest, CreateBackup, DeleteBackup, DeleteBackupRequest, DeleteReplica, FetchBackup, FindDiskSocket,
+        ListBackups, ListBackupsReply, ListFiles, ReadFiles, RestoreBackup, SyncReplica,
     },
     jobs::StartedJob,
     plan::Plan,
@@ -34,7 +34,7 @@ const ALL: &str = "all";
 
 pub(crate) fn routes(router: &mut Router, api: &Api) {
     let mut routes = router.with(api);
-    routes.planned::<CreateBackup, _>(|api, call| create_backup(api, call.request));
+    routes.planned::<CreateBackup, _>(create_backup);
     routes.once::<ListBackups, _>(|api, call| list(api, call.request));
     routes.planned::<RestoreBackup, _>(restore_backup);
     routes.planned::<FetchBackup, _>(fetch_backup);
@@ -78,19 +78,33 @@ async fn again<D: serde::de::DeserializeOwned, F: Future<Output = ()>>(
     }
 }
 
-async fn create_backup(api: Api, request: CreateBackupRequest) -> Result<PreparedCall<StartedJob>, Failure> {
+async fn create_backup(api: Api, call: Call<CreateBackup>) -> Result<PreparedCall<StartedJob>, Failure> {
+    let request = call.request;
+    if request.snapshot.is_some() && !call.caller.is_delegated() {
+        return Err(Failure::invalid("snapshot: a backup stores the present state; leave this out"));
+    }
     let (repository, kind) = (api.repository(&request.repository).await?, request.kind.unwrap_or_default());
     repository.check_writable()?;
     let (system, notes) = match kind {
         BackupKind::System => {
             let system = api.system(request.system.as_str()).await?;
             let unreadable = |error| Failure::internal(format!("system {}: {error}", system.name));
-            (system.uid, omissions(&system.spec_as::<SystemSpec>().map_err(unreadable)?))
+            let (mut spec, mut notes) = (system.spec_as::<SystemSpec>().map_err(unreadable)?, Vec::new());
+            for share in api.list(Kind::Share).await?.iter().filter(|share| share.spec["volume"].is_string()) {
+                let is_used = spec.shares.0.remove(&crate::api::to_name(&share.name)?).is_some();
+                let is_elsewhere = is_used
+                    && !spec.disks.0.values().any(|disk| serde_json::json!(disk.volume) == share.spec["volume"]);
+                notes.extend(is_elsewhere.then(|| crate::shares::is_in_other_backups(share)));
+            }
+            (system.uid, [omissions(&spec), notes].concat())
         }
         BackupKind::Image if request.keep_ms.is_some() => {
             return Err(Failure::invalid("keep_ms: the backup of an image is kept while anything needs it"));
         }
         BackupKind::Cluster | BackupKind::Image | BackupKind::Share => {
+            if kind == BackupKind::Share {
+                crate::shares::check_own_backups(&api, &request.system).await?;
+            }
             let found = api.identities(kind).await?.into_values().find(|(_uid, name)| *name == request.system);
             (
                 found.ok_or_else(|| Failure::not_found(format!("there is no {}", kind.path(&request.system))))?.0,
@@ -99,7 +113,14 @@ async fn create_backup(api: Api, request: CreateBackupRequest) -> Result<Prepare
         }
     };
     let until_ms = request.keep_ms.map(|keep| wall_now().0.saturating_add(keep));
-    let order = create::JobDetail { repository: repository.uid, kind, system, schedule: None, until_ms };
+    let order = create::JobDetail {
+        repository: repository.uid,
+        kind,
+        system,
+        schedule: None,
+        until_ms,
+        snapshot: request.snapshot.clone(),
+    };
     let name = format!("{}/{}", repository.name, kind.path(&request.system));
     api.jobs.admit(Kind::Backup, &name)?;
     let plan = Plan { warnings: notes.clone(), ..Plan::effect(format!("backup {name} is created")) };

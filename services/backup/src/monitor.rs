@@ -190,7 +190,14 @@ fn repair(
     if repository.attempt("repair", Uid::from_u128(series.system.as_u128() ^ u128::from(found_ms))) {
         let schedule = newest.state.schedule.clone();
         let until_ms = schedule.is_none().then(|| found_ms + REPAIR_KEEP_MS);
-        let order = create::JobDetail { repository: repository.uid, kind: *kind, system: *system, schedule, until_ms };
+        let order = create::JobDetail {
+            repository: repository.uid,
+            kind: *kind,
+            system: *system,
+            schedule,
+            until_ms,
+            snapshot: None,
+        };
         if let Err(failure) = create::start(api, repository, name, order) {
             tracing::info!(%name, %failure, "cannot start the backup that repairs damage yet");
         }

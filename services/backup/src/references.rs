@@ -167,6 +167,7 @@ fn own_command(Object { kind, name, spec, .. }: &Object) -> Option<String> {
             Some(source) => format!("acpctl image import {name} {source:?}"),
             None => format!("acpctl image import {name} FILE"),
         },
+        Kind::Share if text("volume").is_some() => return None,
         Kind::Share => match text("path") {
             Some(path) => format!("acpctl share create {name} --path PATH (it had {path:?})"),
             None => format!("acpctl share create {name} (its files have no backup)"),

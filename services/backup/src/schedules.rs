@@ -11,6 +11,7 @@ use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
     image::is_downloadable,
     repository::{BackupKind, CONFIGURATION, NO_BACKUP},
+    share::mounts_disk_of,
 };
 use std::time::Duration;
 
@@ -105,7 +106,7 @@ impl Item {
             api,
             repository,
             &self.name,
-            create::JobDetail { repository: repository.uid, kind, system, schedule, until_ms: None },
+            create::JobDetail { repository: repository.uid, kind, system, schedule, until_ms: None, snapshot: None },
         )
     }
 }
@@ -128,6 +129,17 @@ pub(crate) async fn items(
     let (here, users, is_all) = (api.context.node(), api.users(repository).await?, spec.systems == "*");
     let mut selected = api.list_everywhere(Kind::System, conditions(Kind::System, &spec.systems)?).await?;
     selected.retain(|system| !has_tag(system, NO_BACKUP));
+    let (volumes, directories): (Vec<_>, Vec<_>) =
+        api.list(Kind::Share).await?.into_iter().partition(|share| share.spec["volume"].is_string());
+    if !volumes.is_empty() && !is_all {
+        // The volumes that the selected systems mount are in the backups of other containers.
+        let mut holders = api.list(Kind::System).await?;
+        holders.retain(|holder| {
+            selected.iter().all(|one| one.uid != holder.uid)
+                && selected.iter().any(|user| mounts_disk_of(user, holder, &volumes))
+        });
+        selected.extend(holders.into_iter().filter(|holder| !has_tag(holder, NO_BACKUP)));
+    }
     let is_here = |system: &&Object| system.spec["node"] == here.as_str();
     let is_complete = |system: &&Object| system.spec_as::<SystemSpec>().is_ok_and(|spec| !spec.is_restoring());
     let systems = selected.iter().filter(is_here).filter(is_complete);
@@ -135,7 +147,7 @@ pub(crate) async fn items(
         .map(|system| Item::new(BackupKind::System, system, identity_of(system)))
         .collect::<Result<Vec<_>, _>>()?;
     let is_first = |object: &Object| users.iter().find(|node| is_on(object, node)) == Some(&here);
-    for share in api.list(Kind::Share).await?.iter().filter(|share| is_on(share, &here) && !has_tag(share, NO_BACKUP)) {
+    for share in directories.iter().filter(|share| is_on(share, &here) && !has_tag(share, NO_BACKUP)) {
         let (identity, is_shared) = (shares::identity(api, share).await?, shares::is_shared(api, share).await?);
         let users: Vec<&Object> =
             selected.iter().filter(|system| !system.spec["shares"][&share.name].is_null()).collect();

@@ -56,6 +56,22 @@ pub(crate) async fn check_writer(api: &Api, share: &Name) -> Result<(), Failure>
     }
 }
 
+/// Says where the files of a share with a volume are backed up.
+pub(crate) fn is_in_other_backups(share: &Object) -> String {
+    let volume = share.spec["volume"].as_str().unwrap_or_default();
+    format!("the files of share {} are in the backups of the container that has the volume {volume}", share.name)
+}
+
+/// Refuses a share with a volume.
+pub(crate) async fn check_own_backups(api: &Api, share: &Name) -> Result<(), Failure> {
+    match api.find(Kind::Share, share.as_str()).await?.filter(|share| share.spec["volume"].is_string()) {
+        Some(share) => {
+            Err(Failure::precondition(format!("{}; to find it: acpctl volume list", is_in_other_backups(&share))))
+        }
+        None => Ok(()),
+    }
+}
+
 /// Starts the helper for a share. Returns the connection to it, and a value that ends it.
 async fn start_helper<'a>(
     api: &'a Api,

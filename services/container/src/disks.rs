@@ -16,10 +16,11 @@ use std::{
 
 use acp_wire_model::{
     container::{Container, FileSpec, VOLUMES_DIRECTORY, volume_directory},
+    share::HIDDEN_DISKS,
     system::{SharedSpec, SystemSpec},
 };
 use rustix::{
-    fs::{CWD, Mode, OFlags, ResolveFlags, fstat, mkdirat, open, openat2, syncfs},
+    fs::{CWD, Mode, OFlags, RenameFlags, ResolveFlags, fstat, mkdirat, open, openat2, renameat_with, syncfs},
     io::Errno,
     mount::{MoveMountFlags, mount_bind, move_mount},
     process::Pid,
@@ -96,6 +97,8 @@ impl Disks {
             let here = attach(number, place)?;
             if place == EVERYTHING {
                 disks.own = here;
+                continue;
+            } else if Path::new(place).starts_with(HIDDEN_DISKS) {
                 continue;
             }
             // A subdirectory is used, because the root of the file system contains `lost+found`, which programs could
@@ -186,7 +189,7 @@ fn volume_paths(settings: &Value) -> Vec<String> {
 }
 
 /// Returns whether a directory exists. Anything else in its place is an error, because a link would lead to the host.
-/// Nobody else has the disk mounted, so the answer stays true.
+/// No program sees the top directory of a disk, so the answer stays true.
 pub(crate) fn is_directory(path: &Path) -> io::Result<bool> {
     match path.symlink_metadata() {
         Ok(found) if found.is_dir() => Ok(true),
@@ -297,7 +300,13 @@ fn take_over(root: &str, inside: &str, files: &str, (uid, gid): (u32, u32)) -> i
         Err(error) => return Err(error.into()),
     }
     syncfs(open(&new, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)?;
-    fs::rename(new, files)
+    // Another container may have mounted the disk as a share meanwhile.
+    match renameat_with(CWD, &new, CWD, files, RenameFlags::NOREPLACE) {
+        Err(Errno::EXIST) => remove_leftover(Path::new(&new)),
+        // The file system does not support the flag, so it is not one of a disk.
+        Err(Errno::INVAL) => fs::rename(new, files),
+        renamed => Ok(renamed?),
+    }
 }
 
 #[cfg(test)]

@@ -133,7 +133,7 @@ fn resolv_conf(before: &str, link: &Link) -> String {
 }
 
 fn commands(Link { name, address, gateway, address6, gateway6, .. }: &Link) -> String {
-    let address = address.iter().map(|address| format!("address replace {address} dev {name}\n"));
+    let address = address.iter().map(|address| format!("address replace {address} brd + dev {name}\n"));
     // Duplicate address detection is disabled. It would take a second, in which programs cannot use the address.
     let address6 = address6.iter().map(|address| format!("address replace {address} dev {name} nodad\n"));
     let gateways = gateway.iter().chain(gateway6).map(|gateway| format!("route replace default via {gateway}\n"));
@@ -160,7 +160,7 @@ mod tests {
         let bare = Link { name: "eth0".to_owned(), ..Link::default() };
         assert_eq!(commands(&bare), "link set eth0 up\n");
         let full = Link { address: Some("10.0.0.5/24".to_owned()), gateway: Some("10.0.0.1".to_owned()), ..bare };
-        let expected = "address replace 10.0.0.5/24 dev eth0\nlink set eth0 up\nroute replace default via 10.0.0.1\n";
+        let expected = "address replace 10.0.0.5/24 brd + dev eth0\nlink set eth0 up\nroute replace default via 10.0.0.1\n";
         assert_eq!(commands(&full), expected);
         let names = |server: &str, network: &str, link: &Link| Link {
             name_servers: vec![server.to_owned()],

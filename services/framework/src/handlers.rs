@@ -113,6 +113,7 @@ impl Handle {
     }
 
     async fn spawn(self, call: Call<SpawnUnit>) -> Result<UnitReply, Failure> {
+        crate::grants::check(&self.client, &self.site, &call.request).await?;
         let unit = self.ask(|answer| Command::Spawn(Box::new(call.request), call.fds, call.caller, answer)).await?;
         unit.map(|unit| UnitReply { unit }).ok_or_else(|| Failure::internal("an answer without its unit"))
     }

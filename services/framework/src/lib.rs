@@ -17,6 +17,7 @@ mod devices;
 mod effects;
 mod error;
 mod exit_reasons;
+mod grants;
 mod handlers;
 mod host;
 mod host_program;

@@ -93,6 +93,7 @@ pub(crate) struct Service {
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     pub(crate) site: Arc<UnitEnvironment>,
+    pub(crate) client: acp_io_rpc::Client,
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) snapshot: watch::Receiver<Snapshot>,
     /// Cancelled when all units are about to be stopped.
@@ -156,7 +157,7 @@ impl Service {
         service.adopt().map_err(broken("read the records of units"))?;
         service.settle();
         let (ending, delayed) = (CancellationToken::new(), watch::Sender::new(None));
-        Ok((service, Handle { site, commands: ask, snapshot: seen, ending, delayed }))
+        Ok((service, Handle { site, client: context.client.clone(), commands: ask, snapshot: seen, ending, delayed }))
     }
 
     /// Runs until all units have stopped. Also ends if the framework's own socket was deleted, so that the next process

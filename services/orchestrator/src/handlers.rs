@@ -13,8 +13,8 @@ use acp_wire_api::{
     jobs::{Cancel, JobReply, StartedJob},
     orchestrator::{
         AbandonJob, BackUpStack, Balance, CheckStack, CloneSystem, DiscardUpload, DownStack, ImportConverted,
-        LaunchSystem, PublishSystem, RebuildSystem, RestartStack, RestoreStack, ResumeJob, StartImport, StartStack,
-        StopStack, TestBackup, UpStack, UpdateStack, UpdateSystem, UploadImportPart,
+        LaunchSystem, PublishSystem, RebuildSystem, RestartStack, RestoreStack, ResumeJob, RevertStack, SnapshotStack,
+        StartImport, StartStack, StopStack, TestBackup, UpStack, UpdateStack, UpdateSystem, UploadImportPart,
     },
 };
 use acp_wire_model::job::JobState;
@@ -33,6 +33,7 @@ pub(crate) fn router(service: &Service) -> Router {
     procedure::<CloneSystem, _>(&mut router, service, copy::prepare_clone);
     procedure::<PublishSystem, _>(&mut router, service, copy::prepare_publish);
     procedure::<RebuildSystem, _>(&mut router, service, rebuild::prepare);
+    procedure::<acp_wire_api::orchestrator::PruneImages, _>(&mut router, service, crate::procedures::prune::prepare);
     stacks(&mut router, service);
     procedure::<TestBackup, _>(&mut router, service, backup_test::prepare);
     procedure::<Balance, _>(&mut router, service, balance::prepare);
@@ -78,6 +79,8 @@ fn stacks(router: &mut Router, service: &Service) {
     procedure::<RestartStack, _>(router, service, stack::prepare_restart);
     procedure::<DownStack, _>(router, service, stack::down::prepare);
     procedure::<UpdateStack, _>(router, service, stack::update::prepare);
+    procedure::<SnapshotStack, _>(router, service, stack::snapshot::prepare);
+    procedure::<RevertStack, _>(router, service, stack::snapshot::prepare_revert);
     procedure::<BackUpStack, _>(router, service, stack::backup::prepare_backup);
     procedure::<RestoreStack, _>(router, service, stack::backup::prepare_restore);
     let mut routes = router.with(service);

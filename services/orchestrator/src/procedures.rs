@@ -8,6 +8,7 @@ mod copies;
 pub(crate) mod copy;
 pub(crate) mod import;
 pub(crate) mod launch;
+pub(crate) mod prune;
 pub(crate) mod rebuild;
 pub(crate) mod recover;
 pub(crate) mod recover_site;

@@ -62,6 +62,7 @@ pub(crate) enum Step {
     ReceiveDisks(NewVolumes),
     Protect(acp_base::Uid),
     DeleteUpload(Name),
+    PruneImages(Vec<Name>),
 }
 
 impl fmt::Display for Step {
@@ -93,6 +94,7 @@ impl fmt::Display for Step {
             Self::ReceiveDisks(_) => "receive disks",
             Self::DeleteUpload(_) => "delete upload",
             Self::Protect(_) => "protect",
+            Self::PruneImages(_) => "delete images",
             Self::Migrate(migration) => return write!(f, "migrate {} to {}", migration.name, migration.to),
         })
     }
@@ -130,6 +132,7 @@ impl Step {
             Self::RunSchedule(run) => run.run(calls).await,
             Self::ConvertDisks(import, request) => import.convert(calls, request).await,
             Self::ReceiveDisks(volumes) => volumes.receive(calls).await,
+            Self::PruneImages(images) => crate::procedures::prune::run(calls, images).await,
             Self::Protect(system) => crate::procedures::launch::protect(calls, *system).await,
             Self::DeleteUpload(upload) => uploads::remove(calls.uploads, upload).map(drop),
         }
@@ -170,6 +173,7 @@ impl Step {
             | Self::RemoveLostNodes(_)
             | Self::FinishRecovery(_)
             | Self::Protect(_)
+            | Self::PruneImages(_)
             | Self::DeleteCopy(_) => return Ok(false),
         }
         .map(|()| true)

@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{self, Read as _},
-    os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
+    os::fd::{AsFd as _, OwnedFd},
     path::Path,
     process::{Command, Stdio},
 };
@@ -87,14 +87,12 @@ fn mount_disk(file: &mut OwnedFd) -> io::Result<()> {
     fcntl(&*file, FcntlArg::F_OFD_SETLKW(&byte(MOUNTING, libc::F_WRLCK)?))?;
     let mut other = byte(WRITE_USED, libc::F_WRLCK)?;
     fcntl(&*file, FcntlArg::F_OFD_GETLK(&mut other))?;
-    let mounted = if libc::c_int::from(other.l_type) == libc::F_UNLCK {
-        fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(WRITE_USED, libc::F_RDLCK)?))?;
-        let (path, _device) = loop_device::attach(file.as_fd())?;
-        mount_detached(&path, DISK_OPTIONS)?
-    } else {
-        // Several systems of one node use a share. `mount` finds the loop device of the first one.
-        mount_detached(&format!("/proc/self/fd/{}", file.as_raw_fd()), &format!("loop,{DISK_OPTIONS}"))?
-    };
+    // Several systems of one node use a share. With one device, the kernel mounts its file system only once.
+    let attached =
+        if libc::c_int::from(other.l_type) == libc::F_UNLCK { None } else { loop_device::find(file.as_fd())? };
+    fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(WRITE_USED, libc::F_RDLCK)?))?;
+    let (path, _device) = attached.map_or_else(|| loop_device::attach(file.as_fd()), Ok)?;
+    let mounted = mount_detached(&path, DISK_OPTIONS)?;
     fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(MOUNTING, libc::F_UNLCK)?))?;
     Ok(dup2(&mounted, file)?)
 }

@@ -203,7 +203,13 @@ pub(crate) async fn ensure_local(api: &Api, name: &Name, pool: Option<&Name>) ->
 pub(crate) async fn open(api: Api, call: Call<OpenImage>) -> Result<(OpenVolumeReply, Vec<OwnedFd>), Failure> {
     let Image { uid, spec, .. } = ensure_local(&api, &call.request.name, None).await?;
     let worker = api.worker(&spec.pool);
-    let order = worker::OpenRequest { file: image_file(uid), is_incoming: false, created_for: None, owner: None };
+    let order = worker::OpenRequest {
+        file: image_file(uid),
+        is_incoming: false,
+        is_shared: false,
+        created_for: None,
+        owner: None,
+    };
     let (opened, fds) = api.await_reply(&spec.pool, worker.call_fds::<worker::Open>(order, Vec::new())).await?;
     Ok((OpenVolumeReply { bases: opened.bases, layers: opened.layers }, fds))
 }

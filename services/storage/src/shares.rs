@@ -2,12 +2,12 @@
 
 use std::{os::fd::OwnedFd, time::Duration};
 
-use acp_base::{Failure, Uid};
+use acp_base::{Failure, Name, Uid};
 use acp_io_daemon::{Call, Pace};
 use acp_io_rpc::{Mirror, Reporter, find_declared};
 use acp_wire_api::{
     Empty,
-    cluster::GetRequest,
+    cluster::{GetRequest, ListRequest},
     storage::{OpenShare, ShareRequest},
     worker,
 };
@@ -15,9 +15,14 @@ use acp_wire_model::{
     Kind,
     object::{DeclaredObject, Facet},
     share::{HostPath, OpenedShare, ShareSpec, ShareStatus},
+    system::SystemSpec,
 };
 
-use crate::{api::Api, view::PoolView};
+use crate::{
+    api::{Api, volume_file},
+    view::PoolView,
+    volumes::user_of,
+};
 
 /// Interval between checks of all shares. Shares that could not be created are tried again.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -47,12 +52,13 @@ async fn look(api: &Api, share: &DeclaredObject<ShareSpec>) -> ShareStatus {
     let reason = opened.err().map(|failure| failure.message).unwrap_or_default();
     let path = api.look(|view| view.pools.get(&share.spec.pool).map(PoolView::path)).unwrap_or_default();
     let end = if share.spec.size_bytes.is_some() { ".ext4" } else { "" };
-    let path = share.spec.path.clone().unwrap_or_else(|| format!("{path}/shares/{}{end}", share.uid));
+    let own = || if share.spec.volume.is_some() { String::new() } else { format!("{path}/shares/{}{end}", share.uid) };
+    let path = share.spec.path.clone().unwrap_or_else(own);
     ShareStatus { reason, observed: share.version, path }
 }
 
 async fn open(api: &Api, uid: Uid, spec: &ShareSpec) -> Result<(Empty, Vec<OwnedFd>), Failure> {
-    if spec.path.is_some() {
+    if spec.path.is_some() || spec.volume.is_some() {
         return Ok((Empty {}, Vec::new()));
     }
     api.ready_pool(&spec.pool).await?;
@@ -71,5 +77,38 @@ pub(crate) async fn open_share(api: Api, call: Call<OpenShare>) -> Result<(Opene
     let read_only = spec.read_only;
     let host_path =
         spec.path.clone().map(|path| HostPath { grant: Some(found.uid), path, subpath: String::new(), read_only });
-    Ok((OpenedShare { host_path, read_only }, open(&api, found.uid, &spec).await?.1))
+    let fds = match &spec.volume {
+        Some(volume) => open_volume(&api, &share, &spec.pool, volume).await?,
+        None => open(&api, found.uid, &spec).await?.1,
+    };
+    Ok((OpenedShare { host_path, read_only, is_volume: spec.volume.is_some() }, fds))
+}
+
+/// Opens the volume of a share. Without its container on this node, it would be a stale copy, or in no backup.
+async fn open_volume(api: &Api, share: &Name, pool: &Name, volume: &Name) -> Result<Vec<OwnedFd>, Failure> {
+    api.ready_pool(pool).await?;
+    let holder = user_of(api, pool, volume).await?;
+    if !holder.is_some_and(|holder| holder.spec_as::<SystemSpec>().is_ok_and(|spec| spec.copies_disks())) {
+        return Err(Failure::precondition(format!(
+            "the volume {}/{volume} of share {share} is no disk of a container on node {}; bring that container back, or attach \
+             the volume to another one without layered disks",
+            api.pool_name(pool),
+            api.node()
+        )));
+    }
+    let order = worker::OpenRequest {
+        file: volume_file(volume),
+        is_incoming: false,
+        is_shared: true,
+        created_for: None,
+        owner: None,
+    };
+    Ok(api.await_reply(pool, api.worker(pool).call_fds::<worker::Open>(order, Vec::new())).await?.1)
+}
+
+/// Returns whether a share has this volume.
+pub(crate) async fn has_volume(api: &Api, pool: &Name, volume: &Name) -> Result<bool, Failure> {
+    let request = ListRequest { kind: Some(Kind::Share), selectors: Vec::new(), min_index: None, local: Some(true) };
+    let (shares, pool) = (api.cluster().list(request).await?, api.pool_name(pool));
+    Ok(shares.iter().any(|share| share.spec["volume"] == volume.as_str() && share.spec["pool"] == pool.as_str()))
 }

@@ -295,6 +295,7 @@ pub(crate) async fn has_owner(api: &Api, pool: &Name, volume: &Name, owner: Volu
     let order = worker_api::OpenRequest {
         file: volume_file(volume),
         is_incoming: false,
+        is_shared: false,
         created_for: Some(owner),
         owner: None,
     };
@@ -358,7 +359,10 @@ pub(crate) async fn open(api: Api, call: Call<OpenVolume>) -> Result<(OpenVolume
     let request = call.request;
     api.ready_pool(&request.pool).await?;
     let OpenVolumeRequest { is_incoming, created_for, owner, .. } = request;
-    let order = worker_api::OpenRequest { file: volume_file(&request.volume), is_incoming, created_for, owner };
+    let is_shared = owner.as_ref().is_some_and(|owner| owner.has_files)
+        && crate::shares::has_volume(&api, &request.pool, &request.volume).await?;
+    let order =
+        worker_api::OpenRequest { file: volume_file(&request.volume), is_incoming, is_shared, created_for, owner };
     let worker = api.worker(&request.pool);
     let (opened, fds) = api.await_reply(&request.pool, worker.call_fds::<worker_api::Open>(order, Vec::new())).await?;
     Ok((OpenVolumeReply { bases: opened.bases, layers: opened.layers }, fds))

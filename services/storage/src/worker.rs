@@ -9,6 +9,7 @@
 mod config;
 mod directory;
 mod drivers;
+mod enlarge;
 mod error;
 mod images;
 mod inventory;

@@ -65,7 +65,8 @@ services:
 networks:
   a:
     driver_opts: {a: b}
-    ipam: {options: {a: b}, config: [{subnet: 10.79.3.0/24, ip_range: 10.79.3.0/25, aux_addresses: {a: 10.79.3.2}}]}
+    enable_ipv4: false
+    ipam: {driver: a, options: {a: b}, config: [{subnet: 10.79.3.0/24, ip_range: 10.79.3.0/25, aux_addresses: {a: 10.79.3.2}}]}
 configs: {a: {content: a, template_driver: a}}
 secrets: {a: {file: host/note, driver: a, driver_opts: {a: b}, template_driver: a}}
 models: {a: {model: a, name: a, context_size: 1, runtime_flags: [a]}}

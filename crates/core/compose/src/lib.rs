@@ -44,7 +44,7 @@ pub struct Cluster {
     pub node: Name,
     /// Its processor architecture as Docker names it, like `amd64`.
     pub architecture: &'static str,
-    /// The stacks, systems, networks, shares, mappings, images and volumes.
+    /// The stacks, systems, networks, shares, mappings, images, pools and volumes.
     pub objects: Vec<Object>,
 }
 

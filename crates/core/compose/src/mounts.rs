@@ -229,14 +229,14 @@ impl<'a> Translator<'a> {
             let name = earlier.iter().find(is_same).and_then(Mount::volume).cloned().or(recorded).unwrap_or(own_volume);
             return Some(Source::Copy(name, path));
         }
-        let Some(text) = local.text.as_ref().filter(|text| text.len() <= FILE_BYTES_MAX) else {
+        if local.text.as_ref().is_none_or(|text| text.len() > FILE_BYTES_MAX) {
             key.refuse("--copy takes single files only if they are texts of at most 64 KiB; mount its directory, or use --grant");
             return None;
-        };
+        }
         if !is_read_only {
             key.changed("the copy of a single file is read-only; if the program changes it, mount its directory");
         }
-        Some(Source::File(json!({ "content": text, "mode": local.mode.map(|mode| format!("{:o}", mode & 0o777)) })))
+        Some(copy_of(local))
     }
 
     fn read_config(&mut self, kind: &str, key: &Key<'a>, system: &Name) -> Option<Mount<'a>> {
@@ -249,7 +249,7 @@ impl<'a> Translator<'a> {
         let content = match ["file", "environment", "content"].map(|field| about.get(field).text()) {
             [_, _, Some(content)] => content,
             [Some(path), ..] => match self.local(&path)? {
-                LocalFile { text: Some(text), .. } if text.len() <= FILE_BYTES_MAX => text.clone(),
+                local @ LocalFile { text: Some(text), .. } if text.len() <= FILE_BYTES_MAX => return mount(copy_of(local)),
                 LocalFile { mode: None, digest: None, .. } => {
                     self.need(format!("{}: the file {path}", about.path()));
                     return None;
@@ -293,8 +293,14 @@ impl<'a> Translator<'a> {
                 Source::Volume(volume, _) | Source::Copy(volume, _) => self.mount_volume(mount, volume, all, system),
             }
         }
+        self.keep_volumes(all, system);
         self.fill_image_volumes(system, all);
     }
+}
+
+/// Returns a file of the spec with the content, the mode and the owner of the client's.
+fn copy_of(LocalFile { text, mode, owner, .. }: &LocalFile) -> Source {
+    Source::File(json!({ "content": text, "mode": mode.map(|mode| format!("{:o}", mode & 0o777)), "owner": owner }))
 }
 
 /// Removes `.`, `..` and a final slash from a path, and makes it absolute.

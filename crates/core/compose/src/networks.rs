@@ -18,6 +18,9 @@ use crate::{
     services::{Instance, Translator},
 };
 
+/// Maximum length of a part of a name in DNS.
+const LABEL_BYTES_MAX: usize = 63;
+
 /// First number for the overlay of a stack. People choose small ones.
 const VNI_MIN: u64 = 78_000;
 
@@ -27,7 +30,11 @@ impl<'a> Translator<'a> {
         for key in ["dns", "dns_search"] {
             system.spec["container"][key] = json!(service.get(key).texts());
         }
-        let names = self.names_of(&service);
+        let mut names = self.names_of(&service);
+        if !service.get("container_name").is_set() {
+            let number = self.systems_of(&service).iter().take_while(|one| **one != system.name).count() + 1;
+            names.push(format!("{}-{}-{number}", self.top.get("name").text().unwrap_or_default(), service.name()));
+        }
         let mut first = None;
         match mode.text().as_deref().unwrap_or("bridge") {
             "none" => service.get("ports").same(),
@@ -79,6 +86,10 @@ impl<'a> Translator<'a> {
         for settings in networks {
             let about = self.top.get("networks").get(settings.name());
             let mut aliases = [names, &settings.get("aliases").texts()].concat();
+            let in_network = about.get("name").text().map(|network| format!("{}.{network}", service.name()));
+            aliases.extend(in_network);
+            // Docker's resolver does not answer for longer ones either.
+            aliases.retain(|alias| alias.split('.').all(|label| label.len() <= LABEL_BYTES_MAX));
             aliases.sort_unstable();
             aliases.dedup();
             // Short names are looked up in the order of the interfaces. The stack's own networks come first, because
@@ -155,7 +166,13 @@ impl<'a> Translator<'a> {
     }
 
     fn network_spec(&mut self, about: &Key<'_>, old: Option<&Object>) -> Value {
-        ["attachable", "enable_ipv4", "ipam.driver"].iter().for_each(|key| about.at(key).same());
+        ["attachable", "enable_ipv4"].iter().for_each(|key| about.at(key).same());
+        if about.value["enable_ipv4"] == false {
+            about.get("enable_ipv4").changed("the network has IPv4 too");
+        }
+        if about.at("ipam.driver").text().is_some_and(|driver| driver != "default") {
+            about.at("ipam.driver").refuse("plugins are not supported; give a subnet in ipam.config");
+        }
         if about.get("driver").text().is_some_and(|driver| driver != "bridge") {
             about.refuse("only the driver bridge is supported; create the network with acpctl, and make it external");
         } else if about.get("driver_opts").is_set() {

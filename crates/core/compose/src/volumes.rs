@@ -1,11 +1,12 @@
-//! Translates volumes. One that a single container mounts as a whole is a disk of it; any other is a share.
+//! Translates volumes. Each is the disk of one container. If others mount it too, or only a part of it, all do so through a share.
+//! In a shared pool, such a volume is a directory instead.
 //!
 //! **Invariants**: files of the client only replace those of a new volume, or of one to which no container could ever write. Until the
 //! copy is complete, the volume is recorded as pending, and its containers start without their programs.
 
 use acp_base::{ByteSize, Name};
 use acp_wire_api::orchestrator::stack::StackCopy;
-use acp_wire_model::{Kind, Object, container::UNFILLED, notes::NOTES};
+use acp_wire_model::{Kind, Object, container::UNFILLED, notes::NOTES, share::HIDDEN_DISKS};
 use serde_json::{Value, json};
 
 use crate::{
@@ -103,7 +104,8 @@ impl<'a> Translator<'a> {
             object.name.ends_with(&format!("/{volume}")) && self.old.volumes.contains_key(volume.as_str())
         };
         let has_disk = self.all(Kind::Volume).any(|object| is_disk(&object)) || self.holder_of(volume).is_some();
-        let is_plain = uses.len() == 1 && !mount.is_read_only && mount.subpath.is_none() && !mount.no_copy;
+        let is_holder = self.holder(volume, all) == system.name.as_str();
+        let is_plain = is_holder && uses.len() == 1 && !mount.is_read_only && mount.subpath.is_none() && !mount.no_copy;
         let (mut mount, mark) = (mount.clone(), format!("{volume}{WRITABLE}"));
         if matches!(mount.source, Source::Copy(..)) {
             if uses.iter().any(|other| !other.is_read_only) {
@@ -118,23 +120,71 @@ impl<'a> Translator<'a> {
             system.spec["shares"][volume.as_str()] = Value::Null;
             mount = Mount { target, is_read_only: false, subpath: None, ..mount };
         }
-        if is_plain && share.is_none() {
-            return self.mount_disk(&mount, volume, has_disk, system);
-        } else if has_disk {
-            return mount.key.refuse(format!(
-                "volume {volume} is a disk, which only one service can mount, as a whole and writable; use a new volume, and move \
-                 the files: acpctl cp FILE SYSTEM:PATH"
-            ));
-        }
         // The share of an external volume is used as it is.
         let is_external =
             self.definition(&mount).get("external").is_true() && share.is_some_and(|share| !self.is_own(share));
-        if !is_external {
-            let spec = self.pool.as_ref().map_or_else(|| json!({}), |pool| json!({ "pool": pool }));
-            self.declare(&mount.key, Kind::Share, volume, spec);
+        let pool = self.pool_of(volume, has_disk);
+        let is_in_shared_pool = || self.existing(Kind::Pool, &pool).is_some_and(|pool| pool.spec["shared"] == true);
+        let is_directory = share.map_or_else(is_in_shared_pool, |share| share.spec["volume"].is_null());
+        if let Some(other) = self.holder_of(volume).filter(|holder| !self.is_own(holder) && !is_external) {
+            return mount.key.refuse(format!(
+                "volume {volume} is a disk of {}, which is not part of this stack; rename it",
+                other.name
+            ));
+        } else if is_plain && share.is_none() {
+            return self.mount_disk(&mount, volume, has_disk, system);
+        } else if is_directory && has_disk {
+            return mount.key.refuse(format!(
+                "volume {volume} is a disk in a shared pool, which only one service can mount, as a whole and writable; use a new \
+                 volume, and move the files: acpctl cp FILE SYSTEM:PATH"
+            ));
+        } else if !is_external {
+            self.declare(
+                &mount.key,
+                Kind::Share,
+                volume,
+                json!({ "pool": pool, "volume": (!is_directory).then_some(volume) }),
+            );
+            if is_holder && !is_directory {
+                self.hide_disk(&mount, volume, has_disk, system);
+            }
         }
-        let parts = (!is_external).then_some(FILES).into_iter().chain(mount.subpath.as_deref());
+        let parts = (is_directory && !is_external).then_some(FILES).into_iter().chain(mount.subpath.as_deref());
         mount.add_share(&mut system.spec, volume, parts.collect::<Vec<_>>().join("/").trim_end_matches('/'));
+    }
+
+    /// Lets a container keep the volumes that only others use now. They would lose their snapshots in another one.
+    pub(crate) fn keep_volumes(&mut self, all: &[Mount<'a>], system: &mut Instance<'_>) {
+        for (mount, volume) in all.iter().filter_map(|mount| Some((mount, mount.volume()?))) {
+            let is_used = all.iter().any(|own| own.system == system.name && own.volume() == Some(volume));
+            if !is_used && self.holder(volume, all) == system.name.as_str() {
+                self.hide_disk(mount, volume, true, system);
+            }
+        }
+    }
+
+    fn hide_disk(&mut self, mount: &Mount<'_>, volume: &Name, exists: bool, system: &mut Instance<'_>) {
+        self.mount_disk(&Mount { target: format!("{HIDDEN_DISKS}/{volume}"), ..mount.clone() }, volume, exists, system);
+    }
+
+    /// Returns the name of the system that gets a volume as a disk: the one that has it, or else the first that writes to it.
+    fn holder(&self, volume: &Name, all: &[Mount<'_>]) -> String {
+        let stays = |holder: &&Object| self.result.removed.iter().all(|gone| holder.name != gone.as_str());
+        let first = || all.iter().filter(|mount| mount.volume() == Some(volume)).min_by_key(|mount| mount.is_read_only);
+        let holder = self.holder_of(volume).filter(stays).map(|holder| holder.name.clone());
+        holder.or_else(|| Some(first()?.system.to_string())).unwrap_or_default()
+    }
+
+    fn pool_of(&self, volume: &Name, exists: bool) -> Name {
+        let mut disks =
+            self.holder_of(volume).and_then(|holder| holder.spec["disks"].as_object()).into_iter().flatten();
+        let attached = disks.find(|(_name, disk)| disk["volume"] == volume.as_str()).map(|(_name, disk)| &disk["pool"]);
+        let known = attached.or_else(|| Some(&self.existing(Kind::Share, volume)?.spec["pool"]));
+        let other = self.old.volumes.get(volume.as_str()).filter(|_| exists).or(self.pool.as_ref()).cloned();
+        known
+            .and_then(|pool| pool.as_str()?.parse().ok())
+            .or(other)
+            .unwrap_or_else(|| crate::names::stack_name("default"))
     }
 
     /// Asks before a new copy takes the place of one that has written data, as after a renaming of both source and service.
@@ -164,14 +214,6 @@ impl<'a> Translator<'a> {
     }
 
     fn mount_disk(&mut self, mount: &Mount<'_>, volume: &Name, exists: bool, system: &mut Instance<'_>) {
-        let stays = |holder: &&Object| {
-            holder.name != system.name.as_str() && self.result.removed.iter().all(|gone| holder.name != gone.as_str())
-        };
-        if let Some(Object { name, .. }) = self.holder_of(volume).filter(stays) {
-            mount.key.refuse(format!(
-                "volume {volume} is a disk of {name}; remove it from that service first, which keeps its data"
-            ));
-        }
         if !exists && self.all(Kind::Volume).any(|other| other.name.ends_with(&format!("/{volume}"))) {
             mount
                 .key
@@ -191,9 +233,7 @@ impl<'a> Translator<'a> {
                 .notes
                 .push(format!("volume {volume} holds up to {size}; for more, give it x-acp: {{size: SIZE}}"));
         }
-        let pool = self.old.volumes.get(volume.as_str()).filter(|_| exists).or(self.pool.as_ref()).cloned();
-        let attached = system.old.and_then(|old| old.spec["disks"][&part]["pool"].as_str()?.parse().ok());
-        let pool = attached.or(pool).unwrap_or_else(|| crate::names::stack_name("default"));
+        let pool = self.pool_of(volume, exists);
         system.spec["disks"][&part] =
             json!({ "mount": mount.target, "volume": volume, "pool": pool, "size_bytes": size });
         self.result.stack.volumes.insert(volume.to_string(), pool);

@@ -66,6 +66,34 @@ mod tests {
     }
 
     #[test]
+    fn a_volume_of_several_services_stays_the_disk_of_one() {
+        let service = |read_only| json!({ "image": "a", "volumes": [{ "type": "volume", "source": "data", "target": "/d", "read_only": read_only }] });
+        let holders = |translation: &Translation| {
+            let has_it = |spec: &Value| !spec["disks"]["shop-data"].is_null();
+            translation
+                .objects
+                .iter()
+                .filter(|(_key, spec)| has_it(spec))
+                .map(|((_kind, name), _spec)| name.to_string())
+                .collect::<Vec<_>>()
+        };
+        let first = shop(&json!({ "a": service(true), "b": service(false) }), &json!({}), None);
+        assert_eq!(holders(&first), ["shop-b"]);
+        assert_eq!(first.objects[&(Kind::Share, stack_name("shop-data"))]["volume"], "shop-data");
+        let unused = shop(&json!({ "a": service(false), "b": { "image": "a" } }), &json!({}), Some(&first));
+        assert_eq!((holders(&unused), not_same(&unused)), (vec!["shop-b".to_owned()], Vec::new()));
+        assert_eq!(holders(&shop(&json!({ "a": service(false) }), &json!({}), Some(&unused))), ["shop-a"]);
+
+        let mut foreign = shop(&json!({ "b": service(false) }), &json!({}), None);
+        foreign.objects.values_mut().for_each(|spec| spec["notes"] = json!({}));
+        assert!(
+            not_same(&shop(&json!({ "a": service(false) }), &json!({}), Some(&foreign)))
+                .iter()
+                .any(|key| key.contains("a.volumes"))
+        );
+    }
+
+    #[test]
     fn only_the_outermost_path_is_granted_and_only_once() {
         let bind = |source: &str, read_only| json!({ "type": "bind", "source": source, "target": source, "read_only": read_only });
         let volumes =

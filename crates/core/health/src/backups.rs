@@ -135,7 +135,9 @@ impl Backups {
         let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
         let has_volume = |disk: &serde_json::Value| disk["volume"].is_string();
         let tags = &object.spec[NOTES]["tags"];
-        if matches!(object.kind, Kind::System | Kind::Share | Kind::Image | Kind::Volume) {
+        // The volume of a share is in the backups of a container.
+        let is_disk = object.kind == Kind::Share && has_volume(&object.spec);
+        if matches!(object.kind, Kind::System | Kind::Share | Kind::Image | Kind::Volume) && !is_disk {
             self.data.insert(object.uid, Data::of(object));
         }
         match object.kind {

@@ -116,8 +116,13 @@ pub(crate) fn back_up(repository: &str, kind: BackupKind, name: &str) -> Option<
         format!("backup create {repository}/{}", kind.path(name)),
         Some(kind).filter(|kind| *kind != BackupKind::System),
     );
-    let request =
-        CreateBackupRequest { repository: repository.parse().ok()?, system: name.parse().ok()?, keep_ms: None, kind };
+    let request = CreateBackupRequest {
+        repository: repository.parse().ok()?,
+        system: name.parse().ok()?,
+        keep_ms: None,
+        kind,
+        snapshot: None,
+    };
     Some(Request::of::<CreateBackup>(&request).with_command(command).remedy("Back up now", Risk::Safe))
 }
 

@@ -17,6 +17,7 @@ mod manifest;
 mod ovf;
 pub mod plan;
 mod proxmox;
+mod proxmox_container;
 pub mod reader;
 mod text;
 mod tree;
@@ -29,6 +30,7 @@ pub use error::ImportError;
 pub use firmware::read_firmware;
 pub use machine::{Disk, DiskSource, FileReference, Machine, Nic, to_name};
 pub use manifest::{Algorithm, ManifestEntry, read_manifest};
+pub use proxmox_container::{CONTAINER_SETTINGS, ImportedContainer, read_container};
 pub use text::{base_name, has_extension};
 
 /// Maximum size of a description or a manifest. The largest ones contain licence texts of some hundred KiB.

@@ -23,16 +23,21 @@ const BUSES: [&str; 4] = ["ide", "scsi", "virtio", "sata"];
 const TEXTS: [&str; 9] =
     ["args", "cipassword", "description", "hotplug", "meta", "name", "sshkeys", "tags", "affinity"];
 
-/// Reads a configuration. Returns `None` if the text is not one.
-pub(crate) fn read(text: &str) -> Option<Result<Machine, ImportError>> {
+/// Returns the comments and the settings of a configuration.
+pub(crate) fn parse(text: &str) -> (Vec<&str>, Key) {
     // Sections describe snapshots and pending changes, not the present machine.
     let (comments, lines): (Vec<&str>, Vec<&str>) =
         text.lines().take_while(|line| !line.starts_with('[')).partition(|line| line.starts_with('#'));
     let settings: std::collections::BTreeMap<&str, &str> =
         lines.iter().filter_map(|line| line.split_once(':')).collect();
-    let root = Key::default().with(settings.into_iter().map(|(name, value)| to_key(name, value)).collect());
+    (comments, Key::default().with(settings.into_iter().map(|(name, value)| to_key(name, value)).collect()))
+}
+
+/// Reads a configuration. Returns `None` if the text is not one.
+pub(crate) fn read(text: &str) -> Option<Result<Machine, ImportError>> {
+    let (comments, root) = parse(text);
     if root.find("rootfs").is_some() {
-        let text = "it describes an LXC container; only virtual machines can be imported";
+        let text = "it describes an LXC container; import a backup of it instead: acpctl system import vzdump-lxc-NAME.tar.zst";
         return Some(Err(ImportError::Unsupported(text.to_owned())));
     }
     let is_drive = |key: &Key| numbered(&key.name).is_some_and(|(bus, _index)| BUSES.contains(&bus));

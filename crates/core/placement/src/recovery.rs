@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use acp_base::Name;
 use acp_wire_api::cluster::{RecoveredSystem, RecoverySource};
-use acp_wire_model::entry::NodeVerdict;
+use acp_wire_model::{Kind, entry::NodeVerdict};
 
 use crate::{System, View, rank, refusals};
 
@@ -38,17 +38,16 @@ pub fn recover(
     // A replica is ready at once, so it does not wait for a backup with the same start order.
     let has_replica = |system: &System| copies[&system.name].iter().any(|copy| copy.source.repository.is_none());
     systems.sort_by_key(|system| (system.spec.start_order(), system.spec.has_volumes() && !has_replica(system)));
-    // Systems that have seen the same files of a share stay together.
-    let mut hosts = BTreeMap::<(Name, Name), Name>::new();
+    // Systems that have seen the same files of a share stay together, and so do those that find each other by an alias.
+    let mut hosts = BTreeMap::<(Name, Kind, Name), Name>::new();
     let plan = |system: System| {
         view.take(&system.name);
         // After a restart of the whole site, nobody knows what the lost node ran.
-        let (own, shares) =
-            (&copies[&system.name], system.spec.shares.0.keys().map(|share| (system.spec.node.clone(), share.clone())));
-        let (shares, was_running) = (
-            shares.collect::<Vec<_>>(),
-            own.iter().max_by_key(|copy| copy.source.taken_ms).is_some_and(|copy| copy.was_running),
-        );
+        let own = &copies[&system.name];
+        let was_running = own.iter().max_by_key(|copy| copy.source.taken_ms).is_some_and(|copy| copy.was_running);
+        let networks = system.spec.nics.0.values().filter(|nic| !nic.aliases.is_empty()).filter_map(|nic| nic.network.as_ref());
+        let shares = system.spec.shares.0.keys().map(|share| (Kind::Share, share)).chain(networks.map(|name| (Kind::Network, name)));
+        let shares: Vec<_> = shares.map(|(kind, name)| (system.spec.node.clone(), kind, name.clone())).collect();
         let system = System { is_on: system.is_on || system.spec.autostart || was_running, ..system };
         let preferred = shares
             .iter()

@@ -6,7 +6,10 @@
 use std::{
     fs::File,
     io,
-    os::fd::{AsRawFd as _, BorrowedFd},
+    os::{
+        fd::{AsRawFd as _, BorrowedFd},
+        unix::fs::MetadataExt as _,
+    },
 };
 
 use nix::{errno::Errno, libc};
@@ -14,6 +17,7 @@ use nix::{errno::Errno, libc};
 /// Requests and a flag of `linux/loop.h`.
 const LOOP_CTL_GET_FREE: libc::Ioctl = 0x4C82;
 const LOOP_CONFIGURE: libc::Ioctl = 0x4C0A;
+const LOOP_GET_STATUS64: libc::Ioctl = 0x4C05;
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
 
 /// Number of devices to try. Other programs may take a free one first.
@@ -53,4 +57,34 @@ pub fn attach(file: BorrowedFd<'_>) -> io::Result<(String, File)> {
         }
     }
     Err(io::Error::other("other programs have taken each free loop device"))
+}
+
+/// Returns the loop device to which a file is attached, like [`attach`]. It stays attached while the descriptor is open.
+///
+/// # Errors
+/// The caller is not root.
+pub fn find(file: BorrowedFd<'_>) -> io::Result<Option<(String, File)>> {
+    let wanted = File::from(file.try_clone_to_owned()?).metadata()?;
+    for entry in std::fs::read_dir("/sys/block")? {
+        let entry = entry?;
+        if !entry.path().join("loop").exists() {
+            continue;
+        }
+        let path = format!("/dev/{}", entry.file_name().display());
+        // `struct loop_info64`, which begins with the device and the inode of the file.
+        let mut status = [0_u64; 29];
+        let opened = File::open(&path).and_then(|device| {
+            #[expect(unsafe_code, reason = "losetup finds a file by its path, which is not visible here")]
+            // SAFETY: the kernel only writes `status` during the call, and it has the size that the request expects.
+            Errno::result(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_GET_STATUS64, status.as_mut_ptr()) })?;
+            Ok(device)
+        });
+        match opened {
+            Ok(device) if status[..2] == [wanted.dev(), wanted.ino()] => return Ok(Some((path, device))),
+            // ENXIO: it was detached meanwhile.
+            Err(error) if !matches!(error.raw_os_error(), Some(libc::ENXIO | libc::ENOENT)) => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(None)
 }

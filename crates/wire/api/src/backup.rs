@@ -94,6 +94,9 @@ pub struct CreateBackupRequest {
     /// Type of the object that `system` names; absent: a system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<BackupKind>,
+    /// A snapshot of a container, which is stored in place of its present state. Only ACP's own jobs can set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Name>,
 }
 
 /// The backups of a system in a repository.

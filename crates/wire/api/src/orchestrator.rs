@@ -8,8 +8,8 @@ use import::{ImportConvertedRequest, ImportMachineRequest, ImportPartRequest, Im
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use stack::{
-    BackUpStackRequest, CheckStackRequest, DownStackRequest, RestoreStackRequest, StackReport, StackRequest,
-    UpStackRequest, UpdateStackRequest,
+    BackUpStackRequest, CheckStackRequest, DownStackRequest, RestoreStackRequest, RevertStackRequest,
+    SnapshotStackRequest, StackReport, StackRequest, UpStackRequest, UpdateStackRequest,
 };
 use zlink::introspect::Type;
 
@@ -39,6 +39,8 @@ interface! {
         => POST publishSystem "/systems/{name}/publish";
     /// Builds a container image from an uploaded build context, in a temporary container. The upload stays.
     Once BuildImage(BuildImageRequest) -> StartedJob | Empty, Write, [], image name => POST buildImage "/images/{name}/build";
+    /// Deletes the container images that no system, snapshot, rollback or recycle bin needs.
+    Once PruneImages(Empty) -> StartedJob | Empty, Write, [], cluster => POST pruneImages "/prune-images";
     /// Reinstalls a stopped system from an image. Its previous disk is kept as a volume.
     Once RebuildSystem(RebuildSystemRequest) -> StartedJob | Empty, Write, [], system name
         => POST rebuildSystem "/systems/{name}/rebuild";
@@ -56,7 +58,11 @@ interface! {
     Once DownStack(DownStackRequest) -> StartedJob | Empty, Write, [], stack name => POST downStack "/stacks/{name}/down";
     /// Restarts a stack with the newest images of its tags. If it does not become ready, it gets back its images and its disks.
     Once UpdateStack(UpdateStackRequest) -> StartedJob | Empty, Write, [], stack name => POST updateStack "/stacks/{name}/update";
-    /// Backs up the containers of a stack, and then the shares that they write to.
+    /// Takes snapshots with one name of the containers of a stack. They are paused meanwhile, so all volumes are of one moment.
+    Once SnapshotStack(SnapshotStackRequest) -> StartedJob | Empty, Write, [], stack name => POST snapshotStack "/stacks/{name}/snapshot";
+    /// Stops the containers of a stack, reverts their disks to a snapshot, and starts those again that ran.
+    Once RevertStack(RevertStackRequest) -> StartedJob | Empty, Write, [], stack name => POST revertStack "/stacks/{name}/revert";
+    /// Backs up the containers of a stack with their volumes at one moment, and then the directories that they write to.
     Once BackUpStack(BackUpStackRequest) -> StartedJob | Empty, Write, [], stack name => POST backUpStack "/stacks/{name}/backup";
     /// Restores the disks of a stack's containers, and the shares that they write to.
     Once RestoreStack(RestoreStackRequest) -> StartedJob | Empty, Write, [], stack name => POST restoreStack "/stacks/{name}/restore";

@@ -111,6 +111,9 @@ pub struct OpenRequest {
     /// finished.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_incoming: bool,
+    /// Whether other containers of this node may have it mounted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
     /// Only checks whether the volume belongs to this system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_for: Option<VolumeOwner>,

@@ -25,6 +25,7 @@ pub const TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// Source of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
 pub enum OutputStream {
@@ -49,6 +50,7 @@ impl OutputStream {
 
 /// A line of a container's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct OutputRecord {
     /// Time in microseconds since the Unix epoch.
     pub time_us: u64,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 use crate::{
-    Kind,
+    Kind, Object,
     resource::{Home, NoStats, Resource},
 };
 
@@ -19,7 +19,7 @@ pub struct ShareSpec {
     /// The nodes of the share. Default: those of its pool. Unless the pool is shared, each node has its own files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<Name>>,
-    /// The pool, with the driver `directory`. Default: `default`.
+    /// The pool. Without a volume, it needs the driver `directory`. Default: `default`.
     #[serde(default = "default_pool")]
     pub pool: Name,
     /// Size limit, which the pool reserves. You can only increase it. Default: the space of the pool.
@@ -28,9 +28,29 @@ pub struct ShareSpec {
     /// A directory or a file of its nodes, in place of a directory in the pool. This needs the scope `admin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
+    /// A volume of the pool, in place of a directory. It is the disk of one container, and so in its snapshots and backups.
+    /// Other containers of that node can then mount it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<Name>,
     /// Whether no system can write to it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
+}
+
+/// Directory below which a container has disks that its program only sees through shares.
+pub const HIDDEN_DISKS: &str = "/.acp-volumes";
+
+/// Returns the disk of a system that is the volume of a share.
+pub fn disk_with<'a>(system: &'a Object, share: &Object) -> Option<&'a String> {
+    let is_it = |disk: &serde_json::Value| ["pool", "volume"].iter().all(|field| disk[field] == share.spec[field]);
+    let mut disks = system.spec["disks"].as_object().filter(|_| share.spec["volume"].is_string())?.iter();
+    disks.find(|(_name, disk)| is_it(disk)).map(|(name, _disk)| name)
+}
+
+/// Returns whether `user` is another system that mounts a disk of `holder`, through one of these shares.
+pub fn mounts_disk_of(user: &Object, holder: &Object, shares: &[Object]) -> bool {
+    let is_link = |share: &Object| !user.spec["shares"][&share.name].is_null() && disk_with(holder, share).is_some();
+    user.uid != holder.uid && user.spec["node"] == holder.spec["node"] && shares.iter().any(is_link)
 }
 
 /// Files of a node that every container may read.
@@ -92,6 +112,9 @@ pub struct OpenedShare {
     /// Whether nobody may write to it.
     #[serde(default)]
     pub read_only: bool,
+    /// Whether it is the disk of a container.
+    #[serde(default)]
+    pub is_volume: bool,
 }
 
 fn default_pool() -> Name {
@@ -119,15 +142,16 @@ impl Resource for ShareSpec {
     const IS_ADMINS: bool = false;
     type Status = ShareStatus;
     type Stats = NoStats;
-    const IMMUTABLE: &'static [&'static str] = &["pool", "path"];
+    const IMMUTABLE: &'static [&'static str] = &["pool", "path", "volume"];
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("POOL", "/spec/pool"),
         ("SIZE", "/spec/size_bytes"),
         ("PATH", "/spec/path"),
+        ("VOLUME", "/spec/volume"),
         ("NODES", "/spec/nodes"),
         ("REASON", "/status/reason"),
     ];
-    const LEAVES: &'static str = "its files stay in the pool, below `shares`";
+    const LEAVES: &'static str = "its files stay in the pool";
     const DATA_LOSS: &'static str = "access to its files, which stay in the pool";
 
     fn home(&mut self) -> Home<'_> {

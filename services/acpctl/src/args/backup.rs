@@ -125,9 +125,9 @@ fn latest_time(text: &str) -> Result<String, String> {
 pub enum BackupVerb {
     /// List the systems with backups, or all backups of one system
     List {
-        /// One system
+        /// One system, or REPOSITORY/stack/STACK
         #[arg(value_name = "REPOSITORY/SYSTEM", conflicts_with_all = ["conditions", "fields", "by"])]
-        name: Option<BackupName>,
+        name: Option<BackupPattern>,
         /// List the backups that another cluster has made; its id, or the beginning or end of it
         #[arg(long, value_name = "CLUSTER", requires = "name")]
         from: Option<String>,

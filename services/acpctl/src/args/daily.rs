@@ -133,7 +133,7 @@ fn keep_ms(text: &str) -> Result<u64, String> {
 /// A snapshot, as one word or as two.
 #[derive(Clone, Debug, Args)]
 pub struct SnapshotName {
-    /// The system, or SYSTEM/NAME
+    /// The system, SYSTEM/NAME, or stack/STACK
     #[arg(value_name = "SYSTEM")]
     pub system: String,
     /// The snapshot
@@ -179,9 +179,9 @@ pub enum SnapshotVerb {
     Create(SnapshotCreateArgs),
     /// List the snapshots of a system, or of all
     List {
-        /// The system
+        /// The system, or stack/STACK
         #[arg(value_name = "SYSTEM")]
-        system: Option<Name>,
+        system: Option<String>,
         /// Selects snapshots.
         #[command(flatten)]
         which: ListFilter,

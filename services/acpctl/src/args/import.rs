@@ -14,7 +14,8 @@ const NONE: &str = "none";
 /// Options of `system import`.
 #[derive(Clone, Debug, Args)]
 pub struct ImportArgs {
-    /// A file of `acpctl export`; an .ova, .ovf or .vmx file; a .vma backup or a .conf file of Proxmox VE; the XML of libvirt; a disk file;
+    /// A file of `acpctl export`; an .ova, .ovf or .vmx file; a .vma or vzdump-lxc backup or a .conf file of Proxmox VE;
+    /// the XML of libvirt; a disk file;
     /// or machines on ESXi or vCenter, like vsphere://root@esx1/shop-* (without the last part, they are listed)
     pub file: PathBuf,
     /// Name of the new system [default: derived from its old name]

@@ -33,13 +33,20 @@ const BACKUP: &str = "backup";
 /// Prints the systems with backups, or all backups of one system.
 pub(super) async fn list(
     session: &mut Session,
-    name: Option<BackupName>,
+    name: Option<BackupPattern>,
     from: Option<String>,
     which: &ListFilter,
 ) -> Result<u8, Failure> {
     match name {
         None => super::list(session, Kind::Backup, which).await,
-        Some(name) => list_one(session, name, from).await,
+        Some(BackupPattern::One(name)) => list_one(session, name, from).await,
+        Some(BackupPattern::Stack(repository, stack)) if from.is_none() => {
+            let members = super::stack::members(session, &stack, &[]).await?;
+            let names: Vec<String> = members.iter().map(|system| format!("{repository}/{}", system.name)).collect();
+            let conditions = vec![format!("name={}", names.join(","))];
+            super::list(session, Kind::Backup, &ListFilter { conditions, ..which.clone() }).await
+        }
+        Some(_several) => Err(Failure::invalid("name one system, like nas/web; for all: acpctl backup list")),
     }
 }
 

@@ -5,6 +5,8 @@
 //!
 //! **Invariant**: nothing in the cluster changes until all disks are verified and converted. All changes belong to one job.
 
+mod container;
+
 use std::fs::File;
 
 use acp_base::{Failure, Uid};
@@ -50,6 +52,7 @@ pub(super) async fn run(session: &mut Session, args: ImportArgs) -> Result<u8, F
         None if args.login.is_some() || args.fingerprint.is_some() || args.shutdown => {
             Err(Failure::invalid("--login, --fingerprint and --shutdown are for vsphere://USER@HOST/MACHINE"))
         }
+        None if container::is_one(&args.file) => container::import(session, &args).await,
         None => import(session, &args, None).await,
     };
     result.map_err(|failure| failure.context(format!("cannot import {}", args.file.display())))

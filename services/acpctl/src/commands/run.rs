@@ -99,7 +99,7 @@ pub(super) async fn run(
 }
 
 /// Imports a file as an image, unless that was done since its last change. Returns its name, and whether it is new.
-async fn from_file(session: &mut Session, path: &str) -> Result<(String, bool), Failure> {
+pub(super) async fn from_file(session: &mut Session, path: &str) -> Result<(String, bool), Failure> {
     let changed =
         std::fs::metadata(path).and_then(|file| file.modified()).map_err(|error| image::file_failure(path, &error))?;
     let changed_ms = changed.duration_since(std::time::UNIX_EPOCH).map_or(0, |time| time.as_millis());

@@ -5,12 +5,16 @@ use acp_wire_api::{
     MethodDescription,
     cluster::{Selector, SelectorOp},
     hypervisor::{BEFORE_REVERT, RevertSystem, TakeSnapshot, TakeSnapshotRequest},
+    orchestrator::{
+        RevertStack, SnapshotStack,
+        stack::{RevertStackRequest, SnapshotStackRequest},
+    },
     storage::DeleteSnapshot,
 };
-use acp_wire_model::{Kind, snapshot::SnapshotStatus};
+use acp_wire_model::{Kind, Object, share::disk_with, snapshot::SnapshotStatus};
 use serde_json::{Map, json};
 
-use super::method;
+use super::{method, stack};
 use crate::{
     args::{MethodCalls, SnapshotCreateArgs, SnapshotName, SnapshotRestoreArgs, SnapshotVerb, Wait},
     session::Session,
@@ -42,7 +46,13 @@ pub(super) async fn run(session: &mut Session, verb: SnapshotVerb) -> Result<u8,
         SnapshotVerb::Restore(args) => restore(session, args).await,
         SnapshotVerb::List { system, mut which } => {
             if let Some(system) = system {
-                which.conditions.push(format!("system={}", session.get(Kind::System, system.as_str()).await?.name));
+                let names = match stack_in(session, &system).await? {
+                    Some(stack) => {
+                        systems_of(session, &stack).await?.iter().map(Name::to_string).collect::<Vec<_>>().join(",")
+                    }
+                    None => session.get(Kind::System, &system).await?.name,
+                };
+                which.conditions.push(format!("system={names}"));
             }
             super::list(session, Kind::Snapshot, &which).await
         }
@@ -54,11 +64,61 @@ fn to_name(text: &str) -> Result<Name, Failure> {
     text.parse().map_err(|error| Failure::invalid(format!("{text:?}: {error}")))
 }
 
-/// Returns the system and the snapshot, whether they were given as one word or as two.
-fn split(SnapshotName { system, snapshot }: SnapshotName) -> Result<(Name, Option<Name>), Failure> {
-    match (system.split_once('/'), snapshot) {
-        (Some((system, snapshot)), None) => Ok((to_name(system)?, Some(to_name(snapshot)?))),
-        (_, snapshot) => Ok((to_name(&system)?, snapshot)),
+/// Returns the stack in `stack/NAME`, unless that is the snapshot of a system with the name `stack`.
+async fn stack_in(session: &Session, text: &str) -> Result<Option<Name>, Failure> {
+    match text.strip_prefix("stack/") {
+        Some(stack) if session.get(Kind::System, "stack").await.is_err() => to_name(stack).map(Some),
+        Some(_) | None => Ok(None),
+    }
+}
+
+async fn systems_of(session: &Session, stack: &Name) -> Result<Vec<Name>, Failure> {
+    stack::members(session, stack, &[]).await?.iter().map(|system| to_name(&system.name)).collect()
+}
+
+/// A system or a stack, and one of its snapshots.
+struct Target {
+    name: String,
+    /// Absent: the whole stack.
+    system: Option<Name>,
+    /// The stack, if the data is in more than one system.
+    stack: Option<Name>,
+    snapshot: Option<Name>,
+}
+
+impl Target {
+    /// Reads one word or two.
+    async fn of(session: &Session, SnapshotName { system, snapshot }: SnapshotName) -> Result<Self, Failure> {
+        if let Some(stack) = stack_in(session, &system).await? {
+            return Ok(Self { name: system, system: None, stack: Some(stack), snapshot });
+        }
+        let (name, snapshot) = match (system.split_once('/'), snapshot) {
+            (Some((system, snapshot)), None) => (system.to_owned(), Some(to_name(snapshot)?)),
+            (_, snapshot) => (system, snapshot),
+        };
+        let mut stack = stack::of_sharing(session, &name).await;
+        if stack.is_some() {
+            // Directories have no snapshots.
+            let (system, shares) =
+                (session.get(Kind::System, &name).await?, session.list(Kind::Share, Vec::new()).await?);
+            let is_its =
+                |share: &Object| !system.spec["shares"][&share.name].is_null() || disk_with(&system, share).is_some();
+            stack = stack.filter(|_| shares.iter().any(|share| share.spec["volume"].is_string() && is_its(share)));
+        }
+        Ok(Self { system: Some(to_name(&name)?), stack, name, snapshot })
+    }
+
+    /// Returns the snapshots of its system or of its whole stack, the oldest first.
+    async fn snapshots(&self, session: &Session, of_stack: bool) -> Result<Vec<SnapshotStatus>, Failure> {
+        let (mut all, systems) = match self.stack.as_ref().filter(|_| of_stack || self.system.is_none()) {
+            Some(stack) => (Vec::new(), systems_of(session, stack).await?),
+            None => (Vec::new(), Vec::from_iter(self.system.clone())),
+        };
+        for system in systems {
+            all.extend(of_system(session, &system).await?);
+        }
+        all.sort_by_key(|snapshot| snapshot.taken_ms);
+        Ok(all)
     }
 }
 
@@ -76,44 +136,58 @@ pub(super) async fn create(
     session: &mut Session,
     SnapshotCreateArgs { name, keep, memory }: SnapshotCreateArgs,
 ) -> Result<u8, Failure> {
-    let (name, snapshot) = match split(name)? {
-        (name, Some(snapshot)) => (name, snapshot),
-        (name, None) => {
-            let all = of_system(session, &name).await?;
+    let target = Target::of(session, name).await?;
+    let snapshot = match target.snapshot.clone() {
+        Some(snapshot) => snapshot,
+        None => {
+            let all = target.snapshots(session, true).await?;
             let last =
                 all.iter().filter_map(|one| one.snapshot.as_str().strip_prefix(USUAL)?.parse::<u32>().ok()).max();
-            (name, to_name(&format!("{USUAL}{}", u64::from(last.unwrap_or_default()) + 1))?)
+            to_name(&format!("{USUAL}{}", u64::from(last.unwrap_or_default()) + 1))?
         }
     };
-    let request = TakeSnapshotRequest {
-        name: name.clone(),
-        snapshot: snapshot.clone(),
-        keep_ms: keep.map(|keep| keep.millis()),
-        memory,
+    let (done, keep_ms) = (format!("Created snapshot {}/{snapshot}.", target.name), keep.map(|keep| keep.millis()));
+    let name = match (target.stack.filter(|_| !memory), target.system) {
+        (Some(name), system) => {
+            let request = SnapshotStackRequest { name, snapshot, system, keep_ms };
+            return stack::perform::<SnapshotStack>(session, request, Wait::default(), &done).await;
+        }
+        (None, system) => system.ok_or_else(|| Failure::invalid("a stack has only containers: leave out --memory"))?,
     };
+    let request = TakeSnapshotRequest { name: name.clone(), snapshot, keep_ms, memory };
     let take = async |acp: &acp_client::Connection| {
         session.patiently(acp).call::<TakeSnapshot>("hypervisor", request.clone()).await
     };
     if let Err(failure) = session.at_home(&name, take).await {
         return Err(session.acp().systems().explain(&name, failure).await);
     }
-    session.out.done(&format!("Created snapshot {name}/{snapshot}."), &request).map(|()| crate::DONE)
+    session.out.done(&done, &request).map(|()| crate::DONE)
 }
 
 pub(super) async fn restore(
     session: &mut Session,
     SnapshotRestoreArgs { name, disk, no_memory, wait }: SnapshotRestoreArgs,
 ) -> Result<u8, Failure> {
-    let (name, snapshot) = match split(name)? {
-        (name, Some(snapshot)) => (name, snapshot),
-        (name, None) => {
-            let mut all = of_system(session, &name).await?.into_iter().map(|one| one.snapshot);
+    let target = Target::of(session, name).await?;
+    let snapshot = match target.snapshot.clone() {
+        Some(snapshot) => snapshot,
+        None => {
+            let (mut all, name) =
+                (target.snapshots(session, false).await?.into_iter().map(|one| one.snapshot), &target.name);
             let none = || {
                 Failure::not_found(format!("system {name} has no snapshot; to take one: acpctl snapshot create {name}"))
             };
-            let latest = all.rfind(|snapshot| !snapshot.as_str().starts_with(BEFORE_REVERT)).ok_or_else(none)?;
-            (name, latest)
+            all.rfind(|snapshot| !snapshot.as_str().starts_with(BEFORE_REVERT)).ok_or_else(none)?
         }
+    };
+    let name = match (target.stack.filter(|_| disk.is_none()), target.system) {
+        (Some(name), system) => {
+            let (done, request) =
+                (format!("{} is reverted to {snapshot}", target.name), RevertStackRequest { name, snapshot, system });
+            stack::confirm::<RevertStack>(session, request.clone(), true).await?;
+            return stack::perform::<RevertStack>(session, request, wait, &done).await;
+        }
+        (None, system) => system.ok_or_else(|| Failure::invalid("--disk: name the container that has the disk"))?,
     };
     let fields = [
         ("snapshot", json!(snapshot)),
@@ -131,6 +205,19 @@ pub(super) async fn restore(
 
 async fn delete(session: &mut Session, words: &[String]) -> Result<u8, Failure> {
     let names: Vec<String> = match words {
+        [first, rest @ ..] if stack_in(session, first).await?.is_some() => {
+            let all = Target::of(session, SnapshotName { system: first.clone(), snapshot: None })
+                .await?
+                .snapshots(session, true)
+                .await?;
+            if let Some(unknown) = rest.iter().find(|name| all.iter().all(|one| one.snapshot.as_str() != *name)) {
+                return Err(Failure::not_found(format!(
+                    "there is no snapshot {unknown}; see: acpctl snapshot list {first}"
+                )));
+            }
+            let named = all.iter().filter(|one| rest.contains(&one.snapshot.to_string()));
+            named.map(|one| format!("{}/{}", one.system, one.snapshot)).collect()
+        }
         [system, rest @ ..] if !system.contains('/') => {
             rest.iter().map(|snapshot| format!("{system}/{snapshot}")).collect()
         }

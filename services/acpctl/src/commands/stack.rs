@@ -25,6 +25,7 @@ use acp_wire_model::{
     notes::NOTES,
     program::{FileCopy, Program},
     resource::CONCEALED,
+    share::HIDDEN_DISKS,
     stack::STACK_TAG,
     system::{SystemState, SystemStatus},
 };
@@ -34,7 +35,7 @@ use self::project::LocalProject;
 pub(super) use self::project::is_compose;
 use super::{container, guest, logs, procedure};
 use crate::{
-    args::{RestoreArgs, StackArgs, StackVerb, UpArgs, Wait},
+    args::{ListFilter, RestoreArgs, StackArgs, StackVerb, UpArgs, Wait},
     error::say,
     session::Session,
     wait,
@@ -85,8 +86,24 @@ pub(super) async fn run(session: &mut Session, verb: StackVerb) -> Result<u8, Fa
     }
 }
 
+/// Prints a stack for people, with the states of its containers.
+pub(super) async fn show(session: &mut Session, object: &Object) -> Result<u8, Failure> {
+    let (name, spec) = (&object.name, acp_core_compose::stack_of(object).unwrap_or_default());
+    let mut lines = vec![format!("Stack {name}, from {}", spec.directory)];
+    let volumes: Vec<String> = spec.volumes.iter().map(|(volume, pool)| format!("{pool}/{volume}")).collect();
+    lines.extend((!volumes.is_empty()).then(|| format!("Volumes: {}", volumes.join(", "))));
+    lines.extend(spec.accepted.iter().map(|key| format!("Accepted: {key}")));
+    session.out.writer().text(&format!("{}\n\n", lines.join("\n")))?;
+    let which = ListFilter { conditions: vec![format!("{STACK_TAG}={name}")], ..ListFilter::default() };
+    super::list(session, Kind::System, &which).await
+}
+
 /// Shows the effects of a call that loses data, and asks for confirmation.
-async fn confirm<M: Method>(session: &Session, request: M::Request, loses_data: bool) -> Result<(), Failure> {
+pub(super) async fn confirm<M: Method>(
+    session: &Session,
+    request: M::Request,
+    loses_data: bool,
+) -> Result<(), Failure> {
     if !loses_data || session.is_plan() || session.is_agreed() {
         return Ok(());
     }
@@ -96,7 +113,7 @@ async fn confirm<M: Method>(session: &Session, request: M::Request, loses_data: 
 }
 
 /// Runs a job, and prints the states of the services, also after a failure. `done` is for a job without a summary.
-async fn perform<M: Method<Reply = StartedJob>>(
+pub(super) async fn perform<M: Method<Reply = StartedJob>>(
     session: &mut Session,
     request: M::Request,
     wait: Wait,
@@ -122,7 +139,7 @@ async fn perform<M: Method<Reply = StartedJob>>(
 }
 
 /// Returns the containers of some services, or of all.
-async fn members(session: &Session, stack: &Name, services: &[String]) -> Result<Vec<Object>, Failure> {
+pub(super) async fn members(session: &Session, stack: &Name, services: &[String]) -> Result<Vec<Object>, Failure> {
     session.get(Kind::Stack, stack.as_str()).await?;
     let mut all = session.list(Kind::System, Vec::new()).await?;
     all.retain(|system| system.spec[NOTES]["tags"][STACK_TAG] == stack.as_str());
@@ -160,17 +177,13 @@ async fn run_in(session: &mut Session, stack: &Name, service: String, command: V
     status
 }
 
-/// Returns the stack of a container that writes to shares. A backup of its disks alone would lack their files.
+/// Returns the stack of a container whose data is not only on disks of its own, or not only its own.
 pub(super) async fn of_sharing(session: &Session, system: &str) -> Option<Name> {
     let system = session.get(Kind::System, system).await.ok()?;
-    let writes = container::spec_of(&system)
-        .ok()?
-        .shares
-        .0
-        .values()
-        .flat_map(|share| share.mounts())
-        .any(|mount| !mount.read_only);
-    system.spec[NOTES]["tags"][STACK_TAG].as_str().filter(|_| writes)?.parse().ok()
+    let (stack, spec) = (system.spec[NOTES]["tags"][STACK_TAG].as_str()?, container::spec_of(&system).ok()?);
+    let writes = spec.shares.0.values().flat_map(|share| share.mounts()).any(|mount| !mount.read_only);
+    let lends = spec.disks.0.values().flat_map(|disk| &disk.mount).any(|mount| mount.starts_with(HIDDEN_DISKS));
+    stack.parse().ok().filter(|_| writes || lends)
 }
 
 /// Runs `backup create` for a stack, or for a container of one with its shares. Returns `None` for other calls.

@@ -83,13 +83,18 @@ async fn reconcilers(call: Call) -> Result<OkResponse<List<ReconcilerRun>>, Fail
     Ok(OkResponse(List::part(&call, runs, |run| format!("{}/{}", run.service, run.name))?))
 }
 
-async fn log(call: Call) -> Result<OkResponse<LogTail>, Failure> {
+/// Returns the number of lines that a request for a log asks for.
+pub(super) fn lines(call: &Call) -> Result<u32, Failure> {
     let wanted = call.query("lines")?.unwrap_or(LINES_DEFAULT);
     if !(1..=LINES_MAX).contains(&wanted) {
         return Err(Failure::invalid(format!("lines: {wanted} is not between 1 and {LINES_MAX}")));
     }
+    Ok(wanted)
+}
+
+async fn log(call: Call) -> Result<OkResponse<LogTail>, Failure> {
     let request =
-        ReadLogRequest { name: unit(&call).await?.name, lines: wanted, follow: false, log: call.query("log")? };
+        ReadLogRequest { lines: lines(&call)?, name: unit(&call).await?.name, follow: false, log: call.query("log")? };
     LogTail::read(&call, request, |_line| true).await.map(OkResponse)
 }
 

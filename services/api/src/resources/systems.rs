@@ -6,12 +6,15 @@ use acp_base::{Failure, Name};
 use acp_wire_api::{
     Method,
     hypervisor::{
-        DeleteSystem, DeleteSystemRequest, MoveSystem, MoveSystemRequest, StartSystem, StopSystem, SystemRequest,
+        DeleteSystem, DeleteSystemRequest, MoveSystem, MoveSystemRequest, ReadOutput, ReadOutputRequest, StartSystem,
+        StopSystem, SystemRequest,
     },
     jobs::StartedJob,
     vmm::TakeScreenshot,
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, output::OutputRecord};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::{
     call::Call,
@@ -19,7 +22,7 @@ use crate::{
     limits::{WIDTH_MAX, WIDTH_MIN},
     operation::Operation,
     parameter, picture,
-    response::{AcceptedResponse, DeleteResponse, Picture},
+    response::{AcceptedResponse, DeleteResponse, OkResponse, Picture},
 };
 
 const HYPERVISOR: &str = "hypervisor";
@@ -46,6 +49,14 @@ pub(super) fn operations() -> Vec<Operation> {
         }
         .takes(&[&parameter::WIDTH])
         .calls::<TakeScreenshot>(),
+        Operation::get(
+            "/systems/{name}/log",
+            "getSystemLog",
+            "Returns the last records of a container's log on its node.",
+            log,
+        )
+        .takes(&[&parameter::LINES])
+        .calls::<ReadOutput>(),
         super::exec::operation(),
     ];
     all.into_iter().map(Operation::of_node).collect()
@@ -72,6 +83,25 @@ where
 async fn move_system(call: Call, request: MoveSystemRequest) -> Result<Response<MoveSystem>, Failure> {
     call.acp().nodes().check_online(&request.to).await?;
     respond::<MoveSystem>(call, request).await
+}
+
+/// The end of a container's log.
+#[derive(Debug, Serialize, ToSchema)]
+struct SystemLog {
+    /// The records, oldest first.
+    records: Vec<OutputRecord>,
+}
+
+async fn log(call: Call) -> Result<OkResponse<SystemLog>, Failure> {
+    let tail = Some(super::services::lines(&call)?);
+    let (call, SystemRequest { name }) = at_home(call).await?;
+    let request = ReadOutputRequest { name, since_us: None, until_us: None, tail, follow: false };
+    let (mut replies, mut records) =
+        (call.service(HYPERVISOR).stream::<ReadOutput>(request).await?.bounded(), Vec::new());
+    while let Some(reply) = replies.next().await {
+        records.extend(reply?.records);
+    }
+    Ok(OkResponse(SystemLog { records }))
 }
 
 async fn screenshot(call: Call) -> Result<Picture, Failure> {

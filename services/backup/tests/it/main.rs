@@ -74,7 +74,13 @@ impl World {
 
     /// Starts a backup of a system. Returns its job.
     async fn begin(&self, system: &str) -> Result<Uid, Failure> {
-        let request = CreateBackupRequest { repository: name("nas"), system: name(system), keep_ms: None, kind: None };
+        let request = CreateBackupRequest {
+            repository: name("nas"),
+            system: name(system),
+            keep_ms: None,
+            kind: None,
+            snapshot: None,
+        };
         Ok(self.client().call::<CreateBackup>(request).await?.job.expect("a job"))
     }
 
@@ -201,7 +207,8 @@ async fn backup_reports_excluded_data() {
     let world = World::start().await;
     world.cluster.declare(Kind::Share, "uploads", json!({}));
     world.cluster.change(Kind::System, "web", |spec| spec["shares"] = json!({"uploads": {}}));
-    let request = CreateBackupRequest { repository: name("nas"), system: name("web"), keep_ms: None, kind: None };
+    let request =
+        CreateBackupRequest { repository: name("nas"), system: name("web"), keep_ms: None, kind: None, snapshot: None };
     let notes = world.client().call::<CreateBackup>(request).await.expect("it begins").notes;
     assert_eq!(notes, ["the files of share uploads have backups of their own, as share/uploads"]);
     world.cluster.declare(Kind::System, "proxy", json!({"node": "test"}));

@@ -267,7 +267,8 @@ impl App {
             check_declares(caller, kind)?;
         }
         keeps_nodes(action)?;
-        if is_writer(caller) {
+        // The framework mounts the paths that shares grant, so no daemon may add one.
+        if is_writer(caller) || (caller.daemon().is_some() && kind == Kind::Share) {
             // An admin may have changed the object on another node a moment ago.
             self.reach(Some(self.hubs.read_index().await?)).await?;
             let asked = action.clone();
@@ -281,6 +282,10 @@ impl App {
         }
         if let Action::Update { kind: Kind::System, uid, patch, .. } = action {
             self.keeps_boot_disk(*uid, patch).await?;
+            if caller.daemon().is_none() && !caller.is_delegated() {
+                let asked = action.clone();
+                self.database.look(move |state| state.check_stack_member(&asked)).await??;
+            }
         }
         self.check_writer(caller, action).await?;
         self.check_mapping(action).await?;

@@ -78,8 +78,9 @@ pub(crate) fn check_declares(caller: &Caller, kind: Kind) -> Result<(), Failure>
         let access = Access { scope: if kind.is_admins() { Scope::Admin } else { Scope::Write }, callers: &[] };
         return caller.check(&format!("for a change of {kind} objects"), access);
     };
-    // The backup service restores systems with what they need. An ingress changes how all nodes resolve its host.
-    if (kind.owner() == Some(daemon) && kind != Kind::Ingress)
+    // The backup service restores systems with what they need. An ingress changes how all nodes resolve its host, and a
+    // mapping grants devices.
+    if (kind.owner() == Some(daemon) && ![Kind::Ingress, Kind::Mapping].contains(&kind))
         || matches!(
             (daemon, kind),
             ("backup", Kind::System | Kind::Firewall | Kind::Network | Kind::Share) | ("storage", Kind::Volume)

@@ -2,8 +2,11 @@ identity=$1 keys=$2
 shift 2
 # A new container and a clone get their own IDs and keys. The mark comes last, so that an interrupted attempt is repeated.
 if [ "$(cat /etc/acp-identity 2>/dev/null)" != "$identity" ]; then
-    rm -f /etc/machine-id /var/lib/dbus/machine-id /var/lib/systemd/random-seed /etc/ssh/ssh_host_*
-    echo "$identity" >/etc/machine-id
+    # One that comes from Proxmox VE with its MAC address is still the same host.
+    if [ -e /etc/acp-identity ] || ! grep -qis "hwaddr=$(cat /sys/class/net/eth0/address 2>/dev/null || echo none)" /etc/vzdump/pct.conf; then
+        rm -f /etc/machine-id /var/lib/dbus/machine-id /var/lib/systemd/random-seed /etc/ssh/ssh_host_*
+        echo "$identity" >/etc/machine-id
+    fi
     [ ! -d /etc/ssh ] || ! command -v ssh-keygen >/dev/null || ssh-keygen -A
     echo "$keys" | while read -r key; do
         [ -z "$key" ] || grep -qsxF -- "$key" /root/.ssh/authorized_keys ||

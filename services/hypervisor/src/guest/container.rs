@@ -66,7 +66,8 @@ pub(crate) async fn request(
     }
     let (image, bases) =
         pull_all(context, spec, images).await.map_err(|failure| failure.context("its image cannot be prepared"))?;
-    let shares = super::shares::open_for_container(client, spec).await?;
+    let (mut complete, devices) = with_device_paths(context, spec).await?;
+    let shares = super::shares::open_for_container(client, &mut complete).await?;
     for (number, directory) in shares.fds.into_iter().enumerate() {
         files.push(directory);
         // The framework mounts the descriptors whose names begin like this.
@@ -79,11 +80,10 @@ pub(crate) async fn request(
         names.push(format!("base{number}"));
         files.push(base);
     }
-    let (spec, devices) = &with_device_paths(context, spec).await?;
     let container = Container {
         name: name.clone(),
         identity: spec.identity(*uid),
-        spec: spec.clone(),
+        spec: complete,
         mounts,
         shares: shares.of_pools,
         host_mounts: shares.host_mounts,
@@ -98,7 +98,7 @@ pub(crate) async fn request(
         joins,
         arguments,
         fds: FDS.map(str::to_owned).into_iter().chain(names).collect(),
-        devices: devices.clone(),
+        devices,
         limits: Limits {
             memory_bytes: Some(memory_limit(spec)),
             cpu_percent: cpu_limit(spec, spec.cpu_max_percent.map(|most| most.get())),

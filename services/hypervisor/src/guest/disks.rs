@@ -116,7 +116,8 @@ pub(crate) async fn look(
         let (Task::Find | Task::Make, Some((pool, volume))) = (*task, disk.place()) else { continue };
         let created_for = system.filter(|_| *task == Task::Make).map(|system| disk.owner(system));
         let is_own = created_for.is_some();
-        let (is_incoming, owner) = (false, None);
+        // Other containers may have it mounted. The start decides whether that is allowed.
+        let (is_incoming, owner) = (disk.mount.is_some(), None);
         let request = OpenVolumeRequest { pool: pool.clone(), volume: volume.clone(), is_incoming, created_for, owner };
         let opened = client.service("storage").call_fds::<OpenVolume>(request, Vec::new()).await;
         match (*task, opened) {

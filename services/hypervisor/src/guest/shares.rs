@@ -24,6 +24,9 @@ const SHARE: &str = "share";
 const FD_DIRECTORY: &str = "directory";
 const FD_DIRECTORY_TO_READ: &str = "directory-to-read";
 
+/// Directory of a container's disk with its files.
+const DISK_FILES: &str = "files";
+
 /// Returns the instance name of the server for the share at this slot.
 fn instance(system: Uid, slot: u32) -> String {
     format!("{}-{slot}", system.simple())
@@ -67,13 +70,18 @@ pub(crate) struct ContainerShares {
     pub(crate) host_mounts: Vec<(String, bool)>,
 }
 
-/// Opens the shares of a container.
-pub(crate) async fn open_for_container(client: &Client, spec: &SystemSpec) -> Result<ContainerShares, Failure> {
+/// Opens the shares of a container. The subpaths of volumes in the spec then begin at the top of their file systems.
+pub(crate) async fn open_for_container(client: &Client, spec: &mut SystemSpec) -> Result<ContainerShares, Failure> {
     let mut all = ContainerShares::default();
-    for (name, share) in &spec.shares.0 {
+    for (name, share) in &mut spec.shares.0 {
         let opened =
             client.service("storage").call_fds::<OpenShare>(ShareRequest { share: name.clone() }, Vec::new()).await;
         let (opened, fds) = opened.map_err(|failure| failure.context("a share cannot be opened"))?;
+        let subpaths = share.also.0.values_mut().map(|mount| &mut mount.subpath).chain([&mut share.subpath]);
+        for subpath in subpaths.filter(|_| opened.is_volume) {
+            *subpath =
+                Some(subpath.take().map_or_else(|| DISK_FILES.to_owned(), |below| format!("{DISK_FILES}/{below}")));
+        }
         let Some(granted) = opened.host_path else {
             all.of_pools.push((name.clone(), opened.read_only));
             all.fds.extend(fds);

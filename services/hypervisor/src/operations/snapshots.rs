@@ -445,7 +445,7 @@ impl DiskChains {
         let vmm = vmm.deadline(deadline);
         let switch = vmm.call_fds::<SwitchDisks>(request, fds);
         if self.system.spec.is_container() {
-            return self.while_paused(switch).await.map(|_reply| Consistency::Files);
+            return self.while_paused(&[], switch).await.map(|_reply| Consistency::Files);
         }
         Ok(switch.await?.0.consistency)
     }

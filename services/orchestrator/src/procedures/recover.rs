@@ -31,6 +31,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
+    share::mounts_disk_of,
     system::{PowerIntent, SystemStatus},
 };
 use serde::{Deserialize, Serialize};
@@ -103,7 +104,8 @@ pub(super) async fn add_steps(
     plan: &mut Plan,
     steps: &mut Vec<Step>,
 ) -> Result<Vec<Uid>, Failure> {
-    let mut objects = Vec::new();
+    let (mut objects, mut front, shares) =
+        (Vec::new(), steps.len(), copies.acp.objects().list(Kind::Share, Vec::new()).await?);
     for row in &mut found.systems {
         let Some(system) = systems.iter().find(|system| system.name == row.name.as_str()) else { continue };
         row.start &=
@@ -118,7 +120,16 @@ pub(super) async fn add_steps(
             plan.effects.extend(data.iter().map(|one| format!("{} is restored for it", one.path())));
         }
         objects.push(system.uid);
-        steps.push(Step::Recover(Recovery { system: system.uid, lost: spec.node, row: row.clone(), backups, data }));
+        let recovery = Recovery { system: system.uid, lost: spec.node, row: row.clone(), backups, data };
+        // Its disks have to be there before another container starts with one of them.
+        if row.target.is_some() && systems.iter().any(|user| mounts_disk_of(user, system, &shares)) {
+            steps.insert(
+                front,
+                Step::Recover(Recovery { row: RecoveredSystem { start: false, ..row.clone() }, ..recovery.clone() }),
+            );
+            front += 1;
+        }
+        steps.push(Step::Recover(recovery));
     }
     Ok(objects)
 }
@@ -159,8 +170,9 @@ async fn sources(
     }
     for name in spec.shares.0.keys() {
         let share = copies.acp.objects().get(Kind::Share, name.as_str()).await?;
-        if copies.acp.objects().get(Kind::Pool, share.spec["pool"].as_str().unwrap_or_default()).await?.spec["shared"]
-            == true
+        if share.spec["volume"].is_string()
+            || copies.acp.objects().get(Kind::Pool, share.spec["pool"].as_str().unwrap_or_default()).await?.spec["shared"]
+                == true
         {
             continue;
         }
@@ -317,9 +329,14 @@ impl Recovery {
 /// Records the result for a system, a share or an image.
 pub(super) fn record(calls: &StepCalls<'_>, name: &str, result: Result<String, String>) {
     let (output, text) = result.map_or_else(|problem| ("failed", problem), |text| ("recovered", text));
-    let mut rows = calls.run.output(output).as_object().cloned().unwrap_or_default();
-    rows.insert(name.to_owned(), text.into());
-    calls.run.set_output(output, rows);
+    for list in ["failed", "recovered"] {
+        let mut rows = calls.run.output(list).as_object().cloned().unwrap_or_default();
+        // A later result replaces an earlier one.
+        if rows.remove(name).is_some() || list == output {
+            rows.extend((list == output).then(|| (name.to_owned(), text.as_str().into())));
+            calls.run.set_output(list, rows);
+        }
+    }
 }
 
 /// Sums the recovery up. Fails if a system is left.

@@ -3,6 +3,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod down;
+pub(crate) mod snapshot;
 pub(crate) mod up;
 pub(crate) mod update;
 
@@ -14,7 +15,9 @@ use acp_core_compose::SERVICE_TAG;
 use acp_core_system::dependency::is_completed;
 use acp_io_jobs::steps::Flow;
 use acp_wire_api::{orchestrator::stack::StackRequest, plan::Plan};
-use acp_wire_model::{Kind, Object, forward::Forward, notes::NOTES, stack::STACK_TAG, system::SystemSpec};
+use acp_wire_model::{
+    Kind, Object, forward::Forward, notes::NOTES, share::disk_with, stack::STACK_TAG, system::SystemSpec,
+};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -41,6 +44,9 @@ pub(crate) enum StackStep {
     StopForUpdate(Containers),
     TryUpdate(update::Trial),
     Transfer(backup::Transfer),
+    TakeSnapshots(snapshot::Snapshots),
+    DeleteSnapshots(snapshot::Snapshots),
+    Revert(snapshot::Revert),
 }
 
 impl fmt::Display for StackStep {
@@ -51,6 +57,9 @@ impl fmt::Display for StackStep {
             Self::Declare(_) => "declare objects",
             Self::Remove(_) => "remove",
             Self::CheckUpdate(..) => "check",
+            Self::TakeSnapshots(_) => "snapshot",
+            Self::DeleteSnapshots(_) => "delete snapshots",
+            Self::Revert(_) => "revert",
             Self::Transfer(transfer) => return transfer.fmt(f),
         })
     }
@@ -66,6 +75,10 @@ impl StackStep {
             Self::CheckUpdate(name, updates) => return update::check(calls, name, updates),
             Self::TryUpdate(trial) => trial.run(calls).await,
             Self::Transfer(transfer) => transfer.run(calls).await,
+            Self::TakeSnapshots(snapshots) => snapshots.take(calls).await,
+            // They expire by themselves.
+            Self::DeleteSnapshots(snapshots) => snapshots.delete(calls).await.or(Ok(())),
+            Self::Revert(revert) => revert.run(calls).await,
         }
         .map(|()| Flow::Continue)
     }
@@ -76,7 +89,14 @@ impl StackStep {
             Self::StopForUpdate(containers) => update::start_again(calls, containers).await,
             Self::TryUpdate(trial) => trial.undo(calls).await,
             Self::Transfer(transfer) => transfer.cancel(calls).await.map(|()| false),
-            Self::Start(_) | Self::Stop(_) | Self::Declare(_) | Self::Remove(_) | Self::CheckUpdate(..) => Ok(false),
+            Self::TakeSnapshots(snapshots) => snapshots.undo(calls).await.map(|()| true),
+            Self::Start(_)
+            | Self::Stop(_)
+            | Self::Declare(_)
+            | Self::Remove(_)
+            | Self::CheckUpdate(..)
+            | Self::DeleteSnapshots(_)
+            | Self::Revert(_) => Ok(false),
         }
     }
 }
@@ -86,11 +106,14 @@ pub(super) fn is_member(object: &Object, stack: &Name) -> bool {
 }
 
 /// A stack as the cluster has it.
+#[derive(Clone)]
 pub(super) struct Stack {
     /// Absent: its containers were restored without it.
     object: Option<Object>,
     name: Name,
     members: Vec<Object>,
+    /// All shares of the cluster.
+    shares: Vec<Object>,
 }
 
 impl Stack {
@@ -101,7 +124,7 @@ impl Stack {
         if object.is_none() && members.is_empty() {
             return Err(Failure::not_found(format!("there is no stack {name}; see: acpctl stack list")));
         }
-        Ok(Self { object, name: name.clone(), members })
+        Ok(Self { object, name: name.clone(), members, shares: acp.objects().list(Kind::Share, Vec::new()).await? })
     }
 
     /// Reads a stack that has containers.
@@ -124,22 +147,31 @@ impl Stack {
         Containers::of(active.into_iter().filter(|_| is_on), timeout_ms)
     }
 
-    /// Returns the shares to which its containers write, each with the node of one of them.
-    async fn written_shares(&self, acp: &Connection) -> Result<Vec<(Object, Name)>, Failure> {
-        let mut nodes = BTreeMap::new();
-        for member in &self.members {
-            let SystemSpec { shares, node, .. } = spec_of(member)?;
-            let written =
-                shares.0.into_iter().filter(|(_name, share)| share.mounts().iter().any(|mount| !mount.read_only));
-            nodes.extend(written.map(|(name, _share)| (name.to_string(), node.clone())));
+    /// Returns the shares to which a container writes.
+    fn written_by(&self, member: &Object) -> Result<Vec<&Object>, Failure> {
+        let SystemSpec { shares: mut own, .. } = spec_of(member)?;
+        own.0.retain(|_name, share| share.mounts().iter().any(|mount| !mount.read_only));
+        let is_written =
+            |share: &&Object| share.spec["read_only"] != true && own.0.keys().any(|name| name.as_str() == share.name);
+        Ok(self.shares.iter().filter(is_written).collect())
+    }
+
+    /// Returns the container that has the volume of a share, and the name of that disk.
+    fn holder(&self, share: &Object) -> Option<(&Object, &String)> {
+        self.members.iter().find_map(|member| Some((member, disk_with(member, share)?)))
+    }
+
+    /// Returns the shares to which these containers write and that no snapshot of the stack has, each with one of its writers.
+    fn directories<'a>(
+        &'a self,
+        members: impl IntoIterator<Item = &'a Object>,
+    ) -> Result<Vec<(&'a Object, &'a Object)>, Failure> {
+        let mut all = BTreeMap::new();
+        for member in members {
+            let written = self.written_by(member)?.into_iter().filter(|share| self.holder(share).is_none());
+            all.extend(written.map(|share| (&share.name, (share, member))));
         }
-        let shares = acp
-            .objects()
-            .list(Kind::Share, Vec::new())
-            .await?
-            .into_iter()
-            .filter(|share| share.spec["read_only"] != true);
-        Ok(shares.filter_map(|share| nodes.remove(&share.name).map(|node| (share, node))).collect())
+        Ok(all.into_values().collect())
     }
 
     fn procedure(&self, verb: &'static str, steps: Vec<Step>, plan: Plan) -> Procedure {

@@ -15,7 +15,7 @@ use acp_wire_api::{
     orchestrator::UpdateSystemRequest,
     plan::Plan,
 };
-use acp_wire_model::{Kind, container::DependencyCondition};
+use acp_wire_model::{Kind, container::DependencyCondition, notes::NOTES, share::mounts_disk_of, stack::STACK_TAG};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::Instant;
@@ -81,6 +81,7 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateSystemRequest) -> Re
     };
     if update.image.as_ref() != Some(&update.old) {
         check_reverts(&system).await?;
+        check_other_users(&acp, &system).await?;
         describe(&mut plan, &system, &update);
     }
     let undone = Some(format!("the update was undone, and the image is {} again", update.old));
@@ -105,7 +106,7 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateSystemRequest) -> Re
 }
 
 /// Checks that the disks can be reverted twice: by a rollback, and by its undo.
-async fn check_reverts(system: &System) -> Result<(), Failure> {
+pub(super) async fn check_reverts(system: &System) -> Result<(), Failure> {
     let prefix = format!("{}/{BEFORE_REVERT}", system.name);
     let snapshots = system.home.objects().list(Kind::Snapshot, Vec::new()).await?;
     let count = snapshots.iter().filter(|snapshot| snapshot.name.starts_with(&prefix)).count();
@@ -115,6 +116,24 @@ async fn check_reverts(system: &System) -> Result<(), Failure> {
              reverts; delete some: acpctl snapshot delete {prefix}",
             system.name
         )));
+    }
+    Ok(())
+}
+
+/// Refuses a container whose disks could not be reverted, because others have them mounted.
+async fn check_other_users(acp: &Connection, System { name, object, .. }: &System) -> Result<(), Failure> {
+    let shares = acp.objects().list(Kind::Share, Vec::new()).await?;
+    for user in acp.systems().list().await?.iter().filter(|user| mounts_disk_of(user, object, &shares)) {
+        if System::read(acp, &user.uid).await?.is_on() {
+            let remedy = match object.spec[NOTES]["tags"][STACK_TAG].as_str() {
+                Some(stack) => format!("update them together: acpctl stack update {stack}"),
+                None => format!("first: acpctl stop {}", user.name),
+            };
+            return Err(Failure::precondition(format!(
+                "{} uses a disk of {name}, so the update could not be undone; {remedy}",
+                user.name
+            )));
+        }
     }
     Ok(())
 }

@@ -31,7 +31,13 @@ fn has_podman() -> bool {
 }
 
 async fn open(api: &Api, pool: &Name, image: Uid) -> Result<Vec<OwnedFd>, Failure> {
-    let order = worker::OpenRequest { file: image_file(image), is_incoming: false, created_for: None, owner: None };
+    let order = worker::OpenRequest {
+        file: image_file(image),
+        is_incoming: false,
+        is_shared: false,
+        created_for: None,
+        owner: None,
+    };
     Ok(api.await_reply(pool, api.worker(pool).call_fds::<worker::Open>(order, Vec::new())).await?.1)
 }
 

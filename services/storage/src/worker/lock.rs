@@ -70,6 +70,11 @@ pub(super) async fn use_for_writing(file: &File) -> Result<bool, WorkerError> {
     try_lock(file, WRITE_USED, Kind::Shared)
 }
 
+/// Locks a file for writing together with other containers. Returns `false` if a QEMU has it.
+pub(super) async fn join_writers(file: &File) -> Result<bool, WorkerError> {
+    Ok(!stays_locked(file, [WRITE_REFUSED; 2]).await? && try_lock(file, WRITE_USED, Kind::Shared)?)
+}
+
 /// Marks a file to which a running system is about to write, although it has it open only for reading.
 pub(super) fn begin_writing(file: &File) -> Result<(), WorkerError> {
     try_lock(file, WRITE_BEGINS, Kind::Shared).map(drop)

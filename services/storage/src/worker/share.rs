@@ -6,7 +6,9 @@
 use std::{fs::File, os::fd::OwnedFd};
 
 use acp_base::{ByteSize, Uid};
+use acp_core_storage::Chain;
 use acp_wire_api::{Empty, worker::OpenShareRequest};
+use acp_wire_model::image::DiskFormat;
 use rustix::{
     fs::{FallocateFlags, Mode, OFlags},
     io::Errno,
@@ -15,8 +17,8 @@ use rustix::{
 use super::{
     Worker, WorkerError, blocking,
     directory::{CONFINED, Directory},
-    tool,
-    volume::stage,
+    lock, tool, trust,
+    volume::{open_file, stage},
 };
 
 impl Worker {
@@ -31,6 +33,19 @@ impl Worker {
             Some(size) => self.open_limited(share, size).await?.into(),
         };
         Ok((Empty {}, vec![opened]))
+    }
+
+    /// Opens a volume that other containers of this node may have mounted.
+    pub(super) async fn open_shared(&self, directory: &Directory, chain: &Chain) -> Result<File, WorkerError> {
+        let (place, format) = &chain.0[0];
+        if *format != DiskFormat::Raw || self.pool.spec().shared {
+            return Err(WorkerError::Invalid(format!(
+                "{place} has layers or is in a shared pool, so only one container can mount it"
+            )));
+        }
+        trust::check(directory, place).await?;
+        let file = open_file(directory, place, *format, OFlags::RDWR).await?;
+        if lock::join_writers(&file).await? { Ok(file) } else { Err(WorkerError::InUse(place.clone())) }
     }
 
     async fn open_limited(&self, share: Uid, size: ByteSize) -> Result<File, WorkerError> {

@@ -24,11 +24,12 @@ use super::{
     Worker, WorkerError, blocking,
     directory::Directory,
     drivers::shared::Change,
+    enlarge::enlarge,
     inventory::{self, Inventory},
     layers::firmware,
     lock,
     staged::StagedFile,
-    tool::{self, OutputFormat, ResizeError},
+    tool::{self, OutputFormat},
     trust,
 };
 
@@ -159,6 +160,10 @@ impl Worker {
         let file = match format {
             // `qemu-img` locks the file itself.
             DiskFormat::Qcow2 => open_free(&directory, &place, format).await?,
+            // A mounted file system does not notice that its file gets longer.
+            _ if !self.pool.spec().shared && trust::check(&directory, &place).await.is_ok() => {
+                self.open_shared(&directory, &chain).await?
+            }
             DiskFormat::Raw | DiskFormat::Oci => open_for_writing(&directory, &place, format).await?,
         };
         let below = open_layers(&directory, &Chain(chain.0[1..].to_vec())).await?;
@@ -244,6 +249,7 @@ impl Worker {
         let written = match request.is_incoming {
             // For an incoming live migration, QEMU locks the file itself when the other QEMU has released its locks.
             true => open_file(&directory, &top.0, top.1, OFlags::RDWR).await?,
+            false if request.is_shared => self.open_shared(&directory, &chain).await?,
             false => open_for_writing(&directory, &top.0, top.1).await?,
         };
         if !request.is_incoming {
@@ -466,34 +472,4 @@ async fn is_written_below(directory: &Directory, inventory: &Inventory, place: &
     let Some(facts) = facts.filter(|_| *place == PoolFile::Volume(volume.clone())) else { return Ok(false) };
     let frozen = open_file(directory, layer, facts.format, OFlags::RDONLY).await?;
     lock::is_written(&frozen).await
-}
-
-async fn enlarge(
-    file: File,
-    format: DiskFormat,
-    below: Vec<(OwnedFd, DiskFormat)>,
-    size: ByteSize,
-    place: &PoolFile,
-) -> Result<(), WorkerError> {
-    if format == DiskFormat::Raw {
-        let grow = move || {
-            // If this node was suspended since the check, another node may have enlarged the disk further.
-            if file.metadata()?.len() < size.bytes() {
-                file.set_len(size.bytes())?;
-            }
-            point("storage-worker.expand.lengthened")?;
-            file.sync_all()
-        };
-        return blocking(move || grow().map_err(WorkerError::io("enlarge the disk"))).await;
-    }
-    let copy = file.try_clone().map_err(WorkerError::io("duplicate a descriptor"))?;
-    let layers = std::iter::once((copy.into(), format)).chain(below).collect();
-    match tool::resize(layers, size).await {
-        Ok(()) => {
-            point("storage-worker.expand.resized")?;
-            blocking(move || file.sync_all().map_err(WorkerError::io("write the disk"))).await
-        }
-        Err(ResizeError::InUse) => Err(WorkerError::InUse(place.clone())),
-        Err(ResizeError::Other(error)) => Err(error),
-    }
 }

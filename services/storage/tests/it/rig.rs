@@ -113,7 +113,13 @@ impl Rig {
     }
 
     pub(crate) async fn open(&self, name: &str) -> Result<(Vec<Layer>, Vec<OwnedFd>), Failure> {
-        let request = api::OpenRequest { file: volume(name), is_incoming: false, created_for: None, owner: None };
+        let request = api::OpenRequest {
+            file: volume(name),
+            is_incoming: false,
+            is_shared: false,
+            created_for: None,
+            owner: None,
+        };
         let (reply, fds) = self.client().call_fds::<api::Open>(request, Vec::new()).await?;
         Ok((reply.layers, fds))
     }

@@ -87,7 +87,7 @@ async fn an_existing_volume_is_reused_only_by_its_system() {
     };
     let look = async |created_for: &Option<VolumeOwner>| {
         let created_for = created_for.clone();
-        let request = OpenRequest { file: volume("a"), is_incoming: false, created_for, owner: None };
+        let request = OpenRequest { file: volume("a"), is_incoming: false, is_shared: false, created_for, owner: None };
         next.client().call_fds::<Open>(request, Vec::new()).await.map(drop).map_err(|failure| failure.code)
     };
     assert_eq!(look(&own).await, Err(Code::NotFound));
@@ -98,7 +98,13 @@ async fn an_existing_volume_is_reused_only_by_its_system() {
     assert_eq!(make(&next, &own).await.expect("found").identity, made.identity);
 
     let open = async |owner: &Option<VolumeOwner>| {
-        let request = OpenRequest { file: volume("a"), is_incoming: false, created_for: None, owner: owner.clone() };
+        let request = OpenRequest {
+            file: volume("a"),
+            is_incoming: false,
+            is_shared: false,
+            created_for: None,
+            owner: owner.clone(),
+        };
         next.client().call_fds::<Open>(request, Vec::new()).await.map(drop).expect("a guest has it");
     };
     open(&own).await;

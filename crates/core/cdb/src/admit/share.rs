@@ -40,6 +40,16 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: ShareSpec) -> Res
         return admit_path(path, &spec).map(|()| spec);
     }
     let (pool, lies_in) = (&spec.pool, pool_of(state, &spec.pool));
+    if spec.volume.is_some() {
+        let reason = match lies_in.is_some_and(|pool| pool.shared) {
+            true => {
+                "containers of several nodes cannot mount one volume; omit it, and the share is a directory of this shared pool"
+            }
+            false if spec.size_bytes.is_some() => "it has the size of its disk; omit size_bytes",
+            false => return Ok(spec),
+        };
+        return Err(Refusal::invalid(format!("volume: {reason}")));
+    }
     if lies_in.is_some_and(|pool| pool.driver != PoolDriver::Directory) {
         return Err(Refusal::precondition(format!(
             "pool {pool} cannot contain shares, because only the storage service can access its files: use a pool \
@@ -59,8 +69,8 @@ fn admit_path(path: &str, spec: &ShareSpec) -> Result<(), Refusal> {
     super::text("path", path)?;
     let reason = if !can_be_granted(path) {
         "give an absolute path without a final slash, which neither contains the node's own files nor is a part of them"
-    } else if spec.size_bytes.is_some() || spec.pool.as_str() != "default" {
-        "a share with a path has neither a pool nor a size"
+    } else if spec.size_bytes.is_some() || spec.volume.is_some() || spec.pool.as_str() != "default" {
+        "a share with a path has no pool, volume or size"
     } else {
         return Ok(());
     };
@@ -79,9 +89,11 @@ fn is_size(size: ByteSize) -> Result<(), Refusal> {
 
 /// Refuses changes that would leave the files of a share behind, and smaller sizes.
 fn stays(old: &ShareSpec, new: &ShareSpec) -> Result<(), Refusal> {
-    if old.pool != new.pool || old.path != new.path || old.size_bytes.is_some() != new.size_bytes.is_some() {
+    if (&old.pool, &old.path, &old.volume) != (&new.pool, &new.path, &new.volume)
+        || old.size_bytes.is_some() != new.size_bytes.is_some()
+    {
         return Err(Refusal::precondition(
-            "the pool of a share cannot change, nor its path, and a size limit cannot be added or removed, because the files would \
+            "the pool of a share cannot change, nor its path or volume, and a size limit cannot be added or removed, because the files would \
              be left behind; create another share",
         ));
     }
@@ -100,6 +112,8 @@ pub(super) fn are_there(state: &State, spec: &SystemSpec) -> Result<(), Refusal>
         let refuse = |reason: &str| Err(Refusal::invalid(reason).at(format!("shares.{name}")));
         if !spec.is_container() && (share.subpath.is_some() || share.no_copy || !share.also.is_empty()) {
             return refuse("only containers support subpath, no_copy and also");
+        } else if !spec.is_container() && spec_of(state, name).is_some_and(|share| share.volume.is_some()) {
+            return refuse("only containers can mount the volume of a container; use a share without a volume");
         } else if !spec.is_container() && !share.read_only && is_writable_path(state, name) {
             return refuse(
                 "a virtual machine can only read a path of its node; add read_only=yes, or use a share in a pool",
@@ -111,6 +125,20 @@ pub(super) fn are_there(state: &State, spec: &SystemSpec) -> Result<(), Refusal>
             .all(|path| is_plain_path(path) && path.len() <= PATH_BYTES_MAX)
         {
             return refuse("subpath: give a relative path like site/public");
+        }
+    }
+    for (name, disk) in
+        spec.disks.0.iter().filter(|(_name, disk)| disk.moving_to.is_some() || spec.container.layered_disks)
+    {
+        let is_its =
+            |share: &ShareSpec| share.volume.as_ref().is_some_and(|volume| disk.place() == Some((&share.pool, volume)));
+        if let Some(share) =
+            state.objects(Kind::Share).find(|one| matches!(&one.spec, Spec::Share(share) if is_its(share)))
+        {
+            return Err(Refusal::precondition(format!(
+                "disk {name} is the volume of share {}, so it can neither move nor have layers; first delete that share",
+                share.name
+            )));
         }
     }
     if let Some(path) = spec.container.host_files.values().find(|path| !PUBLIC_PATHS.contains(&path.as_str())) {
@@ -132,14 +160,17 @@ pub(super) fn are_there(state: &State, spec: &SystemSpec) -> Result<(), Refusal>
 
 /// Returns whether a share is a writable path. Any user of the console of a virtual machine could write files of root there.
 fn is_writable_path(state: &State, share: &Name) -> bool {
-    let found = state.find(Kind::Share, share.as_str()).map(|found| &found.spec);
-    matches!(found, Some(Spec::Share(spec)) if spec.path.is_some() && !spec.read_only)
+    spec_of(state, share).is_some_and(|spec| spec.path.is_some() && !spec.read_only)
 }
 
 /// Returns the pool of a share.
 pub(super) fn place<'a>(state: &'a State, share: &Name) -> Option<&'a Name> {
+    spec_of(state, share).map(|spec| &spec.pool)
+}
+
+fn spec_of<'a>(state: &'a State, share: &Name) -> Option<&'a ShareSpec> {
     match &state.find(Kind::Share, share.as_str())?.spec {
-        Spec::Share(spec) => Some(&spec.pool),
+        Spec::Share(spec) => Some(spec),
         _ => None,
     }
 }

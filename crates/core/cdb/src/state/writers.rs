@@ -12,8 +12,11 @@ use acp_wire_model::{
     ingress::IngressSpec,
     manifest::{ManifestEntry, ManifestSpec},
     merge,
+    notes::NOTES,
     pool::PoolDriver,
     resource::Secret,
+    share::ShareSpec,
+    stack::STACK_TAG,
     system::SystemSpec,
 };
 use serde_json::Value;
@@ -24,6 +27,9 @@ use crate::{refusal::Refusal, spec::Spec};
 /// Kinds whose objects name a server that the nodes trust; see [`server`].
 const KINDS_WITH_SERVERS: [Kind; 6] =
     [Kind::Provider, Kind::Registry, Kind::Issuer, Kind::Repository, Kind::Pool, Kind::Pipeline];
+
+/// Fields of a container that its compose file decides.
+const FIELDS_OF_STACKS: [&str; 7] = ["container", "cpus", "devices", "disks", "memory_bytes", "nics", "shares"];
 
 impl State {
     /// Checks an action of a caller who is no admin.
@@ -57,6 +63,33 @@ impl State {
         preview.before.iter().chain(&preview.after).try_for_each(|record| self.check_open(&record.name, &record.spec))
     }
 
+    /// Refuses a change of a container that the next `stack up` would undo.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` with the field.
+    pub fn check_stack_member(&self, action: &Action) -> Result<(), Refusal> {
+        let Action::Update { kind: Kind::System, uid, patch, .. } = action else { return Ok(()) };
+        let Some(record) = self.get(*uid) else { return Ok(()) };
+        let mut after = Value::clone(&record.value);
+        merge(&mut after, patch);
+        let stack =
+            record.value[NOTES]["tags"][STACK_TAG].as_str().filter(|stack| after[NOTES]["tags"][STACK_TAG] == *stack);
+        // A disk keeps its size unless the file gives one.
+        let only_grows =
+            |disk: &Value| disk.as_object().is_some_and(|fields| fields.keys().all(|field| field == "size_bytes"));
+        let grows = patch["disks"].as_object().is_some_and(|disks| disks.values().all(only_grows));
+        let field =
+            FIELDS_OF_STACKS.iter().find(|field| after[field] != record.value[field] && !(grows && **field == "disks"));
+        match stack.filter(|stack| self.find(Kind::Stack, stack).is_some()).zip(field) {
+            Some((stack, field)) => Err(Refusal::precondition(format!(
+                "{field}: the compose file of stack {stack} decides this for {}; change it there, or add the field to x-acp of its \
+                 service, and then: acpctl stack up",
+                record.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
     fn check_open(&self, name: &Name, spec: &Spec) -> Result<(), Refusal> {
         self.admin_reason(spec).map_or(Ok(()), |reason| {
             let text = format!("{} {name} needs the scope admin: {reason}", spec.kind());
@@ -68,10 +101,20 @@ impl State {
     fn admin_reason(&self, spec: &Spec) -> Option<String> {
         match spec {
             Spec::Ingress(ingress) => self.ingress_reason(ingress),
-            Spec::Share(share) => {
-                share.path.as_ref().map(|path| format!("it grants {path} of the nodes; ask an admin"))
+            Spec::Share(share) => share
+                .path
+                .as_ref()
+                .map(|path| format!("it grants {path} of the nodes; ask an admin"))
+                .or_else(|| self.volume_reason(share)),
+            Spec::System(system) => {
+                let volume = |name| match self.named(Kind::Share, name)? {
+                    Spec::Share(share) => self.volume_reason(share),
+                    _ => None,
+                };
+                self.granted_path(system)
+                    .or_else(|| self.joined_reason(system))
+                    .or_else(|| system.shares.0.keys().find_map(volume))
             }
-            Spec::System(system) => self.granted_path(system).or_else(|| self.joined_reason(system)),
             Spec::Manifest(manifest) => self.manifest_reason(manifest),
             _ => None,
         }
@@ -96,10 +139,24 @@ impl State {
     /// A container that uses the network of another one also has its user namespace.
     fn joined_reason(&self, system: &SystemSpec) -> Option<String> {
         let other = self.named(Kind::System, system.container.network_of.as_ref()?)?;
-        let Spec::System(spec) = other else { return None };
-        let is_closed = self.granted_path(spec).is_some()
-            || WriterLimits { subnets: Vec::new() }.check(Some(other), Some(other)).is_err();
-        is_closed.then(|| "it uses the network of a container that only admins may change; ask an admin".to_owned())
+        self.is_closed(other)
+            .then(|| "it uses the network of a container that only admins may change; ask an admin".to_owned())
+    }
+
+    /// Whether a system has a path of its node, or more rights than a writer can give.
+    fn is_closed(&self, system: &Spec) -> bool {
+        matches!(system, Spec::System(spec) if self.granted_path(spec).is_some())
+            || WriterLimits { subnets: Vec::new() }.check(Some(system), Some(system)).is_err()
+    }
+
+    /// The files of a volume can be the programs of its container.
+    fn volume_reason(&self, share: &ShareSpec) -> Option<String> {
+        let volume = share.volume.as_ref()?;
+        let has_it = |spec: &SystemSpec| spec.disks.0.values().any(|disk| disk.volume.as_ref() == Some(volume));
+        let mut holders =
+            self.objects(Kind::System).filter(|one| matches!(&one.spec, Spec::System(spec) if has_it(spec)));
+        let holder = holders.find(|one| self.is_closed(&one.spec))?;
+        Some(format!("volume {volume} is a disk of {}, which only admins may change; ask an admin", holder.name))
     }
 
     /// The nodes resolve the host of an ingress to themselves. So an admin has to introduce each host.

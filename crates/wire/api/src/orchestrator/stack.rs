@@ -62,6 +62,9 @@ pub struct LocalFile {
     /// Permissions of a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<u32>,
+    /// Owner of a file, as `UID:GID`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
     /// For a directory: a text that changes with its content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
@@ -265,6 +268,37 @@ pub struct UpdateStackRequest {
     /// Time that each container gets to become ready, in milliseconds; absent: it follows from its health check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
+}
+
+/// See [`SnapshotStack`](super::SnapshotStack).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SnapshotStackRequest {
+    /// The stack.
+    pub name: Name,
+    /// The snapshot.
+    pub snapshot: Name,
+    /// One of its containers, with the volumes that it writes to; absent: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub system: Option<Name>,
+    /// How long to keep it, in milliseconds; absent: until you delete it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_ms: Option<u64>,
+}
+
+/// See [`RevertStack`](super::RevertStack).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RevertStackRequest {
+    /// The stack.
+    pub name: Name,
+    /// The snapshot.
+    pub snapshot: Name,
+    /// One of its containers, with the volumes that it writes to; absent: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub system: Option<Name>,
 }
 
 /// See [`BackUpStack`](super::BackUpStack).

@@ -1,16 +1,15 @@
 //! `acpctl image build` and `acpctl image prune`.
 
-use acp_base::{ByteSize, Change, Code, Failure, Name};
+use acp_base::{Code, Failure};
 use acp_wire_api::{
-    orchestrator::{BuildImage, BuildImageRequest, DiscardUpload, ORCHESTRATOR, import::UploadRequest},
+    Empty,
+    orchestrator::{BuildImage, BuildImageRequest, DiscardUpload, ORCHESTRATOR, PruneImages, import::UploadRequest},
     plan::Plan,
-    storage::{DeleteImage, ImageRequest},
 };
 use acp_wire_model::Kind;
-use serde_json::json;
 
 use crate::{
-    args::ImageBuild,
+    args::{ImageBuild, Wait},
     build_context,
     commands::{procedure, summary},
     session::Session,
@@ -55,37 +54,14 @@ pub(super) async fn build(session: &mut Session, build: ImageBuild) -> Result<u8
 }
 
 pub(super) async fn prune(session: &mut Session) -> Result<u8, Failure> {
-    let systems = session.list(Kind::System, Vec::new()).await?;
-    let (mut unused, mut bytes) = (Vec::<Name>::new(), ByteSize(0));
-    for image in session.list(Kind::Image, Vec::new()).await?.iter().filter(|image| image.spec["format"] == "oci") {
-        let Ok(name) = image.name.parse::<Name>() else { continue };
-        if image.runtime.protected || systems.iter().any(|system| system.runtime.previous_image.as_ref() == Some(&name))
-        {
-            continue;
-        }
-        // The cluster knows all other users, and checks again at the deletion.
-        match session.service("storage")?.plan::<DeleteImage>(ImageRequest { name: name.clone() }).await {
-            Err(failure) if [Code::FailedPrecondition, Code::NotFound].contains(&failure.code) => continue,
-            planned => planned?,
-        };
-        unused.push(name);
-        bytes.0 += image.spec["size_bytes"].as_u64().unwrap_or_default();
-    }
-    let names = unused.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
-    let (size, fields) = (summary::size(bytes.0), json!({ "deleted": unused, "size_bytes": bytes }));
+    let plan = session.patient().service(ORCHESTRATOR)?.plan::<PruneImages>(Empty {}).await?;
     if session.is_plan() {
-        return Err(Plan {
-            effects: unused.iter().map(|name| format!("image {name} is deleted")).collect(),
-            ..Plan::default()
-        }
-        .into_interruption());
-    } else if unused.is_empty() {
-        return session.out.done("there is no unused container image", &fields).map(|()| crate::DONE);
+        return Err(plan.into_interruption());
+    } else if plan.effects.is_empty() {
+        return session.out.done("there is no unused container image", &plan).map(|()| crate::DONE);
+    } else if !session.is_agreed() {
+        plan.effects.iter().for_each(|effect| crate::error::say(effect));
+        session.confirm("delete these unused images")?;
     }
-    session.confirm(&format!("delete the unused images {names} ({size})"))?;
-    for (done, name) in unused.into_iter().enumerate() {
-        let deleted = session.call::<DeleteImage>("storage", ImageRequest { name }).await;
-        deleted.map_err(|failure| if done == 0 { failure } else { failure.changed(Change::Partial) })?;
-    }
-    session.out.done(&format!("deleted the images {names} ({size})"), &fields).map(|()| crate::DONE)
+    procedure::run::<PruneImages>(session, &session.acp().clone(), Empty {}, Wait::default()).await
 }

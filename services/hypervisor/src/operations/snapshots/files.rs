@@ -1,23 +1,64 @@
 //! Snapshots of containers. A running container is paused while storage copies its volumes, or while its layered disks get
 //! new layers.
 
-use acp_base::Failure;
+use std::collections::BTreeSet;
+
+use acp_base::{Failure, Uid};
 use acp_wire_api::{
     Empty,
+    cluster::ListRequest,
     storage::{OpenVolume, OpenVolumeRequest},
     vmm::Quiesce,
 };
-use acp_wire_model::snapshot::{Consistency, Label};
+use acp_wire_model::{
+    Kind, Object,
+    share::mounts_disk_of,
+    snapshot::{Consistency, Label},
+    system::{SystemState, SystemStatus},
+};
 
 use super::{Disk, DiskChains, FREEZE_DEADLINE};
 use crate::names::VMM;
 
 impl DiskChains {
     pub(super) async fn freeze_files(&self, label: Label) -> Result<(), Failure> {
-        if !self.is_running {
+        let others = self.other_users().await?;
+        if !self.is_running && others.is_empty() {
             return self.freeze(&label, None).await;
         }
-        self.while_paused(self.freeze(&Label { consistency: Consistency::Files, ..label }, None)).await
+        self.while_paused(&others, self.freeze(&Label { consistency: Consistency::Files, ..label }, None)).await
+    }
+
+    /// Returns the other containers that have one of these disks mounted.
+    async fn other_users(&self) -> Result<Vec<Object>, Failure> {
+        let list = async |kind| {
+            let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, local: Some(true) };
+            self.client.service("cluster").list(request).await
+        };
+        let shares = list(Kind::Share).await?;
+        if shares.iter().all(|share| share.spec["volume"].is_null()) {
+            return Ok(Vec::new());
+        }
+        let mut systems = list(Kind::System).await?;
+        let own = systems.iter().find(|system| system.uid == self.uid).cloned();
+        let is_on = |status: SystemStatus| !matches!(status.state, SystemState::Stopped | SystemState::Failed);
+        systems.retain(|user| {
+            own.as_ref().is_some_and(|own| mounts_disk_of(user, own, &shares)) && user.status_as().is_some_and(is_on)
+        });
+        Ok(systems)
+    }
+
+    /// Refuses to replace the disks while another container has one mounted.
+    pub(super) async fn check_other_users(&self) -> Result<(), Failure> {
+        let others = if self.system.spec.copies_disks() { self.other_users().await? } else { Vec::new() };
+        let names = others.iter().map(|user| user.name.as_str()).collect::<Vec<_>>().join(" ");
+        match others.is_empty() {
+            true => Ok(()),
+            false => Err(Failure::precondition(format!(
+                "other containers use a disk of {}; first: acpctl stop {names}",
+                self.name
+            ))),
+        }
     }
 
     /// Refuses a volume that the container could not start with. A restore trusts the disks in the backup of a container.
@@ -29,17 +70,39 @@ impl DiskChains {
         self.storage().call_fds::<OpenVolume>(request, Vec::new()).await.map(drop)
     }
 
-    /// Performs work while the container is paused and its files are written to its disks.
-    pub(super) async fn while_paused<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    /// Performs work while the container and these others are paused, and their files are written to the disks.
+    pub(super) async fn while_paused<T>(
+        &self,
+        others: &[Object],
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
         let ended =
             || Failure::unavailable(format!("container {} was not paused until its snapshot was complete", self.name));
-        let mut paused = self.client.instance(VMM, &self.uid.simple()).stream::<Quiesce>(Empty {}).await?;
-        let reply = tokio::time::timeout(FREEZE_DEADLINE, paused.next()).await;
-        reply.ok().flatten().ok_or_else(ended)??;
-        tokio::select! {
-            done = work => done,
-            // The disks that are not frozen yet would be from a later time.
-            _reply = paused.next() => Err(ended()),
+        let pause = async |uid: Uid| {
+            let mut paused = self.client.instance(VMM, &uid.simple()).stream::<Quiesce>(Empty {}).await?;
+            let reply = tokio::time::timeout(FREEZE_DEADLINE, paused.next()).await;
+            reply.ok().flatten().ok_or_else(ended)?.map(|_paused| paused)
+        };
+        // In one order, so that two snapshots do not wait for each other.
+        let all: BTreeSet<Uid> =
+            others.iter().map(|user| user.uid).chain(self.is_running.then_some(self.uid)).collect();
+        let (mut own, mut held) = (None, Vec::new());
+        for uid in all {
+            match uid == self.uid {
+                true => own = Some(pause(uid).await?),
+                // It may be starting or ending. Storage notices if a volume is written to during its copy.
+                false => held.push(pause(uid).await),
+            }
         }
+        let done = match own {
+            Some(mut paused) => tokio::select! {
+                done = work => done,
+                // The disks that are not frozen yet would be from a later time.
+                _reply = paused.next() => Err(ended()),
+            },
+            None => work.await,
+        };
+        drop(held);
+        done
     }
 }

@@ -52,6 +52,7 @@ impl DiskChains {
             let missing = || Failure::precondition(format!("snapshot {}/{snapshot} has no disk {disk}", self.name));
             (back, notes) = (BTreeSet::from([its.ok_or_else(missing)?]), Vec::new());
         }
+        self.check_other_users().await?;
         let before = self.free_name().await?;
         let memory = if no_memory || disk.is_some() { None } else { self.memory(snapshot).await? };
         // The saved machine only has the names of the volumes, and another pool can have a volume of the same name.

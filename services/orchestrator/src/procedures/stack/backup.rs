@@ -1,4 +1,5 @@
-//! Backs up and restores a stack. Its containers come before its shares, so that each file that a database names is in the backup.
+//! Backs up and restores a stack. Its volumes are of one moment, and its directories come after them, so
+//! that each file that a database names is in the backup.
 
 use std::{fmt, path::Path};
 
@@ -16,11 +17,15 @@ use acp_wire_model::{
     Object,
     notes::NOTES,
     repository::{BackupKind, NO_BACKUP},
+    share::disk_with,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{Containers, Stack, StackStep};
+use super::{
+    StackStep,
+    snapshot::{Selection, Snapshots},
+};
 use crate::{
     calls::{StepCalls, optional, result_of, spec_of, to_name},
     procedures::Procedure,
@@ -29,6 +34,9 @@ use crate::{
 
 const BACKUP: &str = "backup";
 
+/// Time after which the snapshots of an abandoned backup are deleted, in milliseconds.
+const SNAPSHOT_KEEP_MS: u64 = acp_wire_api::delegation::LIFETIME_MS;
+
 /// A backup or a restore of one container or share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Transfer {
@@ -36,6 +44,8 @@ pub(crate) struct Transfer {
     of: CreateBackupRequest,
     /// ID of the backup to restore; absent: a backup is made.
     restores: Option<String>,
+    /// The only disk to restore.
+    disk: Option<Name>,
 }
 
 impl fmt::Display for Transfer {
@@ -46,13 +56,16 @@ impl fmt::Display for Transfer {
 
 impl Transfer {
     fn path(&self) -> String {
-        self.of.kind.unwrap_or_default().path(&self.of.system)
+        let path = self.of.kind.unwrap_or_default().path(&self.of.system);
+        self.disk.as_ref().map_or_else(|| path.clone(), |disk| format!("disk {disk} of {path}"))
     }
 
     fn restore_request(&self, at: &str) -> Result<RestoreBackupRequest, Failure> {
         let CreateBackupRequest { repository, system, kind, .. } = &self.of;
-        serde_json::from_value(json!({ "repository": repository, "system": system, "kind": kind, "at": at }))
-            .map_err(|error| Failure::internal(error.to_string()))
+        serde_json::from_value(
+            json!({ "repository": repository, "system": system, "kind": kind, "at": at, "disk": self.disk }),
+        )
+        .map_err(|error| Failure::internal(error.to_string()))
     }
 
     pub(super) async fn run(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
@@ -82,82 +95,83 @@ impl Transfer {
     }
 }
 
-/// Reads a stack. Returns it with only one container if that is wanted, and with the containers that use the same data.
-async fn select(acp: &Connection, name: &Name, only: Option<&Name>) -> Result<(Stack, Stack), Failure> {
-    let (mut chosen, mut users) = (Stack::with_members(acp, name).await?, Stack::with_members(acp, name).await?);
-    if let Some(only) = only {
-        chosen.members.retain(|member| member.name == only.as_str());
-        if chosen.members.is_empty() {
-            return Err(Failure::not_found(format!("stack {name} has no container {only}")));
-        }
-        let shares = chosen.written_shares(acp).await?;
-        users.members.retain(|member| {
-            member.name == only.as_str()
-                || shares.iter().any(|(share, _node)| !member.spec["shares"][&share.name].is_null())
-        });
-    }
-    Ok((chosen, users))
-}
-
-/// Returns the backups of a stack, and sentences about the mounts that they leave out.
-async fn parts(
-    acp: &Connection,
-    stack: &Stack,
+/// Returns the backups of some containers and of the directories, and sentences about the mounts that they leave out.
+fn parts<'a>(
+    chosen: &'a Selection,
+    systems: impl Iterator<Item = (&'a Object, Option<Name>)>,
     repository: &Name,
     keep_ms: Option<u64>,
 ) -> Result<(Vec<Transfer>, Vec<String>), Failure> {
-    let transfer = |object: &Object, kind, node| {
-        let of = CreateBackupRequest { repository: repository.clone(), system: to_name(&object.name)?, keep_ms, kind };
-        Ok::<_, Failure>(Transfer { node, of, restores: None })
+    let transfer = |object: &Object, kind, user: &Object, disk| {
+        let of = CreateBackupRequest {
+            repository: repository.clone(),
+            system: to_name(&object.name)?,
+            keep_ms,
+            kind,
+            snapshot: None,
+        };
+        Ok::<_, Failure>(Transfer { node: spec_of(user)?.node, of, restores: None, disk })
     };
-    let (mut all, mut shares) = (Vec::new(), std::collections::BTreeSet::new());
-    for member in &stack.members {
-        let spec = spec_of(member)?;
-        shares.extend(spec.shares.0.into_keys());
-        all.push(transfer(member, None, spec.node)?);
+    let mut all = systems.map(|(member, disk)| transfer(member, None, member, disk)).collect::<Result<Vec<_>, _>>()?;
+    let mut directories = chosen.directories()?;
+    directories
+        .retain(|(share, _writer)| share.spec[NOTES]["tags"][NO_BACKUP].is_null() && share.spec["volume"].is_null());
+    for (share, writer) in &directories {
+        all.push(transfer(share, Some(BackupKind::Share), writer, None)?);
     }
-    for (share, node) in stack
-        .written_shares(acp)
-        .await?
-        .into_iter()
-        .filter(|(share, _node)| share.spec[NOTES]["tags"][NO_BACKUP].is_null())
-    {
-        shares.retain(|name| name.as_str() != share.name);
-        all.push(transfer(&share, Some(BackupKind::Share), node)?);
-    }
-    Ok((
-        all,
-        shares
-            .iter()
-            .map(|share| format!("share {share} is left out: the stack only reads it, or it has the tag {NO_BACKUP}"))
-            .collect(),
-    ))
+    let is_left_out = |share: &&Object| {
+        chosen.parts.iter().any(|(member, disk)| disk.is_none() && !member.spec["shares"][&share.name].is_null())
+            && directories.iter().all(|(one, _writer)| one.uid != share.uid)
+            && chosen.systems().all(|member| disk_with(member, share).is_none())
+    };
+    let warning = |share: &Object| {
+        format!(
+            "share {} is left out: it is only read, has the tag {NO_BACKUP}, or is a disk outside the stack",
+            share.name
+        )
+    };
+    Ok((all, chosen.stack.shares.iter().filter(is_left_out).map(warning).collect()))
 }
 
 pub(crate) async fn prepare_backup(acp: Connection, request: BackUpStackRequest) -> Result<Procedure, Failure> {
-    let (stack, _users) = select(&acp, &request.name, request.system.as_ref()).await?;
-    let (all, warnings) = parts(&acp, &stack, &request.repository, request.keep_ms).await?;
+    let chosen = Selection::read(&acp, &request.name, request.system.as_ref()).await?;
+    let (mut all, mut warnings) =
+        parts(&chosen, chosen.systems().map(|member| (member, None)), &request.repository, request.keep_ms)?;
     for transfer in &all {
         acp.on(Some(&transfer.node)).service(BACKUP)?.plan::<CreateBackup>(transfer.of.clone()).await?;
     }
+    let name = to_name(&format!("backup-{}", acp_io_daemon::new_uid().simple()))?;
+    let mut snapshots = Snapshots { systems: Vec::new(), name, keep_ms: Some(SNAPSHOT_KEEP_MS) };
+    for (member, transfer) in chosen.systems().zip(&mut all) {
+        let spec = spec_of(member)?;
+        if spec.container.layered_disks {
+            warnings.push(format!("{} has layered disks, so its backup is of a later moment", member.name));
+        } else if spec.has_volumes() {
+            snapshots.systems.push(member.uid);
+            transfer.of.snapshot = Some(snapshots.name.clone());
+        }
+    }
     let plan = Plan { effects: all.iter().map(ToString::to_string).collect(), warnings, ..Plan::default() };
-    Ok(stack.procedure("stack-backup", all.into_iter().map(StackStep::Transfer).map(Step::Stack).collect(), plan))
+    let steps =
+        [StackStep::TakeSnapshots(snapshots.clone())].into_iter().chain(all.into_iter().map(StackStep::Transfer));
+    Ok(chosen.stack.procedure(
+        "stack-backup",
+        steps.chain([StackStep::DeleteSnapshots(snapshots)]).map(Step::Stack).collect(),
+        plan,
+    ))
 }
 
 pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackRequest) -> Result<Procedure, Failure> {
     let RestoreStackRequest { name, repository, system: only, at, restart } = request;
-    let (chosen, stack) = select(&acp, &name, only.as_ref()).await?;
-    let ((mut all, mut warnings), active, mut effects) =
-        (parts(&acp, &chosen, &repository, None).await?, stack.active(&acp, None).await?, Vec::new());
-    if !restart && !active.groups.is_empty() {
+    let chosen = Selection::read(&acp, &name, only.as_ref()).await?;
+    let (stack, shares, mut effects) = (&chosen.stack, chosen.directories()?, Vec::new());
+    let (mut all, mut warnings) =
+        parts(&chosen, chosen.parts.iter().map(|(member, disk)| (member, disk.clone())), &repository, None)?;
+    if !restart && !chosen.users.active(&acp, None).await?.groups.is_empty() {
         return Err(Failure::precondition(format!(
             "stack {name} runs; add --restart, or first: acpctl stack stop {name}"
         )));
     }
-    effects.extend(
-        active.groups.iter().flatten().map(|(name, _uid)| format!("container {name} is stopped, and started again")),
-    );
-    let shares = chosen.written_shares(&acp).await?;
     let directory = stack.object.as_ref().and_then(|stack| stack.spec["directory"].as_str()).unwrap_or_default();
     let (at, mut newest_ms) = (at.unwrap_or_default(), 0);
     for transfer in &mut all {
@@ -184,20 +198,23 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
             warnings.push(format!("{} has no backup, and keeps its data", transfer.path()));
             continue;
         }
-        // A share gets the backup that is nearest in time to those of the containers. Unless its pool is shared, each node has its own.
+        // A share or its volume gets the backup that is nearest in time to those of the containers.
+        // Unless the pool of a directory is shared, each node has its own.
         let is_here = |one: &StoredBackup| one.state.identity.is_none() || one.node == transfer.node.as_str();
-        let found = match transfer.of.kind {
-            None => backups
+        let is_container = transfer.of.kind.is_none() && transfer.disk.is_none();
+        let found = match is_container {
+            true => backups
                 .iter()
                 .rfind(|one| one.id.starts_with(&at) || WallTime(one.state.taken_ms).to_string().starts_with(&at)),
-            Some(_share) => {
-                backups.iter().filter(|one| is_here(one)).min_by_key(|one| one.state.taken_ms.abs_diff(newest_ms))
-            }
+            false => backups
+                .iter()
+                .filter(|one| transfer.disk.is_some() || is_here(one))
+                .min_by_key(|one| one.state.taken_ms.abs_diff(newest_ms)),
         };
-        newest_ms = newest_ms.max(found.filter(|_| transfer.of.kind.is_none()).map_or(0, |one| one.state.taken_ms));
+        newest_ms = newest_ms.max(found.filter(|_| is_container).map_or(0, |one| one.state.taken_ms));
         let path = transfer.path();
         let found = found.ok_or_else(|| {
-            Failure::not_found(format!("{path} has no such backup; see: acpctl backup list {repository}/{path}"))
+            Failure::not_found(format!("{path} has no such backup; see: acpctl backup list {repository}"))
         })?;
         let loss =
             share.map(|_| format!("; the present files in {} are lost", granted.unwrap_or("it"))).unwrap_or_default();
@@ -219,14 +236,7 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
             "repository {repository} has no backup of a container of stack {name}"
         )));
     }
-    let start = (!active.groups.is_empty()).then_some(StackStep::Start(active));
-    let steps = [StackStep::Stop(Containers::of(&stack.members, None)?)]
-        .into_iter()
-        .chain(all.into_iter().map(StackStep::Transfer))
-        .chain(start);
-    Ok(stack.procedure(
-        "stack-restore",
-        steps.map(Step::Stack).collect(),
-        Plan { effects, warnings, ..Plan::default() },
-    ))
+    let mut plan = Plan { effects, warnings, ..Plan::default() };
+    let steps = chosen.while_stopped(&acp, all.into_iter().map(StackStep::Transfer).collect(), &mut plan).await?;
+    Ok(stack.procedure("stack-restore", steps, plan))
 }

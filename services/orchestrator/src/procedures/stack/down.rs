@@ -134,8 +134,9 @@ pub(crate) async fn prepare(
             let own = acp.objects().list(kind, Vec::new()).await?.into_iter().filter(|object| is_member(object, &name));
             for object in own {
                 plan.effects.push(format!("{kind} {} is deleted", object.name));
-                if let Some(status) =
-                    object.status_as::<acp_wire_model::share::ShareStatus>().filter(|_| kind == Kind::Share)
+                if let Some(status) = object
+                    .status_as::<acp_wire_model::share::ShareStatus>()
+                    .filter(|status| kind == Kind::Share && !status.path.is_empty())
                 {
                     plan.warnings.push(format!("the files in {} stay on the node", status.path));
                 }

@@ -174,7 +174,7 @@ async fn examine(acp: &Connection, uploads: &Uploads, request: &CheckStackReques
         request.name.clone().unwrap_or_else(|| stack_name(project.document["name"].as_str().unwrap_or_default()));
     // This read waits until the node has all confirmed changes.
     let mut objects = Vec::from_iter(optional(acp.objects().get_consistent(Kind::Stack, name.as_str()).await)?);
-    for kind in [Kind::System, Kind::Network, Kind::Share, Kind::Mapping, Kind::Image] {
+    for kind in [Kind::System, Kind::Network, Kind::Share, Kind::Mapping, Kind::Image, Kind::Pool] {
         objects.extend(acp.objects().list(kind, Vec::new()).await?);
     }
     objects.extend(acp.objects().list_everywhere(Kind::Volume, Vec::new()).await?);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Containers, Stack, StackStep, ends_step};
 use crate::{
-    calls::{StepCalls, System, spec_of},
+    calls::{StepCalls, System},
     procedures::{
         Procedure,
         launch::Fetch,
@@ -44,18 +44,13 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateStackRequest) -> Res
         updates
             .push(Update::in_stack(&system, reference.map(|reference| fetched[&reference].clone()), rollback).await?);
     }
-    let written = stack.written_shares(&acp).await?;
+    let written = stack.directories(&stack.members)?;
     plan.warnings.extend(written.iter().map(|(share, _node)| {
         format!("share {} has no snapshot, so going back leaves its files as they are", share.name)
     }));
     let mut writers = Vec::new();
     for member in stack.members.iter().filter(|_| !rollback) {
-        let shares = spec_of(member)?
-            .shares
-            .0
-            .into_iter()
-            .filter(|(_name, share)| share.mounts().iter().any(|mount| !mount.read_only));
-        writers.extend(shares.map(|(share, _mounts)| (member.uid, share)));
+        writers.extend(stack.directories([member])?.iter().map(|(share, _member)| (member.uid, share.name.clone())));
     }
     plan.effects.push(match rollback {
         true => format!(
@@ -105,8 +100,8 @@ pub(super) async fn start_again(calls: &StepCalls<'_>, containers: &Containers) 
 pub(crate) struct Trial {
     name: Name,
     containers: Containers,
-    /// Containers that can write to a share, with its name.
-    writers: Vec<(Uid, Name)>,
+    /// Containers that can write to a share without snapshots, with its name.
+    writers: Vec<(Uid, String)>,
     rollback: bool,
 }
 

@@ -26,9 +26,22 @@ export const hasVolumes = ({ spec }: Resource<"system">): boolean =>
 export const isRestoring = ({ spec }: Resource<"system">): boolean =>
   Object.values(spec.disks ?? {}).some((disk) => disk.restoring);
 
+/** A container's phase says more than its power state. */
+const PHASES = {
+  preparing: { glyph: "busy", word: "Preparing" },
+  ready: { glyph: "runs", word: "Ready" },
+  unhealthy: { glyph: "warn", word: "Unhealthy" },
+  restarting: { glyph: "warn", word: "Restarting" },
+  completed: { glyph: "stopped", word: "Completed" },
+  failed: { glyph: "down", word: "Failed" },
+} satisfies Record<string, StatusStyle>;
+
 export function systemStyle(system: Resource<"system">, silent: ReadonlySet<string> = new Set()): StatusStyle {
   if (silent.has(nodeOf(system))) return { glyph: "unknown", word: "Unknown" };
   if (isStuck(system)) return { glyph: "warn", word: "Not created" };
+  const phase = statusOf(system).phase;
+  if (phase && phase !== "running" && system.state !== "paused" && system.state !== "stopping")
+    return phase === "ready" && system.reason ? { ...PHASES.ready, glyph: "warn" } : PHASES[phase];
   switch (system.state) {
     case "running":
       if (isRestoring(system) && !system.reason) return { glyph: "busy", word: "Restoring" };

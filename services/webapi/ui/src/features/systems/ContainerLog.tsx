@@ -4,14 +4,14 @@ import { SegmentedControl } from "@mantine/core";
 import { IconFilter } from "@tabler/icons-react";
 import { useQuery } from "@tanstack/react-query";
 import { useState } from "react";
+import { apiQuery } from "../../api/client";
 import { statusOf } from "../../api/problem";
 import type { Resource } from "../../api/resource";
 import { Failed, Head, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { LogLines } from "../../components/LogLines";
 import { some } from "../../lib/format";
-import { isProblem } from "../../lib/log";
-import { outputQuery } from "./Console";
+import { isProblem, splitStamp } from "../../lib/log";
 
 const LINES = 500;
 const NOT_FOUND = 404;
@@ -20,8 +20,12 @@ const NOT_FOUND = 404;
 export function ContainerLog({ system }: { system: Resource<"system"> }) {
   const [text, setText] = useState("");
   const [shown, setShown] = useState("all");
-  const { data, error, refetch } = useQuery({ ...outputQuery(system, LINES), refetchInterval: 2_000 });
-  const lines = data?.lines ?? [];
+  const query = apiQuery("/v1/systems/{name}/log", { name: system.name, lines: LINES });
+  const { data, error, refetch } = useQuery({ ...query, refetchInterval: 2_000 });
+  const lines = (data?.records ?? []).map(({ time_us, stream, text }) =>
+    // Some programs write their own times.
+    splitStamp(text)[0] ? text : `${new Date(time_us / 1000).toISOString()} ${stream === "acp" ? `[acp: ${text}]` : text}`,
+  );
   const problems = lines.filter(isProblem);
   const found = (shown === "all" ? lines : problems).filter((line) => line.toLowerCase().includes(text.toLowerCase()));
   return (
