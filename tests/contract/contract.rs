@@ -42,6 +42,7 @@ fn scope(scope: Scope) -> &'static str {
         Scope::Send => "send",
         Scope::Read => "read",
         Scope::Operate => "operate",
+        Scope::Exec => "exec",
         Scope::Write => "write",
         Scope::Admin => "admin",
         Scope::Internal => "internal",
@@ -83,6 +84,11 @@ fn every_method_has_its_access_entry() {
     );
     writeln!(text, "\ndelegable_kinds = {:?}", DELEGABLE_KINDS.iter().map(|kind| kind.name()).collect::<Vec<_>>())
         .expect("writing to a string");
+    text.push_str("\n# The fields that the scope write may set. All other fields and kinds need the scope admin.\n[open_fields]\n");
+    for kind in acp_wire_model::Kind::ALL.iter().filter(|kind| !kind.open_fields().is_empty()) {
+        writeln!(text, "{kind} = {:?}", kind.open_fields().split_whitespace().collect::<Vec<_>>())
+            .expect("writing to a string");
+    }
     for interface in acp_wire_api::all().iter().filter(|interface| !interface.methods.is_empty()) {
         write!(text, "\n[\"{}\"]\n", interface.name).expect("writing to a string");
         interface.methods.iter().for_each(|method| text.push_str(&entry(method)));
@@ -115,7 +121,7 @@ const WITHOUT_PLAN: [(&str, &str); 8] = [
     ),
     (
         "their result is a secret or a session",
-        "auth.ApproveProgram auth.EndSession auth.LinkUser auth.ResetUser hub.CreateKey \
+        "auth.ApproveProgram auth.EndSession auth.LinkUser auth.ResetUser hub.CreateKey hub.RotateKey \
         hub.CreateToken",
     ),
     ("they work without a quorum, and have `plan` in the request", "hub.Recover hub.Restore"),

@@ -22,6 +22,7 @@ cases! {
         every_method_checks_the_scope_of_keys_and_users: every_method;
     }
     slow {
+        the_keys_of_a_person_end: keys_end;
         passwords_and_codes_work_once_and_resist_guessing: passwords;
         commands_work_from_another_machine: remote;
     }
@@ -53,7 +54,7 @@ fn open(world: &World, service: &str, secret: &str) -> Result<Option<Conversatio
 /// Calls each method with invalid parameters, which only a permitted caller is told about. Nodes and daemons are in
 /// `nodes::s4_*`.
 fn every_method(world: &World) -> Result<()> {
-    let scopes = [Scope::Read, Scope::Operate, Scope::Write, Scope::Admin];
+    let scopes = [Scope::Read, Scope::Operate, Scope::Exec, Scope::Write, Scope::Admin];
     let mut principals = Vec::new();
     for scope in [Scope::Send].into_iter().chain(scopes) {
         let name = format!("of-{scope}");
@@ -75,14 +76,27 @@ fn every_method(world: &World) -> Result<()> {
         }
     }
     own_account_only(world, &laptops[1], &principals)?;
-    let (reader, admin) = (laptops[0].token()?, laptops[3].token()?);
+    let (reader, admin) = (laptops[0].token()?, laptops[4].token()?);
     let forged =
         format!("{}.{}", admin.rsplit_once('.').context("a token")?.0, reader.rsplit_once('.').context("a token")?.1);
     ensure!(open(world, "cluster", &forged)?.is_none(), "a token with another signature was accepted");
-    world.node.run(&["--yes", "user", "delete", "with-read", "with-operate", "with-write", "with-admin", "demoted"])?;
+    world.node.run(&[
+        "--yes",
+        "user",
+        "delete",
+        "with-read",
+        "with-operate",
+        "with-exec",
+        "with-write",
+        "with-admin",
+        "demoted",
+    ])?;
     ensure!(open(world, "cluster", &admin)?.is_none(), "the token of a deleted user was accepted");
     ensure!(!world.node.run(&["key", "list"])?.contains("of-demoted"), "a key has outlived its owner");
-    world.node.run(&["--yes", "key", "revoke", "of-send", "of-read", "of-operate", "of-write", "of-admin"]).map(drop)
+    world
+        .node
+        .run(&["--yes", "key", "revoke", "of-send", "of-read", "of-operate", "of-exec", "of-write", "of-admin"])
+        .map(drop)
 }
 
 fn try_methods(world: &World, service: &str, scope: Scope, secret: &str) -> Result<()> {
@@ -117,6 +131,7 @@ fn own_account_only(world: &World, operator: &Laptop<'_>, principals: &[(Scope, 
         ("hub", "CreateKey", json!({ "name": "stolen", "scope": "admin" })),
         ("hub", "ListKeys", json!({})),
         ("hub", "RevokeKey", json!({ "name": "of-admin" })),
+        ("hub", "RotateKey", json!({ "name": "of-admin" })),
         ("auth", "ApproveProgram", json!({ "from": "10.0.0.1", "program": "x" })),
         ("auth", "ExplainAccess", json!({ "name": "with-admin" })),
         ("auth", "ListSessions", json!({})),
@@ -138,7 +153,38 @@ fn own_account_only(world: &World, operator: &Laptop<'_>, principals: &[(Scope, 
     operator.refused(&["key", "revoke", "of-admin"], "you have no API key")?;
     operator.refused(&["session", "end", others["uid"].as_str().context("an ID")?], "there is no session")?;
     operator.refused(&["access", "why", "with-admin"], "only admins")?;
+    operator.refused(&["key", "create", "long", "--scope", "read", "--lifetime", "400d"], "at most a year")?;
     operator.run(&["key", "revoke", "mine"]).map(drop)
+}
+
+/// The keys of a person end by time, with a session that somebody else ends, and with a reset. Signing out keeps them.
+fn keys_end(world: &World) -> Result<()> {
+    let (anna, has) =
+        (user(world, "keys", "admin")?, |name: &str| world.node.run(&["key", "list"]).map(|all| all.contains(name)));
+    let kept = anna.run(&["--output", "json", "key", "create", "of-anna", "--scope", "read"])?;
+    let kept: Value = serde_json::from_str(&kept)?;
+    let days = kept["key"]["expires_ms"]
+        .as_u64()
+        .zip(kept["key"]["created_ms"].as_u64())
+        .map(|(end, start)| (end - start) / 86_400_000);
+    ensure!(days == Some(90), "{}", kept["key"]);
+    anna.run(&["logout"])?;
+    anna.login(&fingerprint(world.node.layout())?, "keys", "")?;
+    let stolen = anna.run(&["key", "create", "of-thief", "--scope", "admin"])?;
+    let call = json!({ "name": "of-his-key", "scope": "read" });
+    let made = open(world, "hub", stolen.trim())?.context("refused")?.call("acp.hub.CreateKey", call)?;
+    ensure!(made["error"].is_null() && has("of-anna")?, "{made}");
+    let sessions = world.node.json(&["session", "list"])?;
+    let session =
+        sessions.as_array().into_iter().flatten().find(|session| session["user"] == "keys").context("no session")?;
+    world.node.run(&["--yes", "session", "end", session["uid"].as_str().context("an ID")?])?;
+    ensure!(
+        !has("of-thief")? && !has("of-his-key")? && has("of-anna")?,
+        "the end of the session has revoked the wrong keys"
+    );
+    world.node.run(&["--yes", "user", "reset", "keys"])?;
+    ensure!(!has("of-anna")?, "a key has outlived the reset");
+    world.node.run(&["--yes", "user", "delete", "keys"]).map(drop)
 }
 
 /// Computes the one-time code of a time step, counted from the current one.

@@ -100,6 +100,9 @@ run prints 'a link leads out of the granted path' acpctl stack start home
 run prints 'needs the scope admin' acpctl --key-file "$work/key" share create mine --path /srv
 run prints 'needs the scope admin' acpctl --key-file "$work/key" system create thief --image box --share home-data,mount=/d
 run prints 'only admins may change' acpctl --key-file "$work/key" share create theirs --volume home-web-own
+run acpctl --key-file "$work/key" share create planted --volume trusting-code
+run acpctl --key-file "$work/key" system create planter --image box --share planted,mount=/d
+run prints 'planter mounts the volume' acpctl system create trusting --image box --disk code,size=32MiB,mount=/code --cap-add NET_ADMIN
 run acpctl share create own --path "$work/lab/n1/state/cluster"
 run prints "node's own files" acpctl system create spy --image box --share own,mount=/d --start
 

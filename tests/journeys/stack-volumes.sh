@@ -55,8 +55,17 @@ run not prints paused acpctl list
 inside app 'echo second >/uploads/photo'
 run prints '^shop-db/monday' acpctl snapshot list stack/shop
 run prints 'first: acpctl stop shop-a-worker shop-web' acpctl --yes snapshot restore shop-app monday --disk shop-uploads
+run acpctl snapshot create shop-db newer
+run acpctl run box outsider --node n1 --share shop-uploads,mount=/u
+run prints 'outsider mounts a volume of stack shop' acpctl --yes snapshot restore stack/shop
+run prints 'also mounted by outsider' up --plan
+run acpctl --yes delete outsider --force --purge
 run acpctl --yes snapshot restore stack/shop
 has web first
+is_of_one_moment
+run acpctl --yes snapshot restore stack/shop before-restore
+has web second
+run acpctl --yes snapshot restore stack/shop monday
 is_of_one_moment
 run acpctl --yes snapshot delete stack/shop monday
 run not prints monday acpctl snapshot list
@@ -92,6 +101,20 @@ has web first
 run prints '^newer$' inside app 'cat /note'
 run prints 'in the backups of the container' acpctl backup create nas/share/shop-uploads
 
+step "Copies have files of their own, and a volume does not vanish under its users"
+inside app 'echo live >/uploads/photo'
+run acpctl backup restore nas/shop-app --as shop-copy --start
+has copy first
+run acpctl clone shop-app shop-clone
+run acpctl start shop-clone
+inside clone 'echo cloned >/uploads/photo'
+has web live
+run prints 'the copy lacks /uploads' acpctl clone shop-web other --plan
+run prints '^no changes' up --plan
+run acpctl --yes delete shop-copy shop-clone --force --purge
+run prints 'mounts the volume shop-uploads of shop-app' acpctl --yes delete shop-app --force
+has app live
+
 step "The volume grows, and outlives the service that had it"
 services "$db"$'\n'"$app"$'\n'"$others" '{x-acp: {size: 20GiB}}'
 run up
@@ -99,7 +122,8 @@ run prints 'shop-uploads .* 20GiB' acpctl volume list
 # Without this capability, the kernel enlarges no mounted file system.
 ! capsh --has-p=cap_sys_resource 2>/dev/null || run prints ' (19|20)\.[0-9]G ' inside web 'df -h /uploads'
 services "$db"$'\n'"$others"
-run up
+run prints 'so far are those of shop-app' up
+run prints 'disk shop-uploads of shop-a-worker is not in that backup' acpctl backup restore nas/stack/shop --restart --plan
 inside a-worker 'echo third >/uploads/photo'
 has web third
 run acpctl stack down shop

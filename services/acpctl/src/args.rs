@@ -208,6 +208,8 @@ pub enum Command {
     Status,
     /// Print a link that signs a browser in to the web interface; it works once
     Web,
+    /// Show your name, your groups and your scope
+    Whoami,
     /// Sign in to a cluster from this machine; all commands then work on that cluster
     Login(LoginArgs),
     /// End the session of the current context, and remove the context

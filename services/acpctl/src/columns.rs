@@ -136,9 +136,12 @@ const LISTS: [(&str, Columns); 12] = [
         "key list",
         &[
             ("NAME", "/name"),
+            ("USER", "/details/user"),
             ("SCOPE", "/scope"),
             ("CREATED", "/created_ms"),
             ("EXPIRES", "/expires_ms"),
+            ("USED", "/details/used_ms"),
+            ("FROM", "/details/used_from"),
             ("ID", "/uid"),
         ],
     ),

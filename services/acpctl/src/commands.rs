@@ -114,6 +114,7 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         }
         Command::User(UserVerb::Reset { name, second_factor }) => user::reset(session, name, second_factor).await,
         Command::Access(AccessVerb::Why { user, object }) => user::reason(session, user, object).await,
+        Command::Whoami => user::whoami(session).await,
         Command::Web => web::run(session).await,
         Command::Kind(command) => declare::run(session, command).await,
         Command::Method(calls) => method::run(session, calls).await,

@@ -255,6 +255,7 @@ mod tests {
 
     fn key(number: u128, secret: &str, expires_ms: Option<u64>) -> Key {
         Key {
+            details: None,
             uid: Uid::from_u128(number),
             name: format!("k{number}").parse().expect("a name"),
             hash: Fingerprint::of(secret.as_bytes()).to_string(),

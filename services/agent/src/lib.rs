@@ -16,6 +16,7 @@ mod hub_session;
 mod identity;
 mod inbound;
 mod keep_alive;
+mod key_use;
 mod limits;
 mod listener;
 mod local_call;

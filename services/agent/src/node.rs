@@ -31,6 +31,7 @@ pub(crate) struct Node {
     pub(crate) store: Store,
     pub(crate) refused: RejectionLog,
     pub(crate) handles: crate::delegation::Handles,
+    pub(crate) key_uses: crate::key_use::KeyUses,
     pub(crate) problems: HealthProblems,
     /// Held while the membership changes. There is one change at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
@@ -56,6 +57,7 @@ impl Node {
             identity,
             refused: RejectionLog::default(),
             handles: crate::delegation::Handles::default(),
+            key_uses: crate::key_use::KeyUses::default(),
             changing: tokio::sync::Mutex::default(),
             member: watch::Sender::new(None),
         }

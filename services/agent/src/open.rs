@@ -94,6 +94,9 @@ pub(crate) async fn open(
         Some(member) => find(&node, member, &asked).await?,
         None => open_standalone(&node, &asked).await?,
     };
+    if let Some(secret) = &asked.request.key {
+        crate::key_use::report(&node, secret, asked.request.from.clone()).await;
+    }
     let reply = OpenReply { node: way.node, local: matches!(way.end, Destination::Here), hops: way.hops };
     let (end, ground) = (way.end, way.ground);
     Ok((reply, move |io: UpgradedStream| -> ProxyFuture {

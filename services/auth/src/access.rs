@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use acp_base::Failure;
-use acp_core_access::{DecisionTime, is_current, key_scope, permissions, user_scope};
+use acp_core_access::{DecisionTime, groups, is_current, key_scope, permissions, user_scope};
 use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::{
-    Empty, Method as _,
-    auth::{AccessExplanation, AccessRow, ExplainAccess, ListAccess, ListAccessReply},
+    Empty, Method as _, Scope,
+    auth::{AccessExplanation, AccessRow, CallerIdentity, ExplainAccess, GetCaller, ListAccess, ListAccessReply},
     hub::{GetAccessList, UserAccount},
 };
 use acp_wire_model::{object::DeclaredObject, user::GrantSpec};
@@ -21,6 +21,21 @@ pub(crate) async fn explain(app: Arc<App>, call: Call<ExplainAccess>) -> Result<
         return Err(denied("only admins can see the access of other users"));
     }
     Ok(explanation(&user, &app.declared().await?))
+}
+
+pub(crate) async fn caller(app: Arc<App>, Call { caller, .. }: Call<GetCaller>) -> Result<CallerIdentity, Failure> {
+    let principal = caller.principal();
+    let user = match principal.and_then(|principal| principal.user) {
+        Some(user) => Some(app.user(user).await?),
+        None => None,
+    };
+    let local = if caller.uid == 0 && principal.is_none() { Scope::Admin } else { Scope::Read };
+    Ok(CallerIdentity {
+        actor: caller.actor(),
+        groups: user.as_ref().map(|user| groups(&user.spec, &user.account)).unwrap_or_default(),
+        user: user.map(|user| user.access.name),
+        scope: principal.and_then(|principal| principal.scope).unwrap_or(local),
+    })
 }
 
 fn explanation(user: &UserAccount, grants: &[DeclaredObject<GrantSpec>]) -> AccessExplanation {

@@ -66,7 +66,7 @@ impl Credentials {
             has_password: self.password.is_some(),
             has_second_factor: self.second_factor.is_some(),
         };
-        Ok(AccountChange::Credentials { credentials, signs_out, description: what.to_owned() })
+        Ok(AccountChange::Credentials { credentials, signs_out, revokes_keys: false, description: what.to_owned() })
     }
 }
 

@@ -55,6 +55,7 @@ fn router(app: &Arc<App>) -> Router {
     routes.once::<api::GetSignInOptions, _>(provider_sign_in::options);
     routes.once::<api::BeginProviderSignIn, _>(provider_sign_in::begin);
     routes.once::<api::FinishProviderSignIn, _>(provider_sign_in::finish);
+    routes.once::<api::GetCaller, _>(access::caller);
     routes.once::<api::SignIn, _>(password_sign_in::sign_in);
     routes.once::<api::SetUp, _>(password_sign_in::set_up);
     routes.once::<api::ResetUser, _>(password_sign_in::reset);

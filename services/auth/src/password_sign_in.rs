@@ -21,7 +21,6 @@ use crate::{
     app::{App, actor, check_address, denied},
     credentials::{Credentials, SecondFactor, check_new},
     sessions::{self, NewSession},
-    throttle::Subject,
     totp,
     vault::{Vault, is_same, random, sha256},
 };
@@ -42,8 +41,7 @@ pub(crate) async fn sign_in(app: Arc<App>, call: Call<SignIn>) -> Result<SignInR
     // A user can also be named by ID, which must not double the attempts.
     let name = user.as_ref().map_or(given, |user| user.access.name.to_string());
     let is_known_here = user.iter().flat_map(|user| &user.account.sessions).any(|session| session.from == *from);
-    let name = if is_known_here { Subject::NameAt(name, from.clone()) } else { Subject::Name(name) };
-    let subjects = [name, Subject::Address(from.clone())];
+    let subjects = app.throttle.lock().subjects(name, from, is_known_here, wall_now().0);
     app.throttle.lock().admit(&subjects, wall_now().0)?;
     match check(&app, user.as_ref(), &request).await {
         Ok(reply) => {
@@ -152,7 +150,13 @@ fn enrol(vault: &Vault, user: &UserAccount) -> Result<SignInReply, Failure> {
 
 pub(crate) async fn reset(app: Arc<App>, call: Call<ResetUser>) -> Result<ResetUserReply, Failure> {
     let user = app.user(&call.request.name).await?;
-    if let Some(provider) = &user.spec.provider {
+    call.caller.check_recent_sign_in("resetting a user")?;
+    if user.spec.service {
+        let name = &user.access.name;
+        return Err(Failure::precondition(format!(
+            "{name} is a service account, which has no password; see: acpctl key list"
+        )));
+    } else if let Some(provider) = &user.spec.provider {
         let name = &user.access.name;
         return Err(Failure::precondition(format!("user {name} signs in at {provider}: reset the password there")));
     }
@@ -166,7 +170,11 @@ pub(crate) async fn reset(app: Arc<App>, call: Call<ResetUser>) -> Result<ResetU
         (credentials.password, credentials.link) = (None, Some((sha256(&secret), wall_now().0 + LINK_LIFETIME_MS)));
         ("got a link for a new password", secret)
     };
-    app.change(user.access.uid, &call.caller.actor(), &credentials.stored(&vault, &user, what, true)?).await?;
+    let mut change = credentials.stored(&vault, &user, what, true)?;
+    if let AccountChange::Credentials { revokes_keys, .. } = &mut change {
+        *revokes_keys = true;
+    }
+    app.change(user.access.uid, &call.caller.actor(), &change).await?;
     Ok(ResetUserReply { secret: secret.into() })
 }
 

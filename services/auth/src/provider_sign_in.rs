@@ -96,6 +96,7 @@ pub(crate) async fn finish(app: Arc<App>, call: Call<FinishProviderSignIn>) -> R
 
 /// Links a user to a login at the provider, or confirms that the user's subject is still right.
 pub(crate) async fn link(app: Arc<App>, call: Call<LinkUser>) -> Result<Empty, Failure> {
+    call.caller.check_recent_sign_in("linking a user")?;
     let (LinkUserRequest { name, login, same_subjects }, by) = (call.request, call.caller.actor());
     if login.is_some() == same_subjects || login.as_deref() == Some("") {
         return Err(Failure::invalid("give either --login with the user's login at the provider, or --same-subjects"));

@@ -39,6 +39,9 @@ const USERS_SHOWN: usize = 5;
 struct RefreshToken {
     sign_in: Uid,
     sealed: Option<String>,
+    /// Whether it was sent without an answer. The provider may have replaced it.
+    #[serde(default)]
+    is_in_doubt: bool,
 }
 
 /// Refresh tokens by the IDs of their users.
@@ -67,10 +70,20 @@ impl RefreshTokens {
         self.change(|tokens| {
             // IDs increase with time. A check of an earlier sign-in may end after a new one.
             if tokens.get(&user).is_none_or(|known| known.sign_in <= sign_in) {
-                tokens.insert(user, RefreshToken { sign_in, sealed });
+                tokens.insert(user, RefreshToken { sign_in, sealed, is_in_doubt: false });
             }
         });
         Ok(())
+    }
+
+    /// Records whether a token is in doubt, and returns whether it was.
+    fn set_doubt(&self, user: Uid, sign_in: Uid, is_in_doubt: bool) -> bool {
+        let mut was = false;
+        self.change(|tokens| {
+            let token = tokens.get_mut(&user).filter(|token| token.sign_in == sign_in);
+            was = token.is_some_and(|token| std::mem::replace(&mut token.is_in_doubt, is_in_doubt));
+        });
+        was
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<Uid, RefreshToken>)) {
@@ -126,6 +139,7 @@ async fn check_provider(app: &App, provider: &DeclaredObject<ProviderSpec>) -> R
         match (users.iter().find(is_newest), &token.sealed) {
             (None, _) => app.refresh_tokens.change(|tokens| tokens.retain(|_, known| known.sign_in != token.sign_in)),
             (Some(user), _) if user.spec.provider.as_ref() != Some(&provider.name) => {}
+            (Some(user), _) if user.account.is_unconfirmed => {}
             (Some(user), None) => unchecked.push(&user.access.name),
             // The failure of one user must not keep the closed accounts of the others open.
             (Some(user), Some(sealed)) => match check_user(app, provider, &client, user, sealed).await {
@@ -159,8 +173,13 @@ async fn check_user(
     let Some(known) = &user.account.identity else { return Ok(()) };
     let sign_in = known.sign_in;
     let Some(token) = vault.open(&sign_in.to_string(), sealed) else { return Ok(()) };
-    let Some(tokens) = client.refresh(&token).await? else {
-        return app.change(uid, &actor, &AccountChange::Closed { sign_in }).await;
+    let was_in_doubt = app.refresh_tokens.set_doubt(uid, sign_in, true);
+    let answer = client.refresh(&token).await?;
+    app.refresh_tokens.set_doubt(uid, sign_in, was_in_doubt && answer.is_none());
+    let Some(tokens) = answer else {
+        let change =
+            if was_in_doubt { AccountChange::Unconfirmed { sign_in } } else { AccountChange::Closed { sign_in } };
+        return app.change(uid, &actor, &change).await;
     };
     if tokens.refresh_token.is_some() {
         app.refresh_tokens.put(&vault, uid, sign_in, tokens.refresh_token.clone())?;

@@ -103,6 +103,8 @@ pub(crate) async fn end(app: Arc<App>, call: Call<EndSession>) -> Result<Empty, 
     let found = listed.or(own.map(|own| (own.user, own.ends_ms)));
     let (user, ends_ms) =
         found.ok_or_else(|| Failure::not_found(format!("there is no session {uid}; see: acpctl session list")))?;
-    app.change(user, &call.caller.actor(), &AccountChange::SessionEnded(EndedSession { uid, ends_ms })).await?;
+    // Signing out keeps the keys.
+    let change = if own.is_some() { AccountChange::SessionEnded } else { AccountChange::SessionRevoked };
+    app.change(user, &call.caller.actor(), &change(EndedSession { uid, ends_ms })).await?;
     Ok(Empty {})
 }

@@ -61,11 +61,13 @@ fn status(user: &UserAccount) -> UserStatus {
     let state = match scope {
         Err(Denial::Disabled) => UserState::Disabled,
         _ if account.is_unlinked => UserState::Unlinked,
+        _ if user.spec.service => UserState::Active,
+        Ok(_) if account.is_unconfirmed => UserState::Unconfirmed,
         _ if !account.credentials.has_password && account.identity.is_none() => UserState::Invited,
         Err(Denial::Unconfirmed) => UserState::Suspended,
         Ok(_) | Err(_) => UserState::Active,
     };
-    let scopes = [UserScope::Read, UserScope::Operate, UserScope::Write, UserScope::Admin];
+    let scopes = [UserScope::Read, UserScope::Operate, UserScope::Exec, UserScope::Write, UserScope::Admin];
     UserStatus {
         state,
         scope: scopes.into_iter().find(|one| Ok(Scope::from(*one)) == scope),

@@ -1,7 +1,10 @@
 //! Slows down the guessing of passwords and codes, by name and by address. It never locks an account, because then
 //! anybody could lock out others.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv6Addr},
+};
 
 use acp_base::{Code, Failure};
 
@@ -14,12 +17,18 @@ const MEMORY_MS: u64 = 15 * 60_000;
 /// Minimum time between two refusals of a name in the audit log, in milliseconds.
 const AUDIT_PAUSE_MS: u64 = 60_000;
 
+/// Number of failures of a name without a delay.
+const FREE: u32 = 3;
+/// Maximum number of first attempts at a name that are not delayed by its failures elsewhere.
+const SPARED_PER_HOUR_MAX: u32 = 100;
+const HOUR_MS: u64 = 3_600_000;
+
 /// Subject whose failures are counted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Subject {
     /// A user name, from addresses at which this user has no session.
     Name(String),
-    /// A user name, from an address at which this user has a session. Strangers elsewhere cannot delay it.
+    /// A user name, from one address. Strangers elsewhere cannot delay it.
     NameAt(String, String),
     /// An address.
     Address(String),
@@ -28,7 +37,7 @@ pub(crate) enum Subject {
 impl Subject {
     /// Returns the number of failures without a delay. Many people can share an address.
     const fn free(&self) -> u32 {
-        if matches!(self, Self::Address(_)) { 10 } else { 3 }
+        if matches!(self, Self::Address(_)) { 10 } else { FREE }
     }
 }
 
@@ -37,6 +46,9 @@ struct Failures {
     count: u32,
     last_ms: u64,
     audited_ms: u64,
+    /// For a name: the number of first attempts without its delay, since that time.
+    spared: u32,
+    spared_since_ms: u64,
 }
 
 /// Recent failures.
@@ -44,6 +56,28 @@ struct Failures {
 pub(crate) struct Throttle(BTreeMap<Subject, Failures>);
 
 impl Throttle {
+    /// Returns the subjects of an attempt, the name first. The first attempt of an address does not wait for strangers.
+    pub(crate) fn subjects(&mut self, name: String, from: &str, has_session_there: bool, now_ms: u64) -> Vec<Subject> {
+        // One host can use all addresses of an IPv6 subnet.
+        let from = match from.parse().map(|address: IpAddr| address.to_canonical()) {
+            Ok(IpAddr::V6(address)) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).to_string(),
+            Ok(_) | Err(_) => from.to_owned(),
+        };
+        let (here, address) = (Subject::NameAt(name.clone(), from.clone()), Subject::Address(from));
+        let is_first = self.0.get(&here).is_none_or(|failures| failures.count == 0);
+        let everywhere =
+            self.0.get_mut(&Subject::Name(name.clone())).filter(|failures| is_first && failures.count >= FREE);
+        let is_spared = everywhere.is_some_and(|failures| {
+            if now_ms.abs_diff(failures.spared_since_ms) >= HOUR_MS {
+                (failures.spared, failures.spared_since_ms) = (0, now_ms);
+            }
+            failures.spared = failures.spared.saturating_add(1);
+            failures.last_ms = failures.last_ms.max(now_ms.saturating_sub(DELAY_MAX_MS));
+            failures.spared <= SPARED_PER_HOUR_MAX
+        });
+        if has_session_there || is_spared { vec![here, address] } else { vec![Subject::Name(name), here, address] }
+    }
+
     /// Admits an attempt, and counts it as a failure at once. So parallel attempts gain nothing.
     pub(crate) fn admit(&mut self, subjects: &[Subject], now_ms: u64) -> Result<(), Failure> {
         self.0.retain(|_subject, failures| now_ms.abs_diff(failures.last_ms) < MEMORY_MS);
@@ -91,6 +125,18 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn strangers_do_not_delay_the_first_attempt_and_many_addresses_gain_little() {
+        let (mut throttle, now_ms) = (Throttle::default(), 10_000_000);
+        let mut attempt = |from: &str| {
+            let subjects = throttle.subjects("tom".into(), from, false, now_ms);
+            throttle.admit(&subjects, now_ms).is_ok()
+        };
+        assert_eq!((0..50).filter(|host| attempt(&format!("2001:db8::{host}"))).count(), 3);
+        assert!(attempt("192.0.2.1") && !attempt("192.0.2.1"));
+        assert_eq!((0..250).filter(|host| attempt(&format!("198.51.100.{host}"))).count(), 99);
+    }
 
     #[test]
     fn knowing_the_password_does_not_speed_up_guessing_codes() {

@@ -158,7 +158,7 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
         }
         let draft = new_system::draft(&api, repository, new, backup).await?;
         draft.check(&api, new, is_admin).await?;
-        notes.extend(draft.references.notes());
+        notes.extend(draft.references.notes().chain(draft.left_out));
         order.missing = draft.references.missing;
         order.data = draft.references.data;
     }

@@ -25,7 +25,9 @@ use acp_wire_model::{
     node::NodeStatus,
     notes::NOTES,
     resource::{Claim, Resource as _},
+    share::leave_volumes,
     snapshot::FrozenVolume,
+    stack::notes_of_copy,
     system::{DiskSpec, SystemSpec},
 };
 
@@ -99,6 +101,8 @@ pub(crate) struct Draft {
     notes: serde_json::Value,
     disks: Vec<Disk>,
     pub(crate) references: References,
+    /// Sentences about the mounts that a copy does not get.
+    pub(crate) left_out: Vec<String>,
 }
 
 impl Draft {
@@ -124,7 +128,10 @@ pub(crate) async fn draft(
     backup: &StoredBackup,
 ) -> Result<Draft, Failure> {
     let (object, mut spec) = backed_up(repository, backup).await?;
+    let stored: Vec<Object> = from_file(OBJECTS_FILE, read(repository, &backup.id, OBJECTS_FILE).await?)?;
+    let (mut left_out, mut notes) = (Vec::new(), object.spec[NOTES].clone());
     if new.is_copy {
+        (left_out, notes) = (leave_volumes(&mut spec, &stored), notes_of_copy(&object));
         spec = without_identity(&spec);
     } else {
         give_up_taken(api, &mut spec).await?;
@@ -159,11 +166,10 @@ pub(crate) async fn draft(
             failure
         })?);
     }
-    let stored: Vec<Object> = from_file(OBJECTS_FILE, read(repository, &backup.id, OBJECTS_FILE).await?)?;
     let data = references::data_of(repository, backup, &stored);
     give_up_missing_images(api, &mut spec, &data).await?;
     let references = References::compare(api, &spec, stored, &data).await?;
-    Ok(Draft { spec, notes: object.spec[NOTES].clone(), disks, references })
+    Ok(Draft { spec, notes, disks, references, left_out })
 }
 
 /// Fetches the disks, and declares the system. Returns the version of its spec.

@@ -265,7 +265,9 @@ fn fill_share(root: &str, inside: &str, share: &str) -> io::Result<()> {
     let is_empty = fs::read_dir(share)?.flatten().all(|entry| entry.file_name() == "lost+found");
     let Some(covered) = open_inside(root, inside).ok().filter(|_| is_empty) else { return Ok(()) };
     let top = fstat(&covered)?;
-    if lock.metadata()?.permissions().mode() & 0o002 == 0 {
+    // An earlier start leaves the mount point behind. It must not take the owner away that another image has given.
+    let now = fstat(&lock)?;
+    if (now.st_uid, now.st_gid, now.st_mode & 0o7777) == (0, 0, 0o755) {
         or_not(
             chown(share, Some(top.st_uid), Some(top.st_gid))
                 .and_then(|()| lock.set_permissions(fs::Permissions::from_mode(top.st_mode))),

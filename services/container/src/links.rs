@@ -160,7 +160,8 @@ mod tests {
         let bare = Link { name: "eth0".to_owned(), ..Link::default() };
         assert_eq!(commands(&bare), "link set eth0 up\n");
         let full = Link { address: Some("10.0.0.5/24".to_owned()), gateway: Some("10.0.0.1".to_owned()), ..bare };
-        let expected = "address replace 10.0.0.5/24 brd + dev eth0\nlink set eth0 up\nroute replace default via 10.0.0.1\n";
+        let expected =
+            "address replace 10.0.0.5/24 brd + dev eth0\nlink set eth0 up\nroute replace default via 10.0.0.1\n";
         assert_eq!(commands(&full), expected);
         let names = |server: &str, network: &str, link: &Link| Link {
             name_servers: vec![server.to_owned()],

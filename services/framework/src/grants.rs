@@ -21,7 +21,7 @@ pub(crate) async fn check(client: &Client, site: &UnitEnvironment, request: &Spa
     let (shares, mappings) =
         (list(Kind::Share, !paths.is_empty()).await?, list(Kind::Mapping, !devices.is_empty()).await?);
     let node = site.node().to_string();
-    let path = paths.iter().find(|path| !shares.iter().any(|share| grants(share, path))).map(|path| &path.path);
+    let path = paths.iter().find(|path| !shares.iter().any(|share| grants(share, path, &node))).map(|path| &path.path);
     let device = devices.iter().find(|device| !mappings.iter().any(|mapping| mapping.spec["paths"][&node] == **device));
     path.or(device).map_or(Ok(()), |path| {
         Err(Failure::new(
@@ -31,8 +31,10 @@ pub(crate) async fn check(client: &Client, site: &UnitEnvironment, request: &Spa
     })
 }
 
-fn grants(share: &Object, wanted: &HostPath) -> bool {
-    wanted.grant == Some(share.uid)
+fn grants(share: &Object, wanted: &HostPath, node: &str) -> bool {
+    let is_here = share.spec["nodes"].as_array().is_none_or(|nodes| nodes.iter().any(|one| one == node));
+    is_here
+        && wanted.grant == Some(share.uid)
         && share.spec["path"] == wanted.path
         && (wanted.read_only || share.spec["read_only"] != true)
 }

@@ -58,6 +58,8 @@ pub(crate) fn changed(actor: &str, command: &Command, before: &State) {
         Command::CreateKey(key) => {
             tracing::info!(actor, key = %key.name, uid = %key.uid, scope = ?key.scope, "key created");
         }
+        Command::RotateKey { name, .. } => tracing::info!(actor, key = name, "key rotated"),
+        Command::UseKey { name, from } => tracing::info!(actor, key = name, from, "key used"),
         Command::RevokeKey { name } => tracing::info!(actor, key = name, "key revoked"),
         Command::Delegate { delegation } => {
             tracing::info!(actor, job = %delegation.job, procedure = delegation.procedure, "job delegated")

@@ -282,6 +282,8 @@ fn secret_methods(router: &mut Router, app: &Arc<App>) {
     routes.once::<api::ListTokens, _>(secrets::list_tokens);
     routes.planned::<api::RevokeToken, _>(secrets::revoke_token);
     routes.once::<api::CreateKey, _>(secrets::create_key);
+    routes.once::<api::RotateKey, _>(secrets::rotate_key);
+    routes.once::<api::RecordKeyUse, _>(secrets::record_use);
     routes.once::<api::ListKeys, _>(secrets::list_keys);
     routes.planned::<api::RevokeKey, _>(secrets::revoke_key);
     routes.planned::<api::Delegate, _>(delegations::delegate);

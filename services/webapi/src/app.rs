@@ -19,6 +19,7 @@ pub(crate) struct App {
     pub(crate) devices: Devices,
     /// Connections of `acpctl` by their addresses.
     pub(crate) remotes: Quota<IpAddr>,
+    pub(crate) strangers: crate::strangers::Strangers,
     pub(crate) trusted_proxies: Vec<IpAddr>,
     pub(crate) node_file: NodeFile,
     pub(crate) upstream: Upstream,
@@ -36,6 +37,7 @@ impl App {
             sessions: Sessions::default(),
             devices: Devices::default(),
             remotes: Quota::default(),
+            strangers: Default::default(),
             trusted_proxies: config.trusted_proxies.clone(),
             node_file: context.node_file.clone(),
             upstream: Upstream::new(&context.paths.run, context.tasks.clone()),

@@ -156,7 +156,7 @@ pub(crate) fn of(uri: &Uri) -> Option<(Name, bool)> {
 
 /// Opens a console for a program with an API key. Errors are returned before the upgrade to a WebSocket.
 pub(crate) async fn open(app: &Arc<App>, parts: &mut Parts, system: &Name, is_screen: bool) -> Response<Body> {
-    let Some(key) = key(parts) else { return unauthenticated("operate") };
+    let Some(key) = key(parts) else { return unauthenticated("exec") };
     let upgrade = match WebSocketUpgrade::from_request_parts(parts, &()).await {
         Ok(upgrade) => upgrade.max_message_size(FRAME_BYTES_MAX).max_frame_size(FRAME_BYTES_MAX),
         Err(rejection) => return rejection.into_response(),

@@ -19,6 +19,7 @@ mod session;
 mod shell;
 mod sign_in;
 mod socket;
+mod strangers;
 mod upstream;
 mod volumes;
 

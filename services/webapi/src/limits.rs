@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-/// Maximum number of connections. A browser opens a few, and keeps one open.
+/// Maximum number of connections whose client may be anybody. A browser opens a few.
+pub(crate) const STRANGERS_MAX: usize = 1024;
+/// Maximum number of connections of `acpctl` that have authenticated.
 pub(crate) const CONNECTIONS_MAX: usize = 256;
 /// Maximum number of connections from one address. So no address can use all of them, and users behind one proxy have
 /// enough.
@@ -51,6 +53,8 @@ pub(crate) const TYPED_MAX: usize = 64;
 pub(crate) const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
 /// Maximum number of sessions of all users.
 pub(crate) const SESSIONS_MAX: usize = 1024;
+/// Maximum number of sessions with one API key.
+pub(crate) const SESSIONS_PER_KEY_MAX: usize = 20;
 /// Lifetime of a sign-in link.
 pub(crate) const LINK_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum number of unused sign-in links.

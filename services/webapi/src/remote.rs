@@ -32,7 +32,6 @@ use crate::{
     limits::{CODE_LIFETIME, CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX, HEAD_TIMEOUT, OPEN_TIMEOUT, WRITE_TIMEOUT},
     routes::client_address,
     socket::text_of,
-    upstream::problem,
 };
 
 /// Path of the WebSocket for calls.
@@ -43,18 +42,22 @@ pub(crate) const LOGIN: &str = "/v1/login";
 /// Accepts one of the two WebSockets.
 pub(crate) async fn accept(app: &Arc<App>, parts: &mut Parts) -> Response<Body> {
     let (app, from, is_login) = (Arc::clone(app), client_address(parts), parts.uri.path() == LOGIN);
-    let Ok(permit) = app.remotes.take(from, CONNECTIONS_PER_ADDRESS_MAX, CONNECTIONS_MAX) else {
-        return problem(&Failure::new(Code::ResourceExhausted, "there are too many connections of acpctl: try again"));
-    };
     let upgrade = match WebSocketUpgrade::from_request_parts(parts, &()).await {
         Ok(upgrade) => upgrade.max_message_size(FRAME_BYTES_MAX).max_frame_size(FRAME_BYTES_MAX),
         Err(rejection) => return rejection.into_response(),
     };
     upgrade.on_upgrade(async move |socket| {
-        let _permit = permit;
         let serve = async { if is_login { login(&app, from, socket).await } else { open(&app, from, socket).await } };
         app.drain.run_until_cancelled(serve).await;
     })
+}
+
+fn too_many() -> Failure {
+    Failure::new(Code::ResourceExhausted, "there are too many connections of acpctl: try again")
+}
+
+async fn as_stranger<T>(app: &App, from: IpAddr, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    app.strangers.admit(from, work).ok_or_else(too_many)?.await.ok_or_else(too_many)?
 }
 
 async fn first_frame<T: DeserializeOwned>(socket: &mut WebSocket) -> Result<T, Failure> {
@@ -70,9 +73,12 @@ async fn reply(socket: &mut WebSocket, result: Result<&impl Serialize, &Failure>
 }
 
 async fn open(app: &App, from: IpAddr, mut socket: WebSocket) {
-    let opened = async { connect(app, from, first_frame(&mut socket).await?).await }.await;
-    reply(&mut socket, opened.as_ref().map(|(reply, _service)| reply)).await;
-    let Ok((_reply, service)) = opened else { return };
+    let opened = as_stranger(app, from, async { connect(app, from, first_frame(&mut socket).await?).await }).await;
+    let opened = opened.and_then(|opened| {
+        Ok((opened, app.remotes.take(from, CONNECTIONS_PER_ADDRESS_MAX, CONNECTIONS_MAX).map_err(|_full| too_many())?))
+    });
+    reply(&mut socket, opened.as_ref().map(|((reply, _service), _permit)| reply)).await;
+    let Ok(((_reply, service), _permit)) = opened else { return };
     let (output, input) = socket.split();
     let input = input.take_while(|frame| ready(matches!(frame, Ok(frame) if !matches!(frame, Message::Close(_)))));
     let input = input
@@ -94,7 +100,7 @@ async fn connect(app: &App, from: IpAddr, open: RemoteOpen) -> Result<(OpenReply
 }
 
 async fn login(app: &App, from: IpAddr, mut socket: WebSocket) {
-    let result = sign_in(app, from, &mut socket).await;
+    let result = as_stranger(app, from, sign_in(app, from, &mut socket)).await;
     reply(&mut socket, result.as_ref()).await;
 }
 

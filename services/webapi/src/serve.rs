@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use acp_io_daemon::{Fatal, Permit, Quota, accept};
+use acp_io_daemon::{Fatal, accept};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::ServerConfig;
@@ -18,7 +18,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::{
     app::App,
-    limits::{CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX, HEAD_TIMEOUT, UNREAD_MS_MAX},
+    limits::{HEAD_TIMEOUT, UNREAD_MS_MAX},
     routes,
 };
 
@@ -46,12 +46,10 @@ async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 async fn accept_all(listener: TcpListener, acceptor: TlsAcceptor, app: Arc<App>) {
-    let places = Quota::default();
     let welcome = |(stream, peer): (TcpStream, SocketAddr)| {
-        if let Ok(place) = places.take(peer.ip(), CONNECTIONS_PER_ADDRESS_MAX, CONNECTIONS_MAX) {
-            let talk =
-                serve_connection(with_send_timeout(stream), peer.ip(), acceptor.clone(), Arc::clone(&app), place);
-            app.tasks.spawn("HTTPS connection", talk);
+        let talk = serve_connection(with_send_timeout(stream), peer.ip(), acceptor.clone(), Arc::clone(&app));
+        if let Some(talk) = app.strangers.admit(peer.ip(), talk) {
+            app.tasks.spawn("HTTPS connection", async move { talk.await.unwrap_or_default() });
         }
     };
     accept(&app.drain, || listener.accept(), welcome).await;
@@ -66,13 +64,7 @@ fn with_send_timeout(stream: TcpStream) -> TcpStream {
     stream
 }
 
-async fn serve_connection(
-    stream: TcpStream,
-    peer: IpAddr,
-    acceptor: TlsAcceptor,
-    app: Arc<App>,
-    _place: Permit<IpAddr>,
-) {
+async fn serve_connection(stream: TcpStream, peer: IpAddr, acceptor: TlsAcceptor, app: Arc<App>) {
     let drain = app.drain.clone();
     let stream = match timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,

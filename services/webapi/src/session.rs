@@ -5,6 +5,7 @@
 //! ends.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     fmt,
     future::Future,
@@ -19,7 +20,7 @@ use acp_io_rpc::Client;
 use tokio::time::timeout_at;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::limits::{LINK_LIFETIME, LINKS_MAX, SESSION_LIFETIME, SESSIONS_MAX};
+use crate::limits::{LINK_LIFETIME, LINKS_MAX, SESSION_LIFETIME, SESSIONS_MAX, SESSIONS_PER_KEY_MAX};
 
 /// Secret of an API key, or the token of a user. It is only sent to the API and the agent.
 #[derive(Clone)]
@@ -79,13 +80,16 @@ impl Entry {
 struct SecretTable(BTreeMap<String, Entry>);
 
 impl SecretTable {
-    /// Adds an entry and returns its secret. If there are too many, the one that expires first is removed.
+    /// Adds an entry and returns its secret. If there are too many, the key with the most loses its oldest.
     fn keep(&mut self, key: Key, page: Option<&str>, lifetime: Duration, max: usize) -> Result<String, Failure> {
-        let now = Instant::now();
+        let (now, mut counts) = (Instant::now(), BTreeMap::<Arc<str>, usize>::new());
         self.0.retain(|_hash, entry| entry.until > now);
-        if self.0.len() >= max {
-            let soonest = self.0.iter().min_by_key(|(_hash, entry)| entry.until).map(|(hash, _entry)| hash.clone());
-            soonest.map(|hash| self.0.remove(&hash));
+        self.0.values().for_each(|entry| *counts.entry(Arc::clone(&entry.key.secret)).or_default() += 1);
+        let has_enough = counts.get(&key.secret).is_some_and(|count| *count >= SESSIONS_PER_KEY_MAX);
+        if has_enough || self.0.len() >= max {
+            let candidates = self.0.iter().filter(|(_hash, entry)| !has_enough || entry.key.secret == key.secret);
+            let oldest = candidates.min_by_key(|(_hash, entry)| (Reverse(counts[&entry.key.secret]), entry.until));
+            oldest.map(|(hash, _entry)| hash.clone()).map(|hash| self.0.remove(&hash));
         }
         let bytes: [u8; 32] = random().map_err(|error| Failure::internal(format!("no random numbers: {error}")))?;
         let secret: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -90,7 +90,7 @@ fn screen(world: &World, name: &str) -> Result<()> {
     let size = number(16).zip(number(20));
     ensure!(picture.starts_with(b"\x89PNG\r\n\x1a\n") && size == Some(TEXT), "the picture has {size:?}");
 
-    let key = world.node.run(&["key", "create", "viewer", "--scope", "operate"])?;
+    let key = world.node.run(&["key", "create", "viewer", "--scope", "exec"])?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("snapshots/vnc.py");
     let mut viewer = Command::new(python::interpreter()?);
     viewer.arg(script).args([WEB, name]).env("ACP_KEY", key.trim());

@@ -47,6 +47,8 @@ struct State {
     refresh: u64,
     is_closed: bool,
     is_silent: bool,
+    /// Whether its next token is lost on the way.
+    loses_answer: bool,
     is_over: bool,
 }
 
@@ -85,6 +87,9 @@ impl State {
             "token" if !head.contains(&to_base64(b"acp:a%2Bb+c")) => (401, json!({ "error": "invalid_client" })),
             "token" if is_granted && !self.is_closed => {
                 self.refresh += 1;
+                if std::mem::take(&mut self.loses_answer) {
+                    return (502, Value::Null);
+                }
                 (
                     200,
                     json!({ "id_token": self.id_token(issuer), "access_token": "a", "refresh_token": self.refresh.to_string() }),
@@ -203,6 +208,11 @@ fn scenario(world: &World, state: &Mutex<State>) -> Result<()> {
     anna.refused(&["system", "list"], "has not confirmed")?;
     state.lock().is_silent = false;
     run(&["provider", "set", "corp", "--unset", "grace"])?;
+
+    state.lock().loses_answer = true;
+    shows(&["user", "list"], "unconfirmed")?;
+    anna.run(&["system", "list"])?;
+    sign_in(&anna, state, 204)?;
 
     let mut watch = anna.terminal(&["event", "follow"])?;
     let mut held = open(world, "cluster", key.trim())?.context("the key is refused")?;

@@ -217,6 +217,7 @@ mod tests {
 
     fn key(scope: Scope, owner: Option<Uid>) -> Key {
         Key {
+            details: None,
             uid: Uid::from_u128(9),
             name: "ci".into(),
             hash: String::new(),

@@ -77,6 +77,12 @@ fn account_in_words(change: &AccountChange) -> String {
         AccountChange::SignedIn { session, .. } => format!("signed in ({})", session.method),
         AccountChange::Refused => "a sign-in was refused".to_owned(),
         AccountChange::SessionEnded(session) => format!("session {} ended", session.uid.tail(ID_DIGITS)),
+        AccountChange::SessionRevoked(session) => {
+            format!("session {} ended, with the keys that it has created", session.uid.tail(ID_DIGITS))
+        }
+        AccountChange::Unconfirmed { .. } => {
+            "an answer of the provider was lost: the user has to sign in again".to_owned()
+        }
         AccountChange::Credentials { description, .. } => description.clone(),
         AccountChange::Confirmed { identity, .. } if identity.groups.is_empty() => {
             "confirmed by the provider, without groups".to_owned()

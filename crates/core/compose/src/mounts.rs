@@ -249,7 +249,9 @@ impl<'a> Translator<'a> {
         let content = match ["file", "environment", "content"].map(|field| about.get(field).text()) {
             [_, _, Some(content)] => content,
             [Some(path), ..] => match self.local(&path)? {
-                local @ LocalFile { text: Some(text), .. } if text.len() <= FILE_BYTES_MAX => return mount(copy_of(local)),
+                local @ LocalFile { text: Some(text), .. } if text.len() <= FILE_BYTES_MAX => {
+                    return mount(copy_of(local));
+                }
                 LocalFile { mode: None, digest: None, .. } => {
                     self.need(format!("{}: the file {path}", about.path()));
                     return None;

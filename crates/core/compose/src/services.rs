@@ -227,6 +227,8 @@ impl<'a> Translator<'a> {
         self.mounts(&mut system, mounts);
         // A merge leaves out the fields that are null.
         let mut spec = json!({});
+        merge(&mut spec, &json!({ NOTES: old.map(|old| &old.spec[NOTES]) }));
+        merge(&mut spec, &json!({ NOTES: { "tags": { acp_wire_model::container::UNFILLED: null } } }));
         merge(&mut spec, &system.spec);
         merge(&mut spec, &self.own_fields(service, old));
         if self.result.objects.contains_key(&(Kind::System, system.name.clone())) {

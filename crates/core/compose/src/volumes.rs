@@ -123,6 +123,9 @@ impl<'a> Translator<'a> {
         // The share of an external volume is used as it is.
         let is_external =
             self.definition(&mount).get("external").is_true() && share.is_some_and(|share| !self.is_own(share));
+        if !is_external {
+            self.check_users(&mount, volume);
+        }
         let pool = self.pool_of(volume, has_disk);
         let is_in_shared_pool = || self.existing(Kind::Pool, &pool).is_some_and(|pool| pool.spec["shared"] == true);
         let is_directory = share.map_or_else(is_in_shared_pool, |share| share.spec["volume"].is_null());
@@ -151,6 +154,35 @@ impl<'a> Translator<'a> {
         }
         let parts = (is_directory && !is_external).then_some(FILES).into_iter().chain(mount.subpath.as_deref());
         mount.add_share(&mut system.spec, volume, parts.collect::<Vec<_>>().join("/").trim_end_matches('/'));
+    }
+
+    /// Tells the user about containers outside the file that mount a volume, and about one that loses its history.
+    fn check_users(&mut self, mount: &Mount<'_>, volume: &Name) {
+        let shares: Vec<&Object> =
+            self.all(Kind::Share).filter(|share| share.spec["volume"] == volume.as_str()).collect();
+        let own: Vec<Name> = self
+            .services
+            .iter()
+            .flat_map(|service| self.systems_of(service))
+            .chain(self.result.removed.clone())
+            .collect();
+        let is_other = |system: &&Object| {
+            own.iter().all(|name| name.as_str() != system.name)
+                && shares.iter().any(|share| !system.spec["shares"][&share.name].is_null())
+        };
+        let others: Vec<&str> = self.all(Kind::System).filter(is_other).map(|system| system.name.as_str()).collect();
+        if !others.is_empty() {
+            mount.key.changed(format!("volume {volume} is also mounted by {}, outside this file", others.join(", ")));
+        }
+        if let Some(holder) =
+            self.holder_of(volume).filter(|holder| self.result.removed.iter().any(|gone| gone.as_str() == holder.name))
+        {
+            let note = format!(
+                "the snapshots and backups of volume {volume} so far are those of {}; make a new backup afterwards",
+                holder.name
+            );
+            self.result.report.notes.push(note);
+        }
     }
 
     /// Lets a container keep the volumes that only others use now. They would lose their snapshots in another one.

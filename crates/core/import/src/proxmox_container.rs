@@ -62,6 +62,8 @@ pub fn read_container(text: &str, options: &ImportOptions) -> ImportedContainer 
     }
     root.one_of("arch", &[("amd64|i386", ())]);
     root.flag("unprivileged");
+    root.change("protection", "it is not protected against deletion; see: acpctl protect --help");
+    root.children.iter().filter(|key| key.name.starts_with("unused")).for_each(Key::skip);
     // A merge leaves out the fields that are null.
     let mut complete = json!({});
     merge(&mut complete, &spec);

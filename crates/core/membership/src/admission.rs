@@ -174,6 +174,8 @@ impl State {
                 uid: root_key.uid,
                 digest: root_key.digest,
                 owner: None,
+                session: None,
+                used: None,
                 scope: Scope::Admin,
                 created_ms: now_ms,
                 expires_ms: None,

@@ -1,17 +1,20 @@
 //! Decides and applies commands.
 
 use acp_base::{Name, Uid};
-use acp_wire_api::Scope;
+use acp_wire_api::{Scope, hub::KEY_USE_PERIOD_MS};
 
 use crate::{
-    Command, Key, NewKey, NewToken, Outcome, Rejection, State,
+    Command, Digest, Key, NewKey, NewToken, Outcome, Rejection, State,
     limits::{
-        CERTIFICATE_LIFETIME_MAX_MS, CLOCK_SLACK_MS, KEY_LIFETIME_MAX_MS, RETIRED_MAX, TOKEN_LIFETIME_MAX_MS,
-        TOKEN_USES_MAX, TOKENS_MAX,
+        CERTIFICATE_LIFETIME_MAX_MS, CLOCK_SLACK_MS, FORMER_KEY_MS, KEY_LIFETIME_MAX_MS, KEYS_MAX, KEYS_RESERVED,
+        RETIRED_MAX, TOKEN_LIFETIME_MAX_MS, TOKEN_USES_MAX, TOKENS_MAX, USER_KEYS_MAX,
     },
     root_key_name,
     state::{ClusterIdentity, RemovedNode, Token},
 };
+
+/// End of the name that a key gets when it is replaced.
+const FORMER: &str = "~old";
 
 impl State {
     /// Applies a command. `now_ms` is the time in milliseconds since the Unix epoch.
@@ -51,6 +54,17 @@ impl State {
             Command::CreateToken(token) => self.create_token(&token, now_ms),
             Command::RevokeToken { uid } => self.revoke_token(uid),
             Command::CreateKey(key) => self.create_key(key, now_ms),
+            Command::RotateKey { name, uid, digest, session } => self.rotate_key(name, (uid, digest), session, now_ms),
+            Command::UseKey { name, from } => {
+                let key = self
+                    .keys
+                    .get_mut(&name)
+                    .filter(|key| key.used.as_ref().is_none_or(|(at_ms, _from)| at_ms + KEY_USE_PERIOD_MS <= now_ms));
+                Ok(key.map_or(Outcome::Unchanged, |key| {
+                    key.used = Some((now_ms, from));
+                    Outcome::Changed
+                }))
+            }
             Command::RevokeKey { name } => self.revoke_key(name),
             Command::Delegate { delegation } => self.delegate(delegation, now_ms),
             Command::EndDelegation { job } => Ok(self.end_delegations(|delegation| delegation.job == job)),
@@ -131,7 +145,10 @@ impl State {
         if let Some(obstacle) = self.key_obstacle(new.uid, &new.digest) {
             return Err(obstacle);
         }
+        self.has_room_for(new.owner)?;
         let key = Key {
+            session: new.session,
+            used: None,
             uid: new.uid,
             digest: new.digest,
             scope: new.scope,
@@ -144,10 +161,43 @@ impl State {
         Ok(Outcome::Changed)
     }
 
-    fn revoke_key(&mut self, name: String) -> Result<Outcome, Rejection> {
-        if self.keys.remove(&name).is_none() {
-            return Err(Rejection::NoKey { name });
+    /// Checks the limits of a user, so that nobody can use up the keys of the others.
+    fn has_room_for(&self, owner: Option<Uid>) -> Result<(), Rejection> {
+        match self.keys.values().filter(|key| key.owner == owner).count() {
+            _ if owner.is_none() => Ok(()),
+            USER_KEYS_MAX.. => Err(Rejection::UserKeysFull),
+            _ if self.keys.len() + KEYS_RESERVED >= KEYS_MAX => Err(Rejection::KeysFull),
+            _ => Ok(()),
         }
+    }
+
+    fn rotate_key(
+        &mut self,
+        name: String,
+        (uid, digest): (Uid, Digest),
+        session: Option<Uid>,
+        now_ms: u64,
+    ) -> Result<Outcome, Rejection> {
+        let Some(mut old) = self.keys.get(&name).filter(|_| name.parse::<Name>().is_ok()).cloned() else {
+            return Err(Rejection::NoKey { name });
+        };
+        self.key_obstacle(uid, &digest).map_or(Ok(()), Err)?;
+        let former = format!("{name}{FORMER}");
+        if !self.keys.contains_key(&former) {
+            self.has_room_for(old.owner)?;
+        }
+        let expires_ms = old.expires_ms.map(|end_ms| now_ms.saturating_add(end_ms.saturating_sub(old.created_ms)));
+        self.keys.insert(name, Key { uid, digest, created_ms: now_ms, expires_ms, session, used: None, ..old.clone() });
+        old.expires_ms = Some(old.expires_ms.unwrap_or(u64::MAX).min(now_ms + FORMER_KEY_MS));
+        self.keys.insert(former, old);
+        self.directory_changed();
+        Ok(Outcome::Changed)
+    }
+
+    fn revoke_key(&mut self, name: String) -> Result<Outcome, Rejection> {
+        let Some(key) = self.keys.remove(&name) else { return Err(Rejection::NoKey { name }) };
+        let former = format!("{name}{FORMER}");
+        self.keys.retain(|other, old| *other != former || old.owner != key.owner);
         self.directory_changed();
         Ok(Outcome::Changed)
     }

@@ -151,6 +151,24 @@ pub enum Command {
     },
     /// Creates an API key.
     CreateKey(NewKey),
+    /// Replaces an API key by one with the same name, rights and length of life. The old one is kept for a day.
+    RotateKey {
+        /// Name of the key.
+        name: String,
+        /// ID of the new key.
+        uid: Uid,
+        /// Digest of its secret.
+        digest: Digest,
+        /// See [`NewKey::session`].
+        session: Option<Uid>,
+    },
+    /// Records the use of an API key.
+    UseKey {
+        /// Name of the key.
+        name: String,
+        /// Address of the caller.
+        from: Option<String>,
+    },
     /// Revokes an API key.
     RevokeKey {
         /// Name of the key.
@@ -245,6 +263,9 @@ pub struct NewKey {
     /// The user on whom it depends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Uid>,
+    /// The session in which it is created, directly or with another key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<Uid>,
 }
 
 /// Result of a successful command.

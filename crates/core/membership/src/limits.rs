@@ -14,6 +14,15 @@ pub const RETIRED_MAX: usize = 10_000;
 /// API keys. The directory contains all of them, and each node searches through them.
 pub const KEYS_MAX: usize = 1_000;
 
+/// API keys of one user.
+pub const USER_KEYS_MAX: usize = 50;
+
+/// API keys that remain for root of the nodes when users have taken all others.
+pub const KEYS_RESERVED: usize = 100;
+
+/// Time for which the old secret of a rotated key works: enough to distribute the new one.
+pub const FORMER_KEY_MS: u64 = DAY_MS;
+
 /// Tokens: one for each group of nodes that is being installed.
 pub const TOKENS_MAX: usize = 256;
 

@@ -242,6 +242,9 @@ pub enum Rejection {
     /// There are too many API keys.
     #[error("there are already {KEYS_MAX} API keys, the maximum: revoke some")]
     KeysFull,
+    /// A user has too many API keys.
+    #[error("the user already has {} API keys, the maximum: revoke some", crate::limits::USER_KEYS_MAX)]
+    UserKeysFull,
     /// API keys cannot have the scope `internal`: only daemons may call methods of this scope.
     #[error("an API key cannot have the scope internal: the widest scope is admin")]
     ScopeInternal,
@@ -286,6 +289,7 @@ impl Rejection {
             | Self::NodesFull
             | Self::TokensFull
             | Self::KeysFull
+            | Self::UserKeysFull
             | Self::RequestsFull
             | Self::RolesFull
             | Self::UnitsMany { .. }

@@ -180,6 +180,12 @@ pub struct Key {
     /// The user on whom it depends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Uid>,
+    /// The session in which it was created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<Uid>,
+    /// Time of its last recorded use, and the address of the caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<(u64, Option<String>)>,
 }
 
 /// Returns the name of the API key for a node's root user. No other key has an `@` in its name.
@@ -255,6 +261,19 @@ impl State {
     /// Revokes the API keys of a deleted user.
     pub fn revoke_keys_of(&mut self, user: Uid) {
         self.keys.retain(|_name, key| key.owner != Some(user));
+    }
+
+    /// Revokes the API keys of a user, or those that were created in a session.
+    pub fn revoke_keys(&mut self, user: Option<Uid>, session: Option<Uid>) {
+        self.keys.retain(|_name, key| {
+            user.is_none_or(|_| key.owner != user) && session.is_none_or(|_| key.session != session)
+        });
+        self.users_changed();
+    }
+
+    /// Returns an API key.
+    pub fn key(&self, name: &str) -> Option<&Key> {
+        self.keys.get(name)
     }
 
     /// Increases the revision of the directory, if there is a cluster.
@@ -365,6 +384,7 @@ fn describe_key(name: &str, key: &Key) -> api::Key {
         created_ms: key.created_ms,
         expires_ms: key.expires_ms,
         owner: key.owner,
+        details: None,
     }
 }
 

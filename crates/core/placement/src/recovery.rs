@@ -45,8 +45,15 @@ pub fn recover(
         // After a restart of the whole site, nobody knows what the lost node ran.
         let own = &copies[&system.name];
         let was_running = own.iter().max_by_key(|copy| copy.source.taken_ms).is_some_and(|copy| copy.was_running);
-        let networks = system.spec.nics.0.values().filter(|nic| !nic.aliases.is_empty()).filter_map(|nic| nic.network.as_ref());
-        let shares = system.spec.shares.0.keys().map(|share| (Kind::Share, share)).chain(networks.map(|name| (Kind::Network, name)));
+        let networks =
+            system.spec.nics.0.values().filter(|nic| !nic.aliases.is_empty()).filter_map(|nic| nic.network.as_ref());
+        let shares = system
+            .spec
+            .shares
+            .0
+            .keys()
+            .map(|share| (Kind::Share, share))
+            .chain(networks.map(|name| (Kind::Network, name)));
         let shares: Vec<_> = shares.map(|(kind, name)| (system.spec.node.clone(), kind, name.clone())).collect();
         let system = System { is_on: system.is_on || system.spec.autostart || was_running, ..system };
         let preferred = shares

@@ -12,6 +12,7 @@ pub fn omissions(spec: &SystemSpec) -> Vec<String> {
         .shares
         .0
         .keys()
+        .filter(|share| spec.disks.0.values().all(|disk| disk.volume.as_ref() != Some(share)))
         .map(|share| format!("the files of share {share} have backups of their own, as share/{share}"));
     let omitted = spec.disks.0.iter().filter(|(_name, disk)| disk.backup == Some(false));
     let disks = omitted.map(|(name, _disk)| format!("disk {name} has backup=no, so its data is not in the backup"));

@@ -12,6 +12,9 @@ use acp_wire_api::{
 
 use crate::Fatal;
 
+/// Age up to which a sign-in counts as recent.
+const RECENT_MINUTES: u64 = 15;
+
 /// Maps user IDs to daemons, as configured by the framework.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identities {
@@ -173,8 +176,35 @@ impl Caller {
             None => "call it as root",
         };
         let scope = access.scope;
-        let text = format!("{} may not call {method}, which needs the scope {scope}: {remedy}", self.actor());
+        let text =
+            match self.principal.as_ref().and_then(|principal| principal.scope).filter(|_| scope != Scope::Internal) {
+                // People know their command, and not the methods that it calls.
+                Some(own) => {
+                    let what = if method.starts_with("acp.") { "this" } else { method };
+                    format!("{what} needs the scope {scope}, and {} has {own}: {remedy}", self.actor())
+                }
+                None => format!("{} may not call {method}, which needs the scope {scope}: {remedy}", self.actor()),
+            };
         Err(Failure::new(Code::PermissionDenied, text))
+    }
+
+    /// Refuses a session whose sign-in is not recent. So a stolen or forgotten one cannot be turned into lasting access.
+    ///
+    /// # Errors
+    /// `PermissionDenied`, with `what` at its beginning.
+    pub fn check_recent_sign_in(&self, what: &str) -> Result<(), Failure> {
+        let session = self.principal.as_ref().and_then(|principal| principal.session);
+        match session
+            .is_none_or(|session| crate::wall_now().0.saturating_sub(session.started_ms) <= RECENT_MINUTES * 60_000)
+        {
+            true => Ok(()),
+            false => Err(Failure::new(
+                Code::PermissionDenied,
+                format!(
+                    "{what} needs a sign-in of the last {RECENT_MINUTES} minutes: sign in again in the browser, or: acpctl login"
+                ),
+            )),
+        }
     }
 }
 
@@ -224,6 +254,20 @@ mod tests {
     fn caller(uid: u32) -> Caller {
         let identities = Identities::parse("framework=0,hypervisor=61005,network=61004").expect("well-formed");
         Caller::new(Peer { uid, pid: 1 }, &identities)
+    }
+
+    #[test]
+    fn only_sessions_need_a_recent_sign_in() {
+        let signed_in = |minutes: Option<u64>| {
+            let (id, user) = (Uid::from_u128(1), Uid::from_u128(2));
+            let session = minutes.map(|minutes| {
+                let started_ms = crate::wall_now().0 - minutes * 60_000;
+                acp_wire_api::principal::SessionClaims { id, user, generation: 0, started_ms, ends_ms: u64::MAX }
+            });
+            let principal = Some(Principal { session, ..Principal::of_kind(PrincipalKind::User) });
+            Caller { uid: 1, pid: 1, daemon: None, principal }.check_recent_sign_in("this").is_ok()
+        };
+        assert_eq!([None, Some(14), Some(16)].map(signed_in), [true, true, false]);
     }
 
     #[test]

@@ -24,18 +24,21 @@ interface! {
     /// Starts a session of the calling user for a program. The caller's session must be at most an hour old.
     Once ApproveProgram(Origin) -> SignInReply, Send, [], cluster;
     /// Removes the password of a user, and returns a link that sets a new one. The link works once, within a day. All
-    /// sessions of the user end.
+    /// sessions of the user end, and the API keys are revoked.
     Once ResetUser(ResetUserRequest) -> ResetUserReply, Admin, [], user name => POST resetUser "/users/{name}/reset";
     /// Links a user to an account at the provider, for example after a change of its issuer. All sessions end. The API keys
     /// work again after the next sign-in.
     Once LinkUser(LinkUserRequest) -> Empty, Admin, [], user name => POST linkUser "/users/{name}/link" "user link";
     /// Returns the scope of a user, and where it comes from.
     Once ExplainAccess(UserRequest) -> AccessExplanation, Send, [], user name => GET explainAccess "/users/{name}/access";
+    /// Returns the name, the groups and the scope of the caller.
+    Once GetCaller(Empty) -> CallerIdentity, Read, [], cluster => GET getCaller "/whoami" "whoami";
     /// Lists all users and API keys, with their current scope.
     Once ListAccess(Empty) -> ListAccessReply, Admin, [], cluster => GET listAccess "/access" "access list";
     /// Lists the sessions of users. Admins see all sessions, other users their own.
     Once ListSessions(Empty) -> ListSessionsReply, Send, [], cluster => GET listSessions "/sessions" "session list";
-    /// Ends a session on all nodes, with its consoles and watches.
+    /// Ends a session on all nodes, with its consoles and watches. Unless it is the caller's own, the keys that were created in it
+    /// are revoked.
     Once EndSession(SessionRequest) -> Empty, Send, [], session uid => DELETE endSession "/sessions/{uid}" "session end";
 }
 
@@ -274,4 +277,19 @@ pub struct UserSession {
 pub struct SessionRequest {
     /// ID of the session.
     pub uid: Uid,
+}
+
+/// See [`GetCaller`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CallerIdentity {
+    /// The caller as events name it, like `key ci from 192.0.2.7`.
+    pub actor: String,
+    /// The user, or the owner of the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<Name>,
+    /// The groups of that user.
+    pub groups: Vec<String>,
+    /// The scope of the caller.
+    pub scope: Scope,
 }

@@ -147,9 +147,9 @@ interface! {
     Once BalanceSystem(MoveSystemRequest) -> Empty, Internal, ["cluster", "node"];
     /// Drains a node: it migrates all its systems to other nodes, and gets no new ones. The reply does not wait for the
     /// systems.
-    Once DrainNode(DrainNodeRequest) -> MaintenanceReply | Empty, Write, [], node node => POST drainNode "/nodes/{node}/drain";
+    Once DrainNode(DrainNodeRequest) -> MaintenanceReply | Empty, Admin, [], node node => POST drainNode "/nodes/{node}/drain";
     /// Ends the drain of a node, or cancels its reboot or shutdown. Systems that were shut down for it start again.
-    Once UndrainNode(UndrainNodeRequest) -> MaintenanceReply | Empty, Write, [], node node => POST undrainNode "/nodes/{node}/undrain";
+    Once UndrainNode(UndrainNodeRequest) -> MaintenanceReply | Empty, Admin, [], node node => POST undrainNode "/nodes/{node}/undrain";
     /// Reboots the host of a node. Its floating systems are migrated first; the others are shut down and start again. The
     /// reply does not wait for this.
     Once RebootNode(RebootNodeRequest) -> MaintenanceReply | RebootPlan, Admin, [], node node => POST rebootNode "/nodes/{node}/reboot";

@@ -16,7 +16,9 @@ pub use accounts::{
 };
 use acp_base::{Name, Uid};
 pub use datagrams::{SyncKey, SyncKeysReply, SyncKeysRequest};
-pub use keys::{CreateKeyReply, CreateKeyRequest, Key, KeyRequest, ListKeysReply};
+pub use keys::{
+    CreateKeyReply, CreateKeyRequest, KEY_USE_PERIOD_MS, Key, KeyDetails, KeyRequest, KeyUse, ListKeysReply,
+};
 pub use node_watch::{NodeChange, NodeEvent, NodeFilter, NodePresence, WatchNodesReply};
 pub use nodes::{
     DEFAULT_DOMAIN, DomainRequest, JoinAnswer, JoinOutcome, ListRequestsReply, ListRolesReply, NodeRequest,
@@ -158,6 +160,10 @@ interface! {
     /// Revokes an API key. Each node rejects it as soon as it learns about this. Admins can revoke all keys, other users
     /// their own.
     Once RevokeKey(KeyRequest) -> Empty | Empty, Send, [], key name => DELETE revokeKey "/keys/{key}" "key revoke";
+    /// Gives an API key a new secret and a new lifetime of the same length. The old secret works for another day.
+    Once RotateKey(KeyRequest) -> CreateKeyReply, Send, [], key name => POST rotateKey "/keys/{key}/rotate" "key rotate";
+    /// Records that an API key was used, unless that was done within the last hour.
+    Once RecordKeyUse(KeyUse) -> Empty, Internal, ["agent", "node"];
     /// Returns the API keys and the permissions of users, also on a node without a cluster.
     Once GetAccessList(Empty) -> AccessList, Internal, ["agent", "auth"];
     /// Lets a job act with the rights of this caller. Only the orchestrator can call it, with the handle of its caller.

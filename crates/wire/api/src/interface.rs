@@ -29,8 +29,10 @@ pub enum Scope {
     Send,
     /// Reads, changes nothing.
     Read,
-    /// Changes power states and uses consoles.
+    /// Changes power states, and makes snapshots and backups.
     Operate,
+    /// Gets into guests: runs programs, copies files, and uses consoles and tunnels.
+    Exec,
     /// Changes specs, volumes and images.
     Write,
     /// Changes the node itself.
@@ -44,6 +46,7 @@ impl From<UserScope> for Scope {
         match scope {
             UserScope::Read => Self::Read,
             UserScope::Operate => Self::Operate,
+            UserScope::Exec => Self::Exec,
             UserScope::Write => Self::Write,
             UserScope::Admin => Self::Admin,
         }

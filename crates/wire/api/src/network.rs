@@ -21,7 +21,7 @@ interface! {
     /// namespace. For vhost-user, the reply contains a directory in which QEMU creates its socket.
     Once OpenTap(OpenTapRequest) -> OpenTapReply, Internal, ["hypervisor"];
     /// Turns this connection into a TCP connection to a system of this node, at the address that the log assigns to it.
-    Upgrade OpenTunnel(OpenTunnelRequest) -> Empty, Operate, [], system name;
+    Upgrade OpenTunnel(OpenTunnelRequest) -> Empty, Exec, [], system name;
     /// Lists the network cards, bonds, VLANs and bridges of the host.
     Once ListLinks(Empty) -> ListLinksReply, Read, [], node => GET listLinks "/links";
     /// Sets the addresses, gateway, DNS servers or MTU of a link, as files of systemd-networkd. The change is rolled back unless

@@ -70,7 +70,7 @@ interface! {
     Once TestBackup(TestBackupRequest) -> StartedJob | Empty, Write, [], backup repository system
         => POST testBackup "/backups/{repository}/{system}/test";
     /// Migrates systems to satisfy placement rules or to relieve busy nodes. After a failure, finished migrations stay.
-    Once Balance(BalanceRequest) -> StartedJob | BalancePlan, Write, [], cluster => POST balance "/balance";
+    Once Balance(BalanceRequest) -> StartedJob | BalancePlan, Admin, [], cluster => POST balance "/balance";
     /// Continues the systems of a lost node on other nodes, each from its newest replica or backup. Later changes are lost. The
     /// caller confirms that the node is off; otherwise its systems run twice. A recovery is never undone; repeat it after a failure.
     Once RecoverNode(RecoverNodeRequest) -> StartedJob | RecoveryPlan, Admin, [], node name => POST recoverNode "/nodes/{node}/recover";

@@ -46,19 +46,19 @@ interface! {
     Once Quit(Empty) -> Empty, Internal, ["hypervisor"];
     /// Turns the connection into the serial console: earlier output as requested, then new output. Several clients can
     /// connect, and all can type.
-    Upgrade AttachConsole(AttachConsoleRequest) -> AttachConsoleReply, Operate, ["hypervisor"], system;
+    Upgrade AttachConsole(AttachConsoleRequest) -> AttachConsoleReply, Exec, ["hypervisor"], system;
     /// Turns the connection into VNC (RFB) with the system's screen, keyboard and mouse. Several clients can connect.
-    Upgrade AttachDisplay(Empty) -> Empty, Operate, ["hypervisor"], system;
+    Upgrade AttachDisplay(Empty) -> Empty, Exec, ["hypervisor"], system;
     /// Takes a screenshot. The bytes of a PNG file follow the reply. At most one per second.
     Upgrade TakeScreenshot(Empty) -> ScreenshotReply, Read, ["hypervisor"], system;
     /// Runs a program in the guest through the guest agent. Replies when it has ended, followed by its output.
-    Upgrade Execute(ExecuteRequest) -> ExecuteReply, Operate, ["backup", "hypervisor"], system;
+    Upgrade Execute(ExecuteRequest) -> ExecuteReply, Exec, ["backup", "hypervisor"], system;
     /// Reads or writes a file of a virtual machine with its guest agent. The content and the result follow in the frames of
     /// [`AttachProgram`]. The agent creates files that everybody can write, so write only into a private directory.
-    Upgrade TransferFile(TransferFileRequest) -> Empty, Operate, [], system;
+    Upgrade TransferFile(TransferFileRequest) -> Empty, Exec, [], system;
     /// Runs a program in a container. The connection then carries its input and output as frames of
     /// `acp_wire_model::program`. Closing the connection ends the program.
-    Upgrade AttachProgram(Program) -> Empty, Operate, [], system;
+    Upgrade AttachProgram(Program) -> Empty, Exec, [], system;
     /// Returns the end of the console log, and new output if requested.
     Stream ReadConsole(ReadConsoleRequest) -> ReadConsoleReply, Read, [], system;
 }

@@ -31,6 +31,9 @@ pub struct Account {
     /// Whether the identity and the login belong to an earlier issuer. At the new one they may mean somebody else.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unlinked: bool,
+    /// Whether the provider cannot be asked until the next sign-in.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
 }
 
 /// Credentials, encrypted with a key that only controllers have.
@@ -98,12 +101,17 @@ pub enum AccountChange {
     Refused,
     /// Ends a session.
     SessionEnded(EndedSession),
+    /// Ends a session that may be in the wrong hands, and revokes the API keys that were created in it.
+    SessionRevoked(EndedSession),
     /// Replaces the credentials.
     Credentials {
         /// The new credentials.
         credentials: SealedCredentials,
         /// Whether all sessions end.
         signs_out: bool,
+        /// Whether all API keys of the user are revoked.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        revokes_keys: bool,
         /// Description for the audit log, for example `changed the password`.
         description: String,
     },
@@ -116,6 +124,11 @@ pub enum AccountChange {
     },
     /// The provider has refused the refresh token of this sign-in. All sessions end, and API keys are suspended.
     Closed {
+        /// ID of the sign-in.
+        sign_in: Uid,
+    },
+    /// The provider has refused the refresh token of this sign-in, but may have replaced it in an answer that was lost.
+    Unconfirmed {
         /// ID of the sign-in.
         sign_in: Uid,
     },

@@ -148,7 +148,7 @@ pub enum Reach {
 impl Resource for FirewallSpec {
     const KIND: Kind = Kind::Firewall;
     const OWNER: &'static str = "network";
-    const IS_ADMINS: bool = false;
+    const OPEN_FIELDS: &'static str = "nodes rules";
     type Status = FirewallStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[

@@ -77,7 +77,7 @@ pub struct IngressStatus {
 impl Resource for IngressSpec {
     const KIND: Kind = Kind::Ingress;
     const OWNER: &'static str = "ingress";
-    const IS_ADMINS: bool = false;
+    const OPEN_FIELDS: &'static str = "nodes host path systems port tls issuer";
     type Status = IngressStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[

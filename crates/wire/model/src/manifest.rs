@@ -34,7 +34,7 @@ impl Resource for ManifestSpec {
     const KIND: Kind = Kind::Manifest;
     // No daemon has this name, and nothing waits for a status.
     const OWNER: &'static str = "acpctl";
-    const IS_ADMINS: bool = false;
+    const OPEN_FIELDS: &'static str = "objects";
     type Status = NoStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[("OBJECTS", "/spec/objects/*/name")];

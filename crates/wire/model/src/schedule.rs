@@ -109,7 +109,8 @@ pub struct ScheduleStatus {
 impl Resource for ScheduleSpec {
     const KIND: Kind = Kind::Schedule;
     const OWNER: &'static str = "hypervisor";
-    const IS_ADMINS: bool = false;
+    const OPEN_FIELDS: &'static str =
+        "systems backup replicate every_s at keep test_every_s bandwidth_bytes bandwidth_hours";
     type Status = ScheduleStatus;
     type Stats = ScheduleStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[

@@ -9,6 +9,7 @@ use zlink::introspect::Type;
 use crate::{
     Kind, Object,
     resource::{Home, NoStats, Resource},
+    system::SystemSpec,
 };
 
 /// Spec of a share.
@@ -51,6 +52,29 @@ pub fn disk_with<'a>(system: &'a Object, share: &Object) -> Option<&'a String> {
 pub fn mounts_disk_of(user: &Object, holder: &Object, shares: &[Object]) -> bool {
     let is_link = |share: &Object| !user.spec["shares"][&share.name].is_null() && disk_with(holder, share).is_some();
     user.uid != holder.uid && user.spec["node"] == holder.spec["node"] && shares.iter().any(is_link)
+}
+
+/// Keeps the copy of a container from mounting the volumes of the original, which are among these shares. It mounts its copy of such
+/// a volume instead, if it has one. Returns a sentence for each mount that is left out.
+pub fn leave_volumes(copy: &mut SystemSpec, shares: &[Object]) -> Vec<String> {
+    let mut notes = Vec::new();
+    for share in shares.iter().filter(|share| share.kind == Kind::Share && share.spec["volume"].is_string()) {
+        let Some(used) = share.name.parse::<Name>().ok().and_then(|name| copy.shares.0.remove(&name)) else { continue };
+        let mut own = copy.disks.0.values_mut().find(|disk| {
+            serde_json::json!(disk.volume) == share.spec["volume"]
+                && disk.mount.as_ref().is_some_and(|mount| mount.starts_with(HIDDEN_DISKS))
+        });
+        for mount in used.mounts() {
+            match own.take_if(|_disk| mount.subpath.is_none()) {
+                Some(disk) => disk.mount = Some(mount.mount),
+                None => notes.push(format!(
+                    "the copy lacks {}, which is the volume {} of the original",
+                    mount.mount, share.name
+                )),
+            }
+        }
+    }
+    notes
 }
 
 /// Files of a node that every container may read.
@@ -139,7 +163,7 @@ pub struct ShareStatus {
 impl Resource for ShareSpec {
     const KIND: Kind = Kind::Share;
     const OWNER: &'static str = "storage";
-    const IS_ADMINS: bool = false;
+    const OPEN_FIELDS: &'static str = "nodes pool size_bytes volume read_only";
     type Status = ShareStatus;
     type Stats = NoStats;
     const IMMUTABLE: &'static [&'static str] = &["pool", "path", "volume"];

@@ -14,6 +14,13 @@ use crate::{
 /// Tag of the objects of a stack. Its value is the name of the stack.
 pub const STACK_TAG: &str = "stack";
 
+/// Returns the notes of a system for its copy, which is no part of a stack.
+pub fn notes_of_copy(system: &crate::Object) -> serde_json::Value {
+    let mut notes = system.spec[crate::notes::NOTES].clone();
+    notes.get_mut("tags").and_then(|tags| tags.as_object_mut()).map(|tags| tags.remove(STACK_TAG));
+    notes
+}
+
 /// Spec of a stack. `acpctl stack up` writes it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -48,7 +55,7 @@ pub struct StackSpec {
 impl Resource for StackSpec {
     const KIND: Kind = Kind::Stack;
     const OWNER: &'static str = "orchestrator";
-    const IS_ADMINS: bool = false;
+    const OPEN_FIELDS: &'static str = "directory host config images accepted volumes copied copies";
     type Status = NoStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] =

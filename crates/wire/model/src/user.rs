@@ -21,8 +21,10 @@ pub enum UserScope {
     /// Reads, changes nothing.
     #[default]
     Read,
-    /// Changes power states and uses consoles.
+    /// Changes power states, and makes snapshots and backups.
     Operate,
+    /// Gets into guests: runs programs, copies files, and uses consoles and tunnels.
+    Exec,
     /// Changes specs, volumes and images.
     Write,
     /// Changes nodes and permissions.
@@ -46,6 +48,9 @@ pub struct UserSpec {
     /// Whether the user has no access. This ends all sessions, and suspends the user's API keys.
     #[serde(default)]
     pub disabled: bool,
+    /// Whether it is a service account: it cannot sign in, and admins create its API keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub service: bool,
     /// Identity provider at which the user signs in. Default: the user has a password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<Name>,
@@ -67,6 +72,7 @@ impl Resource for UserSpec {
         ("2FA", "/status/second_factor"),
         ("SIGNED-IN", "/status/signed_in_ms"),
     ];
+    const IMMUTABLE: &'static [&'static str] = &["service"];
     const LEAVES: &'static str = "its sessions end, and its API keys are revoked";
     const DATA_LOSS: &'static str = "the password, the second factor and the API keys";
 
@@ -90,6 +96,9 @@ pub enum UserState {
     Disabled,
     /// The provider no longer confirms the account. A new sign-in there restores the access.
     Suspended,
+    /// An answer of the provider was lost, so it cannot be asked again. The user has access until its grace period ends, and has
+    /// to sign in before that.
+    Unconfirmed,
     /// The user's provider has another issuer now. The user has no access until an admin runs `acpctl user link`.
     Unlinked,
 }

@@ -27,7 +27,7 @@ pub(crate) const GROUPS: [(&str, &str); 9] = [
     ("Networks", "network firewall zone ingress issuer certificate"),
     ("Monitoring", "health top history why what-if alarm mute rule element pipeline source event job"),
     ("Cluster", "status cluster node role hub domain ha lease primary service upgrade window"),
-    ("Users and access", "web login logout context user grant provider session key access"),
+    ("Users and access", "web login logout whoami context user grant provider session key access"),
     ("Automation", "stack apply manifest object completion"),
 ];
 

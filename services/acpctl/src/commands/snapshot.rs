@@ -172,12 +172,19 @@ pub(super) async fn restore(
     let snapshot = match target.snapshot.clone() {
         Some(snapshot) => snapshot,
         None => {
-            let (mut all, name) =
-                (target.snapshots(session, false).await?.into_iter().map(|one| one.snapshot), &target.name);
+            let (taken, name) = (target.snapshots(session, false).await?, &target.name);
+            // A snapshot of a stack is one that all its containers have.
+            let is_whole = |snapshot: &Name| {
+                taken.iter().all(|any| taken.iter().any(|one| one.system == any.system && one.snapshot == *snapshot))
+            };
+            let mut all = taken.iter().map(|one| one.snapshot.clone()).filter(is_whole);
+            let is_automatic = |snapshot: &Name| {
+                [BEFORE_REVERT, "before-restore"].iter().any(|start| snapshot.as_str().starts_with(start))
+            };
             let none = || {
                 Failure::not_found(format!("system {name} has no snapshot; to take one: acpctl snapshot create {name}"))
             };
-            all.rfind(|snapshot| !snapshot.as_str().starts_with(BEFORE_REVERT)).ok_or_else(none)?
+            all.rfind(|snapshot| !is_automatic(snapshot)).ok_or_else(none)?
         }
     };
     let name = match (target.stack.filter(|_| disk.is_none()), target.system) {

@@ -244,7 +244,7 @@ pub(super) async fn restore(
     };
     if args.plan {
         let plan = session.patient().service(ORCHESTRATOR)?.plan::<RestoreStack>(request).await?;
-        return session.out.done(&plan.effects.join("\n"), &plan).map(|()| crate::DONE);
+        return session.out.done(&[&plan.effects[..], &plan.warnings].concat().join("\n"), &plan).map(|()| crate::DONE);
     }
     confirm::<RestoreStack>(session, request.clone(), true).await?;
     perform::<RestoreStack>(session, request, args.wait, "").await

@@ -3,7 +3,7 @@
 use acp_base::{Failure, Name};
 use acp_wire_api::{
     Empty, Scope,
-    auth::{ExplainAccess, ResetUser, ResetUserRequest, UserRequest},
+    auth::{ExplainAccess, GetCaller, ResetUser, ResetUserRequest, UserRequest},
     hub::ListKeys,
 };
 use acp_wire_model::{Kind, user::AUTH};
@@ -16,7 +16,9 @@ use crate::{error, session::Session};
 pub(super) async fn create(session: &mut Session, name: Name, spec: Value, is_waiting: bool) -> Result<u8, Failure> {
     let written = declare::declare(session, Kind::User, &name, spec, is_waiting).await?;
     let (mut text, mut fields) = (format!("user {name} is created"), declare::fields(&name, &written));
-    if written.spec["provider"].is_null() {
+    if written.spec["service"] == true {
+        text = format!("{text}; to give it a key: acpctl key create {name} --user {name} --scope read");
+    } else if written.spec["provider"].is_null() {
         let again =
             |failure: Failure| failure.context(format!("{text}, but has no link yet (acpctl user reset {name})"));
         let link = link(session, &name).await.map_err(again)?;
@@ -45,7 +47,10 @@ async fn link(session: &Session, name: &Name) -> Result<String, Failure> {
 pub(super) async fn reset(session: &mut Session, name: Name, second_factor: bool) -> Result<u8, Failure> {
     session.get(Kind::User, name.as_str()).await?;
     let what = if second_factor { "second factor" } else { "password" };
-    session.confirm(&format!("remove the {what} of {name}, and end all sessions of this user"))?;
+    let keys = lost_keys(session, std::slice::from_ref(&name)).await?;
+    session.confirm(&format!(
+        "remove the {what} of {name}, end all sessions of this user, and revoke the API keys{keys}"
+    ))?;
     if second_factor {
         session.call::<ResetUser>(AUTH, ResetUserRequest { name: name.clone(), second_factor }).await?;
         session.out.done(&format!("the second factor of {name} is removed"), &json!({ "name": name }))?;
@@ -65,6 +70,20 @@ pub(super) async fn lost_keys(session: &Session, names: &[Name]) -> Result<Strin
         lost.extend(keys.extract_if(.., |key| key.owner == Some(user)).map(|key| key.name));
     }
     Ok(format!(" ({})", if lost.is_empty() { "there are none".to_owned() } else { lost.join(", ") }))
+}
+
+pub(super) async fn whoami(session: &mut Session) -> Result<u8, Failure> {
+    let caller = session.call::<GetCaller>(AUTH, Empty {}).await?;
+    let mut lines = vec![format!("You are {}, with the scope {}.", caller.actor, caller.scope)];
+    lines.extend(
+        caller
+            .user
+            .as_ref()
+            .filter(|_| caller.actor.starts_with("key "))
+            .map(|user| format!("The key belongs to {user}.")),
+    );
+    lines.extend((!caller.groups.is_empty()).then(|| format!("Groups: {}", caller.groups.join(", "))));
+    session.out.done(&lines.join("\n"), &caller).map(|()| crate::DONE)
 }
 
 pub(super) async fn reason(session: &mut Session, name: Name, object: Option<String>) -> Result<u8, Failure> {

@@ -243,8 +243,8 @@ async fn keys_and_tokens_are_listed_and_revoked() {
     let bench = Bench::new(Cluster::Here, true);
     let table = bench.run("key list").await.success();
     let lines: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(lines[0], ["NAME", "SCOPE", "CREATED", "EXPIRES", "ID"]);
-    assert_eq!((lines[1][0], lines[1][1], lines[1][3]), ("root@n1", "admin", "expired"));
+    assert_eq!(lines[0], ["NAME", "USER", "SCOPE", "CREATED", "EXPIRES", "USED", "FROM", "ID"]);
+    assert_eq!((lines[1][0], lines[1][2], lines[1][4]), ("root@n1", "admin", "expired"));
     let tokens = bench.run("node token list -o yaml").await.success();
     assert!(tokens.contains("uses_left: 4") && tokens.contains("no_root_key: true"), "{tokens}");
     assert_eq!(bench.run("key revoke root@n1").await.success(), "key root@n1 is revoked\n");

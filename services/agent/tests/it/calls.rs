@@ -107,7 +107,7 @@ async fn unknown_targets_are_named_in_the_error() {
 async fn consoles_work_and_bulk_data_has_its_own_connection() {
     let (n1, others) = cluster(&["n2"]).await;
     let n2 = &others[0];
-    let key = n1.hub.key("ops", Scope::Operate, None);
+    let key = n1.hub.key("ops", Scope::Exec, None);
     n1.knows(&n1.hub).await;
     n2.knows(&n1.hub).await;
     let there = n1.client.on(Some(&n2.name)).with_key(&key);

@@ -233,6 +233,7 @@ impl Hub {
         let text = format!("acpk.{}", secret());
         let hash = Fingerprint::of(text.as_bytes()).to_string();
         let key = Key {
+            details: None,
             uid: new_uid(),
             name: name.to_owned(),
             hash,
@@ -362,6 +363,7 @@ impl Hub {
         self.0.state.lock().brought.push(node.systems.clone());
         let name = format!("root@{}", node.name);
         let key = node.root_key_hash.clone().map(|hash| Key {
+            details: None,
             owner: None,
             uid: new_uid(),
             name: name.clone(),

@@ -39,7 +39,12 @@ async fn key_is_limited_to_its_scope() {
     assert_eq!(read.status, 200, "{read:?}");
     let refused = world.request("POST", "/v1/systems/web/start").key(&reader()).send().await;
     let problem = problem(&refused, 403, "PermissionDenied");
-    assert!(problem["detail"].as_str().is_some_and(|text| text.starts_with("key viewer may not call")), "{problem}");
+    assert!(
+        problem["detail"]
+            .as_str()
+            .is_some_and(|text| text.starts_with("this needs the scope") && text.contains("key viewer has read")),
+        "{problem}"
+    );
     assert_eq!(world.request("POST", "/v1/systems/web/start?wait=false").key(&admin()).send().await.status, 202);
     let own = world.request("GET", "/v1/self").key(&reader()).send().await.json();
     assert_eq!((own["name"].as_str(), own["scope"].as_str()), (Some("viewer"), Some("read")));

@@ -288,6 +288,10 @@ impl App {
             }
         }
         self.check_writer(caller, action).await?;
+        if kind == Kind::System {
+            let (asked, is_job) = (action.clone(), caller.is_delegated());
+            self.database.look(move |state| state.check_volume_users(&asked, is_job)).await??;
+        }
         self.check_mapping(action).await?;
         self.check_trash(Some(caller), action).await?;
         if kind == Kind::Network {

@@ -76,7 +76,10 @@ pub(crate) fn check_declares(caller: &Caller, kind: Kind) -> Result<(), Failure>
     }
     let Some(daemon) = caller.daemon() else {
         let access = Access { scope: if kind.is_admins() { Scope::Admin } else { Scope::Write }, callers: &[] };
-        return caller.check(&format!("for a change of {kind} objects"), access);
+        let what = format!("changing {}", kind.one());
+        caller.check(&what, access)?;
+        let gives_access = [Kind::User, Kind::Grant, Kind::Provider].contains(&kind);
+        return if gives_access { caller.check_recent_sign_in(&what) } else { Ok(()) };
     };
     // The backup service restores systems with what they need. An ingress changes how all nodes resolve its host, and a
     // mapping grants devices.

@@ -58,7 +58,7 @@ async fn a_writer_cannot_capture_the_traffic_of_a_node_or_leave_the_isolation() 
         (Kind::Network, "wire", json!({ "mtu": 1400 }), false),
         (Kind::System, "web", system(json!({ "management": true })), false),
         (Kind::System, "monitor", json!({ "autostart": true }), false),
-        (Kind::System, "router", json!({ "autostart": true }), true),
+        (Kind::System, "router", json!({ "autostart": true }), false),
         (Kind::System, "proxy", json!({ "autostart": true }), true),
     ] {
         let uid = node.get(kind, name).await.expect("it exists").uid;

@@ -45,10 +45,10 @@ async fn only_the_listed_kinds_are_open_to_writers() {
         open.extend((failure.expect_err("no such object").code != Code::PermissionDenied).then_some(kind.name()));
     }
     assert_eq!(open, ["firewall", "network", "share", "image", "system", "ingress", "schedule", "stack", "manifest"]);
-    denied(writer.create(Kind::Pool, "etc", json!({"source": "/etc/acp"})).await, "pool objects");
-    denied(writer.create(Kind::Zone, "corp", json!({"domain": "corp.test"})).await, "zone objects");
+    denied(writer.create(Kind::Pool, "etc", json!({"source": "/etc/acp"})).await, "changing a pool");
+    denied(writer.create(Kind::Zone, "corp", json!({"domain": "corp.test"})).await, "changing a zone");
     let made = node.create(Kind::Zone, "corp", json!({"domain": "corp.test"})).await.expect("root may");
-    denied(writer.call::<api::Undo>(api::UndoRequest { index: made.index }).await, "zone objects");
+    denied(writer.call::<api::Undo>(api::UndoRequest { index: made.index }).await, "changing a zone");
     node.stop().await;
 }
 

@@ -41,6 +41,7 @@ pub(super) async fn recover(app: Arc<App>, call: Call<api::Recover>) -> Result<Q
 }
 
 pub(super) async fn backup(app: Arc<App>, call: Call<api::Backup>) -> Result<BackupReply, Failure> {
+    call.caller.check_recent_sign_in("a backup of the cluster")?;
     tracing::info!(actor = call.caller.actor(), "creating a backup");
     export(&app, call.context.deadline).await
 }

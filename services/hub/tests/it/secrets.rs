@@ -14,8 +14,13 @@ use crate::{
     peer::Peer,
 };
 
+/// Returns an unused key of root as a list has it.
+fn listed(key: &api::Key) -> api::Key {
+    api::Key { details: Some(api::KeyDetails { user: None, used_ms: None, used_from: None }), ..key.clone() }
+}
+
 fn key(name: &str) -> CreateKeyRequest {
-    CreateKeyRequest { name: valid(name), scope: Scope::Operate, lifetime_ms: Some(60_000) }
+    CreateKeyRequest { name: valid(name), scope: Scope::Operate, lifetime_ms: Some(60_000), user: None }
 }
 
 #[tokio::test]
@@ -51,7 +56,7 @@ async fn a_key_is_made_listed_and_revoked() {
     assert!(made.secret.starts_with("acpk.") && made.secret.len() == 69, "{} characters", made.secret.len());
     assert_eq!(made.key.hash, Digest::of(made.secret.as_bytes()).to_string());
     assert_eq!(made.key.expires_ms, Some(made.key.created_ms + 60_000));
-    assert_eq!(node.call::<api::ListKeys>(Empty {}).await.expect("a list").keys, [made.key]);
+    assert_eq!(node.call::<api::ListKeys>(Empty {}).await.expect("a list").keys, [listed(&made.key)]);
     let failure = node.call::<api::CreateKey>(key("ci")).await.expect_err("it is there");
     assert_eq!(failure.code, Code::AlreadyExists);
     let internal = CreateKeyRequest { scope: Scope::Internal, ..key("wide") };
@@ -67,7 +72,7 @@ async fn a_single_node_keeps_its_api_keys_in_a_cluster() {
     let directory = directory();
     let node = Node::founded(directory.path()).await;
     let made = node.call::<api::CreateKey>(key("ci")).await.expect("a key").key;
-    assert_eq!(node.call::<api::ListKeys>(Empty {}).await.expect("a list").keys, std::slice::from_ref(&made));
+    assert_eq!(node.call::<api::ListKeys>(Empty {}).await.expect("a list").keys, [listed(&made)]);
     let cluster = node.init(&Peer::new("n1", 1)).await.expect("a cluster").directory;
     assert!(cluster.keys.contains(&made), "{:?}", cluster.keys);
     node.stop().await;

@@ -18,7 +18,9 @@ use acp_wire_model::{
     notes::NOTES,
     replica::ReplicaStatus,
     resource::Named,
+    share::leave_volumes,
     snapshot::{FrozenVolume, SnapshotStatus},
+    stack::notes_of_copy,
     system::{DiskSpec, SystemSpec},
 };
 use serde::{Deserialize, Serialize};
@@ -60,6 +62,7 @@ pub(crate) async fn prepare_clone(acp: Connection, request: CloneSystemRequest) 
     let CloneSystemRequest { name, to, snapshot, from_replica } = request;
     let origin = acp.systems().get(&name).await?;
     check_free(&acp, Kind::System, &to).await?;
+    let mut left_out = Vec::new();
     let (spec, taken, summary) = match from_replica {
         Some(_node) if snapshot.is_some() => {
             return Err(Failure::invalid("snapshot: a replica has only one state; leave this out"));
@@ -70,15 +73,17 @@ pub(crate) async fn prepare_clone(acp: Connection, request: CloneSystemRequest) 
             (json!(copy_of_replica(&acp, &origin, node).await?), None, summary)
         }
         None => {
-            let system = System::read(&acp, &origin.uid).await?;
+            let mut system = System::read(&acp, &origin.uid).await?;
             let (frozen, taken) = find_disks(&system, snapshot).await?;
+            left_out = leave_volumes(&mut system.spec, &acp.objects().list(Kind::Share, Vec::new()).await?);
             let mut spec = json!(copy_of(&system.spec, &frozen));
-            spec[NOTES] = origin.spec[NOTES].clone();
+            spec[NOTES] = notes_of_copy(&origin);
             (spec, taken, format!("system {to} is created with the disks of {name}"))
         }
     };
     let new = NewSystem { is_kept: false, summary, ..NewSystem::new(new_uid(), to.clone(), spec) };
-    let plan = new.plan(&acp).await?.without_checking("whether its node can create the disks");
+    let mut plan = new.plan(&acp).await?.without_checking("whether its node can create the disks");
+    plan.warnings.extend(left_out);
     // Several clones of one snapshot can be made at the same time.
     let objects = taken.iter().map(|taken| taken.system).chain([new.uid]).collect();
     let steps = around(taken, Step::CreateSystem(new));

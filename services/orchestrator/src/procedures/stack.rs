@@ -16,7 +16,12 @@ use acp_core_system::dependency::is_completed;
 use acp_io_jobs::steps::Flow;
 use acp_wire_api::{orchestrator::stack::StackRequest, plan::Plan};
 use acp_wire_model::{
-    Kind, Object, forward::Forward, notes::NOTES, share::disk_with, stack::STACK_TAG, system::SystemSpec,
+    Kind, Object,
+    forward::Forward,
+    notes::NOTES,
+    share::{disk_with, mounts_disk_of},
+    stack::STACK_TAG,
+    system::SystemSpec,
 };
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -89,14 +94,14 @@ impl StackStep {
             Self::StopForUpdate(containers) => update::start_again(calls, containers).await,
             Self::TryUpdate(trial) => trial.undo(calls).await,
             Self::Transfer(transfer) => transfer.cancel(calls).await.map(|()| false),
+            Self::Revert(revert) => revert.undo(calls).await.map(|()| true),
             Self::TakeSnapshots(snapshots) => snapshots.undo(calls).await.map(|()| true),
             Self::Start(_)
             | Self::Stop(_)
             | Self::Declare(_)
             | Self::Remove(_)
             | Self::CheckUpdate(..)
-            | Self::DeleteSnapshots(_)
-            | Self::Revert(_) => Ok(false),
+            | Self::DeleteSnapshots(_) => Ok(false),
         }
     }
 }
@@ -172,6 +177,22 @@ impl Stack {
             all.extend(written.map(|share| (&share.name, (share, member))));
         }
         Ok(all.into_values().collect())
+    }
+
+    /// Refuses to replace the disks of these containers while one outside the stack has one mounted.
+    async fn check_outsiders(&self, acp: &Connection, holders: &[&Object]) -> Result<(), Failure> {
+        let is_outsider = |user: &&Object| {
+            !is_member(user, &self.name) && holders.iter().any(|holder| mounts_disk_of(user, holder, &self.shares))
+        };
+        for user in acp.systems().list().await?.iter().filter(is_outsider) {
+            if System::read(acp, &user.uid).await?.is_on() {
+                let (user, stack) = (&user.name, &self.name);
+                return Err(Failure::precondition(format!(
+                    "{user} mounts a volume of stack {stack}; first: acpctl stop {user}"
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn procedure(&self, verb: &'static str, steps: Vec<Step>, plan: Plan) -> Procedure {

@@ -17,6 +17,11 @@ use crate::{
 /// Validates a spec of one of the three kinds. Accepts all others.
 pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &Spec) -> Result<(), Refusal> {
     match spec {
+        Spec::User(spec) if matches!(subject.old, Some(Spec::User(old)) if old.service != spec.service) => {
+            return Err(Refusal::precondition(
+                "service: a person cannot become a service account, nor the reverse; create another user",
+            ));
+        }
         Spec::User(spec) => user(spec)?,
         Spec::Grant(spec) => grant(spec)?,
         Spec::Provider(spec) => provider(subject.name, spec)?,
@@ -34,6 +39,9 @@ fn user(spec: &UserSpec) -> Result<(), Refusal> {
     text("login", spec.login.as_deref().unwrap_or_default())?;
     if spec.provider.as_ref().is_some_and(|provider| provider.as_str() == LOCAL) {
         return Err(Refusal::invalid("provider: leave it out for a user with a password"));
+    }
+    if spec.service && spec.provider.is_some() {
+        return Err(Refusal::invalid("provider: a service account does not sign in; leave it out"));
     }
     if spec.login.is_some() && spec.provider.is_none() {
         return Err(Refusal::invalid("login: it identifies the user at a provider; give the provider too"));

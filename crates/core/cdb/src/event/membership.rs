@@ -32,6 +32,8 @@ pub(super) fn in_words(command: &Value) -> String {
         "create_token" => format!("created token {}", at("/uid")),
         "revoke_token" => format!("revoked token {}", at("/uid")),
         "create_key" => format!("created key {} with scope {}", at("/name"), at("/scope")),
+        "rotate_key" => format!("rotated key {}", at("/name")),
+        "use_key" => format!("noted a use of key {}", at("/name")),
         "revoke_key" => format!("revoked key {}", at("/name")),
         "delegate" => format!("started job {} ({})", at("/delegation/job"), at("/delegation/procedure")),
         "end_delegation" => format!("ended job {}", at("/job")),

@@ -147,25 +147,34 @@ impl State {
                 add_session(&mut account, session, now_ms);
             }
             AccountChange::SessionEnded(ended) => end_session(&mut account, ended, now_ms),
-            AccountChange::Credentials { credentials, signs_out, description } => {
+            AccountChange::SessionRevoked(ended) => {
+                self.header.members.revoke_keys(None, Some(ended.uid));
+                end_session(&mut account, ended, now_ms);
+            }
+            AccountChange::Credentials { credentials, signs_out, revokes_keys, description } => {
                 admit::text("description", &description)?;
                 if credentials.version != account.credentials.version + 1 {
                     return outdated("the credentials have changed");
                 }
                 account.credentials = credentials;
+                if revokes_keys {
+                    self.header.members.revoke_keys(Some(user), None);
+                }
                 if signs_out {
                     sign_out(&mut account, now_ms);
                 }
             }
             AccountChange::Confirmed { identity, is_sign_in } if is_sign_in || is_newest(identity.sign_in) => {
                 self.may_bind(user, &account, &identity)?;
-                (account.identity, account.confirmed_ms) = (Some(identity), Some(now_ms));
+                (account.identity, account.confirmed_ms, account.is_unconfirmed) =
+                    (Some(identity), Some(now_ms), false);
             }
             AccountChange::Closed { sign_in } if is_newest(sign_in) => {
                 account.confirmed_ms = None;
                 sign_out(&mut account, now_ms);
             }
-            AccountChange::Confirmed { .. } | AccountChange::Closed { .. } => {
+            AccountChange::Unconfirmed { sign_in } if is_newest(sign_in) => account.is_unconfirmed = true,
+            AccountChange::Confirmed { .. } | AccountChange::Closed { .. } | AccountChange::Unconfirmed { .. } => {
                 return outdated("the user has signed in");
             }
             AccountChange::Linked { keeps_subject } => {

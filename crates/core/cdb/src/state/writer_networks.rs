@@ -1,5 +1,5 @@
-//! Network settings that need the scope admin, because they change where the traffic of a node goes, or lift the
-//! isolation of a guest.
+//! Settings that need the scope admin: all fields that their kind has not opened, and values that change where the traffic of a node
+//! goes, or lift the isolation of a guest.
 //!
 //! This check is only for proposals, because an entry does not contain the scope of its author.
 
@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use acp_base::Code;
 use acp_wire_model::{Kind, entry::Action, forward::Forward, network::NetworkSpec, prefix::Prefix, system::SystemSpec};
+use serde_json::Value;
 
 use super::State;
 use crate::{refusal::Refusal, spec::Spec};
@@ -26,17 +27,17 @@ pub struct WriterLimits {
 }
 
 impl State {
-    /// Rejects an action on a network or a system that needs the scope admin.
+    /// Rejects an action that needs the scope admin.
     ///
     /// # Errors
     /// `PermissionDenied` with the field and a remedy, or the reason why this state refuses the action.
     pub fn check_writer_network(&self, action: &Action, limits: &WriterLimits) -> Result<(), Refusal> {
         match action {
-            Action::Create { kind: kind @ (Kind::Network | Kind::System), name, uid, spec } => {
+            Action::Create { kind, name, uid, spec } => {
                 let after = self.created(*kind, name, *uid, spec.clone())?.spec;
                 limits.check(None, Some(&after))
             }
-            Action::Update { kind: kind @ (Kind::Network | Kind::System), uid, patch, if_version, .. } => {
+            Action::Update { kind, uid, patch, if_version, .. } => {
                 let (before, super::Record { spec: after, .. }) =
                     self.updated(*kind, *uid, patch, None, *if_version)?;
                 limits.check(Some(&before.spec), Some(&after))
@@ -55,8 +56,20 @@ impl WriterLimits {
     /// # Errors
     /// `PermissionDenied` with the field and a remedy.
     pub fn check(&self, before: Option<&Spec>, after: Option<&Spec>) -> Result<(), Refusal> {
+        if before == after {
+            return Ok(());
+        }
+        self.check_values(before, after)?;
+        let closed = before.into_iter().chain(after).filter(|spec| !spec.kind().is_admins()).find_map(closed_field);
+        closed.map_or(Ok(()), |field| {
+            Err(denied(format!(
+                "{field}: this needs the scope admin, also for each later change of the object; ask an admin"
+            )))
+        })
+    }
+
+    fn check_values(&self, before: Option<&Spec>, after: Option<&Spec>) -> Result<(), Refusal> {
         match (before, after) {
-            _ if before == after => Ok(()),
             (Some(Spec::Network(old)), Some(Spec::Network(new))) => self.check_network(Some(old), new),
             (None, Some(Spec::Network(new))) => self.check_network(None, new),
             (Some(Spec::Network(old)), None) => check_private(old),
@@ -93,6 +106,32 @@ impl WriterLimits {
     fn contains(&self, subnet: Prefix) -> bool {
         self.subnets.iter().any(|range| range.contains(subnet.address()) && range.length() <= subnet.length())
     }
+}
+
+/// Returns a field of a spec that is set, and that its kind has not opened.
+pub(super) fn closed_field(spec: &Spec) -> Option<String> {
+    fn find(value: &Value, open: &[Vec<&str>], depth: usize) -> Option<String> {
+        value.as_object()?.iter().find_map(|(name, value)| {
+            let below: Vec<_> =
+                open.iter().filter(|path| [name.as_str(), "*"].contains(&path[depth])).cloned().collect();
+            match (below.iter().map(Vec::len).min(), value) {
+                (_, Value::Null | Value::Bool(false)) => None,
+                (None, _) => Some(name.clone()),
+                (Some(length), _) if length == depth + 1 => None,
+                (Some(_), _) => find(value, &below, depth + 1).map(|field| format!("{name}.{field}")),
+            }
+        })
+    }
+    let open: Vec<Vec<&str>> =
+        spec.kind().open_fields().split_whitespace().map(|path| path.split('.').collect()).collect();
+    let special = match spec {
+        Spec::System(system) => {
+            let direct = system.nics.0.iter().find(|(_name, nic)| nic.is_vhost_user());
+            direct.map(|(name, _nic)| format!("nics.{name}.model")).or_else(|| grant_of(system))
+        }
+        _ => None,
+    };
+    special.or_else(|| find(&spec.to_value(), &open, 0))
 }
 
 fn check_private(network: &NetworkSpec) -> Result<(), Refusal> {

@@ -4,6 +4,8 @@
 //!
 //! **Invariant**: a writer can neither create such an object, nor turn another one into it, nor change or delete it.
 
+use std::sync::Arc;
+
 use acp_base::{Code, Name};
 use acp_wire_model::{
     Kind,
@@ -21,15 +23,15 @@ use acp_wire_model::{
 };
 use serde_json::Value;
 
-use super::{Preview, State, WriterLimits};
+use super::{Preview, Record, State, writer_networks::closed_field};
 use crate::{refusal::Refusal, spec::Spec};
 
 /// Kinds whose objects name a server that the nodes trust; see [`server`].
 const KINDS_WITH_SERVERS: [Kind; 6] =
     [Kind::Provider, Kind::Registry, Kind::Issuer, Kind::Repository, Kind::Pool, Kind::Pipeline];
 
-/// Fields of a container that its compose file decides.
-const FIELDS_OF_STACKS: [&str; 7] = ["container", "cpus", "devices", "disks", "memory_bytes", "nics", "shares"];
+/// Fields of a container that its compose file does not decide.
+const FREE_IN_STACKS: [&str; 2] = ["node", NOTES];
 
 impl State {
     /// Checks an action of a caller who is no admin.
@@ -78,8 +80,13 @@ impl State {
         let only_grows =
             |disk: &Value| disk.as_object().is_some_and(|fields| fields.keys().all(|field| field == "size_bytes"));
         let grows = patch["disks"].as_object().is_some_and(|disks| disks.values().all(only_grows));
-        let field =
-            FIELDS_OF_STACKS.iter().find(|field| after[field] != record.value[field] && !(grows && **field == "disks"));
+        let is_decided = |field: &&String| !(FREE_IN_STACKS.contains(&field.as_str()) || (grows && *field == "disks"));
+        let field = patch
+            .as_object()
+            .into_iter()
+            .flat_map(|all| all.keys())
+            .filter(is_decided)
+            .find(|field| after[field] != record.value[field]);
         match stack.filter(|stack| self.find(Kind::Stack, stack).is_some()).zip(field) {
             Some((stack, field)) => Err(Refusal::precondition(format!(
                 "{field}: the compose file of stack {stack} decides this for {}; change it there, or add the field to x-acp of its \
@@ -145,18 +152,96 @@ impl State {
 
     /// Whether a system has a path of its node, or more rights than a writer can give.
     fn is_closed(&self, system: &Spec) -> bool {
-        matches!(system, Spec::System(spec) if self.granted_path(spec).is_some())
-            || WriterLimits { subnets: Vec::new() }.check(Some(system), Some(system)).is_err()
+        matches!(system, Spec::System(spec) if self.granted_path(spec).is_some()) || closed_field(system).is_some()
     }
 
     /// The files of a volume can be the programs of its container.
     fn volume_reason(&self, share: &ShareSpec) -> Option<String> {
         let volume = share.volume.as_ref()?;
-        let has_it = |spec: &SystemSpec| spec.disks.0.values().any(|disk| disk.volume.as_ref() == Some(volume));
-        let mut holders =
-            self.objects(Kind::System).filter(|one| matches!(&one.spec, Spec::System(spec) if has_it(spec)));
-        let holder = holders.find(|one| self.is_closed(&one.spec))?;
-        Some(format!("volume {volume} is a disk of {}, which only admins may change; ask an admin", holder.name))
+        let closed = self
+            .objects(Kind::System)
+            .find(|one| self.volumes_of(&one.spec).contains(&volume) && self.is_closed(&one.spec))?;
+        Some(format!("volume {volume} is used by {}, which only admins may change; ask an admin", closed.name))
+    }
+
+    /// Returns the volumes that a system has as disks, or mounts through shares.
+    fn volumes_of<'a>(&'a self, system: &'a Spec) -> Vec<&'a Name> {
+        let Spec::System(system) = system else { return Vec::new() };
+        let shared = system.shares.0.keys().filter_map(|name| match self.named(Kind::Share, name)? {
+            Spec::Share(share) => share.volume.as_ref(),
+            _ => None,
+        });
+        shared.chain(system.disks.0.values().filter(|_| system.is_container()).flat_map(|disk| &disk.volume)).collect()
+    }
+
+    fn volume_users(&self, volume: &Name) -> Vec<&Arc<Record>> {
+        let is_shared = self
+            .objects(Kind::Share)
+            .any(|one| matches!(&one.spec, Spec::Share(share) if share.volume.as_ref() == Some(volume)));
+        let all = is_shared.then(|| self.objects(Kind::System)).into_iter().flatten();
+        all.filter(|one| one.runtime.deleted.is_none() && self.volumes_of(&one.spec).contains(&volume)).collect()
+    }
+
+    /// Refuses to take a disk away from the containers that mount it, and to give rights to a container whose volume others can
+    /// write to. The plan of a stack checks the latter itself.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` with the other container.
+    pub fn check_volume_users(&self, action: &Action, is_job: bool) -> Result<(), Refusal> {
+        if !self.objects(Kind::Share).any(|one| one.value["volume"].is_string()) {
+            return Ok(());
+        }
+        // The log refuses what is invalid.
+        let (before, after) = match action {
+            Action::Create { kind: Kind::System, name, uid, spec } => {
+                (None, self.created(Kind::System, name, *uid, spec.clone()).ok())
+            }
+            Action::Update { kind: Kind::System, uid, patch, .. } => {
+                match self.updated(Kind::System, *uid, patch, None, None) {
+                    Ok((_before, after)) => (self.get(*uid), Some(after)),
+                    Err(_invalid) => return Ok(()),
+                }
+            }
+            Action::Deletion { kind: Kind::System, uid, volume: None, .. } => {
+                (self.get(*uid).filter(|one| one.runtime.deleted.is_none()), None)
+            }
+            _ => return Ok(()),
+        };
+        let Some(own) = after.as_ref().or(before.map(|record| &**record)) else { return Ok(()) };
+        if is_job && after.is_some() && own.value[NOTES]["tags"][STACK_TAG].is_string() {
+            return Ok(());
+        }
+        let disks = |record: &Record| match &record.spec {
+            Spec::System(spec) => spec.disks.0.values().filter_map(|disk| disk.volume.clone()).collect(),
+            _ => Vec::new(),
+        };
+        let (name, kept) = (&own.name, after.as_ref().map(disks).unwrap_or_default());
+        let other = |volume: &Name| {
+            self.volume_users(volume)
+                .into_iter()
+                .find(|user| user.uid != own.uid)
+                .map(|user| (volume.clone(), &user.name))
+        };
+        if let Some((volume, user)) =
+            before.map(|record| disks(record)).iter().flatten().filter(|one| !kept.contains(one)).find_map(other)
+        {
+            return Err(Refusal::precondition(format!(
+                "{user} mounts the volume {volume} of {name}; first remove that share from it"
+            )));
+        }
+        let known = before
+            .filter(|record| self.is_closed(&record.spec))
+            .map(|record| self.volumes_of(&record.spec))
+            .unwrap_or_default();
+        let closed =
+            after.as_ref().filter(|record| self.is_closed(&record.spec)).map(|record| self.volumes_of(&record.spec));
+        // The admin has chosen the shares, but not who mounts a disk.
+        match closed.into_iter().flatten().filter(|one| !known.contains(one) && kept.contains(one)).find_map(other) {
+            Some((volume, user)) => Err(Refusal::precondition(format!(
+                "{user} mounts the volume {volume}, so its users would get the rights of {name}; first remove that share from it"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// The nodes resolve the host of an ingress to themselves. So an admin has to introduce each host.

@@ -1,13 +1,35 @@
 //! Tests of each command and each rejection.
 
 use acp_base::Uid;
-use acp_core_membership::{Command, NewKey, NewNode, NewToken, Outcome, Plan, Rejection, State, limits};
+use acp_core_membership::{Command, Digest, NewKey, NewNode, NewToken, Outcome, Plan, Rejection, State, limits};
 use acp_wire_api::Scope;
 
 use crate::model::{
     HOUR, NOW, address, cluster, digest, done, init, join, key, name, node, refused, refused_at, token, uid,
     with_root_key,
 };
+
+#[test]
+fn one_user_cannot_use_up_the_keys_of_the_others() {
+    let mut state = State::default();
+    let mut create = |number: u32, owner: Option<u32>| {
+        let (name, digest) = (format!("k{number}").parse().expect("a name"), Digest::of(&number.to_be_bytes()));
+        let [uid, owner] = [Some(number), owner].map(|number| number.map(|number| Uid::from_u128(number.into())));
+        let key = NewKey {
+            uid: uid.expect("given"),
+            name,
+            digest,
+            scope: Scope::Read,
+            lifetime_ms: None,
+            owner,
+            session: None,
+        };
+        state.apply(Command::CreateKey(key), 0).is_ok()
+    };
+    assert_eq!((0..60).filter(|number| create(*number, Some(1))).count(), 50);
+    assert_eq!((100..2_000).filter(|number| create(*number, Some(*number))).count(), 850);
+    assert!(create(2_000, None));
+}
 
 #[test]
 fn commands_are_rejected_without_a_cluster() {
@@ -193,7 +215,7 @@ fn keys_are_unique_and_can_expire_or_be_revoked() {
     assert_eq!(refused(&mut state, key("other", "t")), Rejection::SecretTaken);
     let new = |scope, lifetime_ms| {
         let (name, digest) = (name("short"), digest("short"));
-        Command::CreateKey(NewKey { uid: uid(0x55), name, digest, scope, lifetime_ms, owner: None })
+        Command::CreateKey(NewKey { session: None, uid: uid(0x55), name, digest, scope, lifetime_ms, owner: None })
     };
     assert_eq!(refused(&mut state, new(Scope::Internal, None)), Rejection::ScopeInternal);
     assert!(matches!(refused(&mut state, new(Scope::Read, Some(0))), Rejection::Range { what: "lifetime_ms", .. }));

@@ -63,6 +63,7 @@ pub(crate) fn token(secret: &str, lifetime_ms: u64, uses: u32) -> Command {
 
 pub(crate) fn key(text: &str, secret: &str) -> Command {
     Command::CreateKey(NewKey {
+        session: None,
         owner: None,
         uid: uid(number(text)),
         name: name(text),

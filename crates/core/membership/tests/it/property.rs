@@ -51,6 +51,7 @@ fn command() -> impl Strategy<Value = Command> {
             let name = name(&format!("k{named}"));
             let lifetime_ms = hours.map(|hours| hours * HOUR);
             Command::CreateKey(NewKey {
+                session: None,
                 owner: None,
                 uid: uid(300 + u128::from(number)),
                 name,

@@ -175,7 +175,8 @@ impl Connection {
         let (span, id) =
             (tracing::info_span!("request", id = call.context.id), Arc::<str>::from(call.context.id.as_str()));
         let (parameters, is_plan) = if route.has_plan { take_plan(call.parameters) } else { (call.parameters, false) };
-        let changes = !is_plan && matches!(route.access.scope, Scope::Operate | Scope::Write | Scope::Admin);
+        let changes =
+            !is_plan && matches!(route.access.scope, Scope::Operate | Scope::Exec | Scope::Write | Scope::Admin);
         let asks = if by.is_empty() { self.caller.person() } else { Some(by.clone()) };
         if let Some(by) = asks.filter(|_| changes) {
             span.in_scope(|| tracing::info!(method, by, "called"));

@@ -16,7 +16,7 @@ pub struct Key {
     pub name: String,
     /// The SHA-256 of its secret in hexadecimal digits.
     pub hash: String,
-    /// Its scope. Each scope includes those before it (read, operate, write, admin).
+    /// Its scope. Each scope includes those before it (read, operate, exec, write, admin).
     pub scope: Scope,
     /// When it was created, in milliseconds since the Unix epoch.
     pub created_ms: u64,
@@ -27,6 +27,38 @@ pub struct Key {
     /// it depends on no user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Uid>,
+    /// Its owner and its last use. Only lists have this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<KeyDetails>,
+}
+
+/// Part of a [`Key`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct KeyDetails {
+    /// Name of its owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<Name>,
+    /// Time of its last use in milliseconds since the Unix epoch, up to an hour too early. Not recorded for the root of a node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used_ms: Option<u64>,
+    /// Address from which it was used then; absent: on a node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used_from: Option<String>,
+}
+
+/// Minimum time between two records of a key's use, in milliseconds.
+pub const KEY_USE_PERIOD_MS: u64 = 3_600_000;
+
+/// See [`RecordKeyUse`](super::RecordKeyUse).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct KeyUse {
+    /// ID of the key.
+    pub key: Uid,
+    /// Address of the caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
 }
 
 /// See [`CreateKey`](super::CreateKey).
@@ -36,11 +68,14 @@ pub struct Key {
 pub struct CreateKeyRequest {
     /// Its name.
     pub name: Name,
-    /// Its scope. Each scope includes those before it (read, operate, write, admin).
+    /// Its scope. Each scope includes those before it (read, operate, exec, write, admin).
     pub scope: Scope,
-    /// Lifetime in milliseconds; absent: until it is revoked.
+    /// Lifetime in milliseconds. Default: 90 days for the key of a person, otherwise until it is revoked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifetime_ms: Option<u64>,
+    /// The service account that owns it; this needs the scope admin. Default: the caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<Name>,
 }
 
 /// See [`CreateKey`](super::CreateKey).
@@ -67,7 +102,7 @@ pub struct ListKeysReply {
     pub keys: Vec<Key>,
 }
 
-/// See [`RevokeKey`](super::RevokeKey).
+/// See [`RevokeKey`](super::RevokeKey) and [`RotateKey`](super::RotateKey).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]

@@ -149,7 +149,12 @@ impl LocalProject {
                     .transpose()
                     .map_err(unreadable)?;
                 let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).filter(|text| !text.contains('\0'));
-                LocalFile { text, mode: Some(found.mode() & 0o777), owner: Some(format!("{}:{}", found.uid(), found.gid())), ..LocalFile::default() }
+                LocalFile {
+                    text,
+                    mode: Some(found.mode() & 0o777),
+                    owner: Some(format!("{}:{}", found.uid(), found.gid())),
+                    ..LocalFile::default()
+                }
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => LocalFile::default(),
             Err(error) => return Err(unreadable(error)),

@@ -277,6 +277,7 @@ fn hub_router(heard: &RequestLog) -> Router {
         answer(hub::ListTokensReply { tokens: vec![token(&request)] })
     });
     let key = |name: &str, scope| hub::Key {
+        details: None,
         owner: None,
         uid: Uid::from_u128(6),
         name: name.to_owned(),

@@ -318,6 +318,7 @@ fn serve_others(without_jobs: &[Context], framework: &Context, hub: &Context, st
     router.once::<hub::CreateKey, _, _>(|call| {
         let hub::CreateKeyRequest { name, scope, .. } = call.request;
         let key = hub::Key {
+            details: None,
             owner: None,
             uid: JOB,
             name: name.to_string(),

@@ -7,8 +7,8 @@ use acp_base::{Code, Failure, Name, WallTime};
 use acp_client::Connection;
 use acp_wire_api::{
     backup::{
-        BackupsRequest, CreateBackup, CreateBackupRequest, ListBackups, RestoreBackup, RestoreBackupRequest,
-        worker::StoredBackup,
+        BackupsRequest, CreateBackup, CreateBackupRequest, DiskAction, ListBackups, RestoreBackup,
+        RestoreBackupRequest, worker::StoredBackup,
     },
     orchestrator::stack::{BackUpStackRequest, RestoreStackRequest},
     plan::Plan,
@@ -226,6 +226,14 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
             // A share is in use until the job has stopped its containers.
             Err(failure) if transfer.of.kind.is_none() || failure.code != Code::FailedPrecondition => {
                 return Err(failure);
+            }
+            Ok(plan) if is_container => {
+                let kept =
+                    plan.details::<RestoreBackup>()?.disks.into_iter().filter(|disk| disk.action == DiskAction::Keep);
+                let kept = kept.filter(|disk| disk.disk.as_str() != "root");
+                warnings.extend(
+                    kept.map(|disk| format!("disk {} of {path} is not in that backup, and keeps its data", disk.disk)),
+                );
             }
             Ok(_) | Err(_) => {}
         }

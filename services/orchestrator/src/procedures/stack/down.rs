@@ -120,7 +120,13 @@ pub(crate) async fn prepare(
     let (mut removal, mut plan) = (Removal::of(&name, &stack.members, &spec), Plan::default());
     for (system, _uid, _patch) in &removal.systems {
         let request = DeleteSystemRequest { purge: volumes, name: system.clone(), force: true };
-        acp.at_system(system).await?.service(HYPERVISOR)?.plan::<DeleteSystem>(request).await?;
+        match acp.at_system(system).await?.service(HYPERVISOR)?.plan::<DeleteSystem>(request).await {
+            // Others may mount its volumes, which it gives up first.
+            Err(failure) if failure.code == Code::FailedPrecondition => {
+                drop(acp.objects().plan(removal.plan_steps()).await?)
+            }
+            planned => drop(planned?),
+        }
         plan.effects
             .push(format!("container {system} {}", if volumes { "is deleted" } else { "goes to the recycle bin" }));
     }
@@ -130,6 +136,7 @@ pub(crate) async fn prepare(
     removal.record =
         (!volumes).then(|| (object.uid, json!({ "images": stack.members.iter().map(last).collect::<Map<_, _>>() })));
     if volumes {
+        stack.check_outsiders(&acp, &Vec::from_iter(&stack.members)).await?;
         for kind in [Kind::Share, Kind::Mapping, Kind::Network] {
             let own = acp.objects().list(kind, Vec::new()).await?.into_iter().filter(|object| is_member(object, &name));
             for object in own {

@@ -6,21 +6,26 @@ use acp_base::{Code, Failure, Name, Uid};
 use acp_client::Connection;
 use acp_wire_api::{
     hypervisor::{
-        PauseSystem, ResumeSystem, RevertSystem, RevertSystemRequest, SystemRequest, TakeSnapshot, TakeSnapshotRequest,
+        BEFORE_REVERT, PauseSystem, ResumeSystem, RevertSystem, RevertSystemRequest, SystemRequest, TakeSnapshot,
+        TakeSnapshotRequest,
     },
     orchestrator::stack::{RevertStackRequest, SnapshotStackRequest},
     plan::Plan,
 };
-use acp_wire_model::{Kind, Object, share::mounts_disk_of, system::SystemState};
+use acp_wire_model::{Kind, Object, share::mounts_disk_of, snapshot::SnapshotStatus, system::SystemState};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::{Containers, Stack, StackStep};
 use crate::{
-    calls::{HYPERVISOR, StepCalls, System, optional, spec_of, to_name},
+    calls::{HYPERVISOR, StepCalls, System, optional, to_name},
     procedures::Procedure,
     steps::Step,
 };
+
+/// Name of the snapshot that a restore takes first, and its name if that one is restored.
+const BEFORE_RESTORE: [&str; 2] = ["before-restore", "before-restore-2"];
+const BEFORE_KEEP_MS: u64 = 7 * 24 * 3_600_000;
 
 /// The data of a stack, or of one of its containers.
 pub(super) struct Selection {
@@ -71,6 +76,7 @@ impl Selection {
         steps: Vec<StackStep>,
         plan: &mut Plan,
     ) -> Result<Vec<Step>, Failure> {
+        self.stack.check_outsiders(acp, &Vec::from_iter(self.systems())).await?;
         let active = self.users.active(acp, None).await?;
         plan.effects.extend(
             active
@@ -191,37 +197,65 @@ pub(crate) struct Revert {
     system: Uid,
     snapshot: Name,
     disk: Option<Name>,
+    /// The snapshot from before the job.
+    before: Name,
 }
 
 impl Revert {
+    pub(super) async fn undo(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
+        match calls.is_marked(&self.mark()) {
+            true => Self { snapshot: self.before.clone(), ..self.clone() }.run(calls).await,
+            false => Ok(()),
+        }
+    }
+
+    fn mark(&self) -> String {
+        format!("reverted {} {:?}", self.system, self.disk)
+    }
+
     pub(super) async fn run(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         let (system, Self { snapshot, disk, .. }) = (calls.system(self.system).await?, self.clone());
         let request =
             RevertSystemRequest { name: system.name.clone(), snapshot, disk, no_memory: true, restart: false };
-        calls.act::<RevertSystem>(&system, request).await
+        calls.stop(self.system).await?;
+        calls.act::<RevertSystem>(&system, request).await?;
+        calls.mark(&self.mark())
     }
 }
 
 pub(crate) async fn prepare_revert(acp: Connection, request: RevertStackRequest) -> Result<Procedure, Failure> {
     let RevertStackRequest { name, snapshot, system } = request;
     let chosen = Selection::read(&acp, &name, system.as_ref()).await?;
+    // Each container numbers its own, so equal names can be of different moments.
+    if snapshot.as_str().starts_with(BEFORE_REVERT) {
+        return Err(Failure::invalid(format!(
+            "the state of the stack before its last restore is the snapshot {}",
+            BEFORE_RESTORE[0]
+        )));
+    }
+    let before = to_name(BEFORE_RESTORE[usize::from(snapshot.as_str() == BEFORE_RESTORE[0])])?;
     let (mut plan, mut steps) = (chosen.plan()?, Vec::new());
     for (member, disk) in &chosen.parts {
         let (system, path) = (System::read(&acp, &member.uid).await?, format!("{}/{snapshot}", member.name));
-        let part = disk.as_ref().map_or_else(|| member.name.clone(), |disk| format!("disk {disk} of {}", member.name));
-        if spec_of(member)?.has_volumes() && optional(system.home.objects().get(Kind::Snapshot, &path).await)?.is_some()
-        {
+        let found = optional(system.home.objects().get(Kind::Snapshot, &path).await)?
+            .and_then(|found| found.status_as::<SnapshotStatus>());
+        let volumes = found.map(|status| status.volumes).unwrap_or_default();
+        let disks = system.spec.disks.0.iter().filter(|(name, _disk)| disk.as_ref().is_none_or(|only| only == *name));
+        let (contained, missing): (Vec<String>, Vec<String>) = (disks.filter_map(|(_name, disk)| disk.place()))
+            .map(|(pool, volume)| format!("{pool}/{volume}"))
+            .partition(|volume| volumes.contains(volume));
+        plan.warnings.extend(
+            missing.iter().map(|volume| format!("volume {volume} is not in snapshot {path}, and keeps its data")),
+        );
+        if !contained.is_empty() {
             crate::procedures::update::check_reverts(&system).await?;
-            plan.effects.push(format!(
-                "{part} gets the data of {snapshot}; its present data is kept for 7 days as before-revert"
-            ));
+            plan.effects.push(format!("{} gets the data of {path}", contained.join(", ")));
             steps.push(StackStep::Revert(Revert {
                 system: member.uid,
                 snapshot: snapshot.clone(),
                 disk: disk.clone(),
+                before: before.clone(),
             }));
-        } else {
-            plan.warnings.push(format!("{part} has no snapshot {snapshot}, and keeps its data"));
         }
     }
     if steps.is_empty() {
@@ -229,6 +263,12 @@ pub(crate) async fn prepare_revert(acp: Connection, request: RevertStackRequest)
             "there is no snapshot {snapshot}; see: acpctl snapshot list stack/{name}"
         )));
     }
+    plan.effects.push(format!("the present data is kept for 7 days as the snapshot {before}"));
+    let systems = chosen.systems().map(|member| member.uid).collect();
+    steps.insert(0, StackStep::TakeSnapshots(Snapshots { systems, name: before, keep_ms: Some(BEFORE_KEEP_MS) }));
     let steps = chosen.while_stopped(&acp, steps, &mut plan).await?;
-    Ok(chosen.stack.procedure("stack-revert", steps, plan))
+    Ok(Procedure {
+        undone: Some("the stack has its present data again, and is stopped".to_owned()),
+        ..chosen.stack.procedure("stack-revert", steps, plan)
+    })
 }

@@ -44,6 +44,7 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateStackRequest) -> Res
         updates
             .push(Update::in_stack(&system, reference.map(|reference| fetched[&reference].clone()), rollback).await?);
     }
+    stack.check_outsiders(&acp, &Vec::from_iter(&stack.members)).await?;
     let written = stack.directories(&stack.members)?;
     plan.warnings.extend(written.iter().map(|(share, _node)| {
         format!("share {} has no snapshot, so going back leaves its files as they are", share.name)

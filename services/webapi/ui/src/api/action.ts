@@ -31,7 +31,7 @@ export interface Consequence {
   about: string;
 }
 
-export const SCOPES: UserScope[] = ["read", "operate", "write", "admin"];
+export const SCOPES: UserScope[] = ["read", "operate", "exec", "write", "admin"];
 export const rankOf = (scope: Scope | null | undefined): number => SCOPES.indexOf(scope as UserScope);
 export const may = (scope: Scope | null | undefined, needed: Scope): boolean => rankOf(scope) >= rankOf(needed);
 

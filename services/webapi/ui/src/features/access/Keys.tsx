@@ -113,6 +113,7 @@ function KeyTable({ keys, made }: { keys: Key[]; made: string | undefined }) {
             <th>Key</th>
             <ScopeHeads />
             <th>Expires</th>
+            <th className="optional">Last use</th>
             <th className="optional">Last change</th>
             <td />
           </tr>
@@ -128,6 +129,9 @@ function KeyTable({ keys, made }: { keys: Key[]; made: string | undefined }) {
                 <ScopeBars scope={key.scope} />
                 <td className={key.expires_ms ? "" : "s3"}>
                   {key.expires_ms ? <Time ms={key.expires_ms} /> : "never"}
+                </td>
+                <td className="optional" title={key.details?.used_from ?? undefined}>
+                  {key.details?.used_ms ? <Time ms={key.details.used_ms} /> : ""}
                 </td>
                 <td className="optional ell did">
                   <Did line={did.get(key.name)} made={key.created_ms} />
@@ -211,7 +215,7 @@ function NewKey({
           value={days}
           onChange={(event) => setDays(event.target.value)}
           data={[
-            { value: "", label: "never" },
+            { value: "", label: identity?.kind === "user" ? "in 90 days" : "never" },
             { value: "1", label: "in a day" },
             { value: "30", label: "in 30 days" },
             { value: "365", label: "in a year" },

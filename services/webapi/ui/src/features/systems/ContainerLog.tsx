@@ -24,7 +24,9 @@ export function ContainerLog({ system }: { system: Resource<"system"> }) {
   const { data, error, refetch } = useQuery({ ...query, refetchInterval: 2_000 });
   const lines = (data?.records ?? []).map(({ time_us, stream, text }) =>
     // Some programs write their own times.
-    splitStamp(text)[0] ? text : `${new Date(time_us / 1000).toISOString()} ${stream === "acp" ? `[acp: ${text}]` : text}`,
+    splitStamp(text)[0]
+      ? text
+      : `${new Date(time_us / 1000).toISOString()} ${stream === "acp" ? `[acp: ${text}]` : text}`,
   );
   const problems = lines.filter(isProblem);
   const found = (shown === "all" ? lines : problems).filter((line) => line.toLowerCase().includes(text.toLowerCase()));

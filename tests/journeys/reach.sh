@@ -1,0 +1,71 @@
+#!/bin/bash
+# What can each scope get at? Keys and sessions try the REST API and acpctl, and `grep` looks for the secrets of others.
+# packages: busybox libcap2-bin
+. "$(dirname "$0")/lib.sh"
+
+as() { acpctl --key-file "$work/$1.key" "${@:2}"; }
+keep() { install -m 600 /dev/stdin "$1.key"; }
+# needs SCOPE KEY COMMAND...: the command is refused, and names the scope.
+needs() { run prints "needs the scope $1" as "${@:2}"; }
+# read_all KEY: prints the answer of each operation that reads, for the objects of this journey.
+read_all() {
+    local path name
+    install -m 600 <(echo "Authorization: Bearer $(cat "$1.key")") header
+    jq --raw-output '.paths | to_entries[] | select(.value.get) | .key' "$journeys/../../services/webapi/ui/openapi.json" |
+        sed 's/{node}/n1/; s/{kind}/system/' | grep -v 'watch\|stream' | while read -r path; do
+        for name in db vm site; do sed "s/{name}\|{object}\|{system}/$name/g" <<<"url = http://127.0.0.1:9933$path"; done
+    done | grep -v '{' | sort --unique >urls
+    on n1 curl --silent --max-time 5 --header "@$work/header" --config "$work/urls" || :
+}
+
+step "An admin has secrets in a container, a machine and a registry"
+start_site
+start_nodes 1
+. "$journeys/docker-contract/image.sh"
+umoci init --layout box.oci && umoci new --image box.oci:1 && umoci raw add-layer --image box.oci:1 base.tar
+umoci config --image box.oci:1 --config.env PATH=/bin --config.cmd={sleep,3600} && tar -C box.oci -cf box.tar .
+run acpctl image import box "$work/box.tar"
+echo MARK-of-admins >password && printf '#!/bin/sh\necho MARK-of-writers\n' >user-data
+run acpctl run box db --env TOKEN=MARK-of-writers --command 'sh -c "exec sleep 3600 # MARK-of-writers"'
+run acpctl system create vm --disk root,size=1MiB --user-data "$work/user-data"
+run acpctl registry create site --host registry.test --user ci --password "@$work/password"
+for scope in read operate exec write admin; do acpctl key create $scope --scope $scope | keep $scope; done
+
+step "No scope reads the secrets of a higher one"
+for scope in read operate exec; do run not grep MARK- <(read_all $scope); done
+read_all write >write.log && read_all admin >admin.log
+run grep --quiet MARK-of-writers write.log
+run not grep MARK-of-admins write.log
+run grep --quiet MARK-of-admins admin.log
+
+step "Operators start and stop, and do not get in"
+run as operate restart db
+run as operate snapshot create db
+needs exec operate exec db -- id
+needs exec operate cp db:/etc/passwd "$work/stolen"
+needs exec operate tunnel db 80
+run prints '^uid=0' as exec exec db -- id
+needs write exec set db --memory 64MiB
+
+step "Writers set only open fields"
+run as write set vm --cpus 2
+for option in '--priority high' '--cpu-reserve 50' --hugepages; do needs admin write set vm $option; done
+run acpctl set vm --priority low
+needs admin write set vm --cpus 1
+needs admin write node drain n1
+needs admin write pool create mine --source /srv
+run prints 'changing a user needs the scope admin, and key write has write' as write user create friend
+
+step "A service account has keys that do not end, and no password"
+run acpctl user create ci --service --may exec
+run prints 'service account' acpctl --yes user reset ci
+acpctl key create deploy --user ci --scope write | keep deploy
+run prints 'key deploy, with the scope exec' as deploy whoami
+eventually prints '^deploy +ci +write +[0-9]+s +- +[0-9]+s' acpctl key list
+mv deploy.key old.key && acpctl key rotate deploy | keep deploy
+run as old list && run as deploy list
+run acpctl --yes key revoke deploy
+run not as old list
+run not as deploy list
+run acpctl user create anna --may write >/dev/null
+run prints 'is no service account' acpctl key create hers --user anna --scope read
