@@ -4,6 +4,7 @@ mod access;
 mod app;
 mod config;
 mod credentials;
+mod ldap;
 mod oidc;
 mod password_sign_in;
 mod provider_sign_in;

@@ -39,7 +39,7 @@ pub(crate) async fn sign_in(app: Arc<App>, call: Call<SignIn>) -> Result<SignInR
         found => found.ok(),
     };
     // A user can also be named by ID, which must not double the attempts.
-    let name = user.as_ref().map_or(given, |user| user.access.name.to_string());
+    let name = user.as_ref().map_or(given.to_lowercase(), |user| user.access.name.to_string());
     let is_known_here = user.iter().flat_map(|user| &user.account.sessions).any(|session| session.from == *from);
     let subjects = app.throttle.lock().subjects(name, from, is_known_here, wall_now().0);
     app.throttle.lock().admit(&subjects, wall_now().0)?;
@@ -64,14 +64,18 @@ pub(crate) async fn sign_in(app: Arc<App>, call: Call<SignIn>) -> Result<SignInR
 
 async fn check(app: &App, user: Option<&UserAccount>, request: &SignInRequest) -> Result<SignInReply, Failure> {
     let wrong = || denied("the name or the password is wrong");
-    let Some(user) = user.filter(|user| user.spec.provider.is_none()) else {
-        return app.matches(&request.password, None).await.and(Err(wrong()));
+    let (vault, local) = (app.vault().await?, user.filter(|user| user.spec.provider.is_none()));
+    // This takes the same time for a user without a password.
+    let hash = local.and_then(|user| Credentials::of(&vault, user).password);
+    let user = &match (local, app.matches(&request.password, hash.as_ref()).await?) {
+        (Some(user), true) => user.clone(),
+        (Some(_user), false) => return Err(wrong()),
+        (None, _) => crate::provider_sign_in::at_directories(app, request).await?.ok_or_else(wrong)?,
     };
-    let vault = app.vault().await?;
-    let mut credentials = Credentials::of(&vault, user);
-    if !app.matches(&request.password, credentials.password.as_ref()).await? {
-        return Err(wrong());
+    if let Some(provider) = user.spec.provider.as_ref().filter(|_| request.new_password.is_some()) {
+        return Err(Failure::precondition(format!("your password is that of {provider}: change it there")));
     }
+    let mut credentials = Credentials::of(&vault, user);
     sessions::check_access(user)?;
     let code = request.code.as_ref().map(|code| code.reveal().replace([' ', '-'], "").to_ascii_lowercase());
     let (mut changes, mut recovery_codes, mut code_step) = (Vec::new(), Vec::new(), 0);
@@ -156,7 +160,12 @@ pub(crate) async fn reset(app: Arc<App>, call: Call<ResetUser>) -> Result<ResetU
         return Err(Failure::precondition(format!(
             "{name} is a service account, which has no password; see: acpctl key list"
         )));
-    } else if let Some(provider) = &user.spec.provider {
+    } else if let Some(provider) = user
+        .spec
+        .provider
+        .as_ref()
+        .filter(|_| !(call.request.second_factor && user.account.credentials.has_second_factor))
+    {
         let name = &user.access.name;
         return Err(Failure::precondition(format!("user {name} signs in at {provider}: reset the password there")));
     }

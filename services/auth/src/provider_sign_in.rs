@@ -8,7 +8,7 @@ use acp_wire_api::{
     Empty,
     auth::{
         BeginProviderSignIn, BeginReply, FinishProviderSignIn, GetSignInOptions, LinkUser, LinkUserRequest, Origin,
-        SignInOptions, SignInReply,
+        SignInOptions, SignInReply, SignInRequest,
     },
     cluster::{Create, CreateRequest, Update, UpdateRequest},
     hub::UserAccount,
@@ -24,6 +24,7 @@ use serde_json::json;
 
 use crate::{
     app::{App, actor, check_address, denied},
+    ldap::Directory,
     oidc::{Attempt, Claims, Provider, printable},
     sessions::{self, NewSession},
     vault::random,
@@ -40,8 +41,10 @@ const GROUPS_SHOWN: usize = 10;
 const NAME_CHARS_MAX: usize = 40;
 
 pub(crate) async fn options(app: Arc<App>, _call: Call<GetSignInOptions>) -> Result<SignInOptions, Failure> {
-    let providers = app.declared::<ProviderSpec>().await?.into_iter().filter(|provider| provider.spec.issuer.is_some());
-    let has_users = !app.declared::<UserSpec>().await?.is_empty();
+    let all = app.declared::<ProviderSpec>().await?;
+    let has_users =
+        all.iter().any(|provider| provider.spec.ldap.is_some()) || !app.declared::<UserSpec>().await?.is_empty();
+    let providers = all.into_iter().filter(|provider| provider.spec.issuer.is_some());
     Ok(SignInOptions { providers: providers.map(|provider| provider.name).collect(), has_users })
 }
 
@@ -78,20 +81,52 @@ pub(crate) async fn finish(app: Arc<App>, call: Call<FinishProviderSignIn>) -> R
     let redeemed = app.discover(&provider).await?.redeem(&attempt, &request.authorization).await;
     let (tokens, claims) = redeemed.map_err(|failure| failure.context(format!("provider {}", provider.name)))?;
     unchanged().await?;
-    let (groups, is_granted) = kept_groups(&app, &provider.name, &claims).await?;
-    let user = match known_user(&app.users().await?, &provider.name, &claims) {
-        Some(user) if user.account.is_unlinked => return Err(unlinked(&provider.name, &claims)),
-        Some(user) => user.clone(),
-        None if is_granted => create_user(&app, &provider.name, &claims).await?,
-        None => return Err(no_grant(&provider.name, &claims, &groups)),
-    };
-    let (uid, sign_in) = (user.access.uid, new_uid());
-    let identity = ProviderIdentity { subject: claims.subject, groups, sign_in };
-    app.change(uid, &actor(&user, &request.from), &AccountChange::Confirmed { identity, is_sign_in: true }).await?;
+    let (uid, sign_in) = confirm(&app, &provider.name, claims, &request.from).await?;
     app.refresh_tokens.put(&vault, uid, sign_in, tokens.refresh_token)?;
     let (origin, method) = (Origin { from: request.from, program: None }, format!("provider {}", provider.name));
     let new = NewSession { origin: &origin, method: &method, code_step: 0, authenticated_ms: wall_now().0 };
     sessions::start(&app, &app.user(uid).await?, new).await
+}
+
+/// Finds or creates the user whom a provider has authenticated. Returns the IDs of the user and of this sign-in.
+async fn confirm(app: &App, provider: &Name, claims: Claims, from: &str) -> Result<(Uid, Uid), Failure> {
+    let (groups, is_granted) = kept_groups(app, provider, &claims).await?;
+    let user = match known_user(&app.users().await?, provider, &claims) {
+        Some(user) if user.account.is_unlinked => return Err(unlinked(provider, &claims)),
+        Some(user) => user.clone(),
+        None if is_granted => create_user(app, provider, &claims).await?,
+        None => return Err(no_grant(provider, &claims, &groups)),
+    };
+    let (uid, sign_in) = (user.access.uid, new_uid());
+    let identity = ProviderIdentity { subject: claims.subject, groups, sign_in };
+    app.change(uid, &actor(&user, from), &AccountChange::Confirmed { identity, is_sign_in: true }).await?;
+    Ok((uid, sign_in))
+}
+
+/// Returns the user of the first directory that accepts a name and a password.
+pub(crate) async fn at_directories(app: &App, request: &SignInRequest) -> Result<Option<UserAccount>, Failure> {
+    let mut result = Ok(None);
+    for provider in app.declared::<ProviderSpec>().await?.iter().filter(|provider| provider.spec.ldap.is_some()) {
+        let _permit = app.discoveries.acquire().await;
+        match Directory::new(&provider.spec, &app.context.paths.state)?
+            .sign_in(request.user.trim(), &request.password)
+            .await
+        {
+            Ok(Some(claims)) => {
+                return app.user(confirm(app, &provider.name, claims, &request.origin.from).await?.0).await.map(Some);
+            }
+            Ok(None) => {}
+            Err(failure) => {
+                // Anybody can try to sign in, and must not learn the details.
+                tracing::warn!(provider = %provider.name, %failure, "cannot check a password");
+                result = Err(Failure::precondition(format!(
+                    "provider {} does not answer; admins can see why: acpctl provider list",
+                    provider.name
+                )));
+            }
+        }
+    }
+    result
 }
 
 /// Links a user to a login at the provider, or confirms that the user's subject is still right.

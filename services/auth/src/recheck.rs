@@ -23,7 +23,13 @@ use acp_wire_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{app::App, oidc::Provider, provider_sign_in::kept_groups, vault::Vault};
+use crate::{
+    app::App,
+    ldap::Directory,
+    oidc::{Claims, Provider},
+    provider_sign_in::kept_groups,
+    vault::Vault,
+};
 
 /// Format version of the file.
 const VERSION: u64 = 1;
@@ -125,7 +131,9 @@ pub(crate) async fn run(app: Arc<App>, reporter: Reporter) {
 
 /// Checks a provider and its users. Returns a warning for its status, which is usually empty.
 async fn check_provider(app: &App, provider: &DeclaredObject<ProviderSpec>) -> Result<String, Failure> {
-    if provider.spec.issuer.is_none() {
+    if provider.spec.ldap.is_some() {
+        return check_directory(app, provider).await.map(|()| String::new());
+    } else if provider.spec.issuer.is_none() {
         return Ok(String::new());
     }
     let client = Provider::discover(&provider.spec).await?;
@@ -169,7 +177,7 @@ async fn check_user(
     user: &UserAccount,
     sealed: &str,
 ) -> Result<(), Failure> {
-    let (uid, actor, vault) = (user.access.uid, format!("auth@{}", app.context.node()), app.vault().await?);
+    let (uid, actor, vault) = (user.access.uid, checker(app), app.vault().await?);
     let Some(known) = &user.account.identity else { return Ok(()) };
     let sign_in = known.sign_in;
     let Some(token) = vault.open(&sign_in.to_string(), sealed) else { return Ok(()) };
@@ -184,10 +192,49 @@ async fn check_user(
     if tokens.refresh_token.is_some() {
         app.refresh_tokens.put(&vault, uid, sign_in, tokens.refresh_token.clone())?;
     }
-    let identity = match client.claims(&tokens, None).await? {
+    confirm(app, provider, user, client.claims(&tokens, None).await?).await
+}
+
+/// Checks all users of a directory. Each controller does that, because it needs nothing of their sign-ins.
+async fn check_directory(app: &App, provider: &DeclaredObject<ProviderSpec>) -> Result<(), Failure> {
+    let directory = Directory::new(&provider.spec, &app.context.paths.state)?;
+    directory.check().await?;
+    let mut result = Ok(());
+    for user in app.users().await?.iter().filter(|user| user.spec.provider.as_ref() == Some(&provider.name)) {
+        let Some(known) = user.account.identity.as_ref().filter(|_| user.account.confirmed_ms.is_some()) else {
+            continue;
+        };
+        let checked = match directory.find(&known.subject).await {
+            Ok(None) => {
+                app.change(user.access.uid, &checker(app), &AccountChange::Closed { sign_in: known.sign_in }).await
+            }
+            Ok(claims) => confirm(app, provider, user, claims).await,
+            // If the whole directory has failed, the others are not asked.
+            Err(failure) => directory.check().await.map(|()| Err(failure))?,
+        };
+        if let Some(failure) = checked.err().filter(|failure| failure.code != Code::Conflict) {
+            result = Err(failure.context(format!("cannot check user {}", user.access.name)));
+        }
+    }
+    result
+}
+
+fn checker(app: &App) -> String {
+    format!("auth@{}", app.context.node())
+}
+
+/// Records that an account is still open, if its groups have changed or the last record is old.
+async fn confirm(
+    app: &App,
+    provider: &DeclaredObject<ProviderSpec>,
+    user: &UserAccount,
+    claims: Option<Claims>,
+) -> Result<(), Failure> {
+    let Some(known) = &user.account.identity else { return Ok(()) };
+    let identity = match claims {
         Some(claims) => {
             let (groups, _is_granted) = kept_groups(app, &provider.name, &claims).await?;
-            ProviderIdentity { subject: claims.subject, groups, sign_in }
+            ProviderIdentity { subject: claims.subject, groups, sign_in: known.sign_in }
         }
         None => known.clone(),
     };
@@ -195,5 +242,5 @@ async fn check_user(
     if identity == *known && age_ms < provider.spec.grace_ms() / CONFIRMATIONS {
         return Ok(());
     }
-    app.change(uid, &actor, &AccountChange::Confirmed { identity, is_sign_in: false }).await
+    app.change(user.access.uid, &checker(app), &AccountChange::Confirmed { identity, is_sign_in: false }).await
 }

@@ -35,8 +35,7 @@ interface! {
     Once Remove(FileRequest) -> Empty, Internal, ["storage"];
     /// Checks whether a file can be deleted.
     Once CheckRemove(FileRequest) -> Empty, Internal, ["storage"];
-    /// Opens a volume with all its layers, or a container image. The reply contains the file descriptors, top layer
-    /// first.
+    /// Opens a volume with all its layers, or a container image. The reply contains the file descriptors, top layer first.
     Once Open(OpenRequest) -> OpenReply, Internal, ["storage"];
     /// Opens a share, and creates or enlarges it if necessary: its directory, or the file with its file system if it
     /// has a size. The reply contains the file descriptor.
@@ -107,8 +106,7 @@ pub struct FileRequest {
 pub struct OpenRequest {
     /// The file.
     pub file: FileRef,
-    /// Whether to open it although another process writes to it, for a caller that does not write before that one has
-    /// finished.
+    /// Whether to open it although another process writes to it. The caller does not write before that one has finished.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_incoming: bool,
     /// Whether other containers of this node may have it mounted.

@@ -1,4 +1,4 @@
-//! Identity providers: servers at which users sign in with OpenID Connect.
+//! Identity providers: servers at which users sign in with OpenID Connect, or LDAP directories.
 
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -35,6 +35,22 @@ pub struct ProviderSpec {
     /// provider supports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scopes: Vec<String>,
+    /// In place of an issuer: an LDAP server or a controller of Active Directory, like `ldaps://dc.example.org`. With `ldap://`,
+    /// STARTTLS is required.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ldap: Option<String>,
+    /// The part of that directory with its users and groups, like `dc=example,dc=org`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base: Option<String>,
+    /// The account with which ACP searches there, like `acp@example.org` or a DN. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bind_user: Option<String>,
+    /// Password of that account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bind_password: Option<Secret>,
+    /// Certificate authority of that server, in PEM format. Default: those that the controllers trust.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
     /// Interval at which accounts and groups are checked at the provider, in seconds. Default: 15 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recheck_s: Option<BoundedU32<1, 86_400>>,
@@ -84,9 +100,13 @@ impl Resource for ProviderSpec {
     const OWNER: &'static str = AUTH;
     type Status = ProviderStatus;
     type Stats = NoStats;
-    const COLUMNS: &'static [(&'static str, &'static str)] =
-        &[("ISSUER", "/spec/issuer"), ("2FA", "/spec/second_factor"), ("REASON", "/status/reason")];
-    const SECRETS: &'static [&'static str] = &["client_secret"];
+    const COLUMNS: &'static [(&'static str, &'static str)] = &[
+        ("ISSUER", "/spec/issuer"),
+        ("LDAP", "/spec/ldap"),
+        ("2FA", "/spec/second_factor"),
+        ("REASON", "/status/reason"),
+    ];
+    const SECRETS: &'static [&'static str] = &["client_secret", "bind_password"];
 }
 
 /// Status of a provider, as a controller sees it.

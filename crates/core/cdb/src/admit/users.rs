@@ -77,8 +77,13 @@ fn provider(name: &Name, spec: &ProviderSpec) -> Result<(), Refusal> {
     if local != ProviderSpec::default() {
         return Err(Refusal::invalid("second_factor and offline_grace_s are settings of the provider local"));
     }
+    if let Some(url) = &spec.ldap {
+        return directory(url, spec);
+    } else if spec.base.is_some() || spec.bind_user.is_some() || spec.bind_password.is_some() || spec.ca.is_some() {
+        return Err(Refusal::invalid("base, bind_user, bind_password and ca are settings of a provider with ldap"));
+    }
     let (Some(issuer), Some(client_id)) = (&spec.issuer, &spec.client_id) else {
-        return Err(Refusal::invalid("a provider needs an issuer and a client_id"));
+        return Err(Refusal::invalid("a provider needs an issuer and a client_id, or ldap and a base"));
     };
     if !is_secure_url(issuer) || issuer.contains("/.well-known/") {
         let text = "issuer: give a URL that begins with https://, without /.well-known/openid-configuration";
@@ -88,6 +93,30 @@ fn provider(name: &Name, spec: &ProviderSpec) -> Result<(), Refusal> {
     text("client_id", client_id)?;
     text("groups_claim", spec.groups_claim.as_deref().unwrap_or_default())?;
     text("scopes", &spec.scopes.join(" "))
+}
+
+fn directory(url: &str, spec: &ProviderSpec) -> Result<(), Refusal> {
+    let is_host = |host: &str| {
+        !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte))
+    };
+    let of_issuer = [&spec.issuer, &spec.client_id, &spec.groups_claim].iter().any(|field| field.is_some());
+    let reason = if !url.strip_prefix("ldaps://").or(url.strip_prefix("ldap://")).is_some_and(is_host) {
+        "ldap: give only the server, like ldaps://dc.example.org"
+    } else if of_issuer || spec.client_secret.is_some() || !spec.scopes.is_empty() {
+        "ldap: a directory has no issuer, client, claim or scopes; create another provider for OpenID Connect"
+    } else if spec.base.as_ref().is_none_or(|base| !base.contains('=')) {
+        "base: give the part of the directory with the users and groups, like dc=example,dc=org"
+    } else if spec.bind_user.is_some()
+        == spec.bind_password.as_ref().is_none_or(|password| password.reveal().is_empty())
+    {
+        "a login at the directory needs both: --bind-user NAME --bind-password @FILE"
+    } else {
+        for (field, value) in [("ldap", &spec.ldap), ("base", &spec.base), ("bind_user", &spec.bind_user)] {
+            text(field, value.as_deref().unwrap_or_default())?;
+        }
+        return super::certificates("ca", spec.ca.as_deref());
+    };
+    Err(Refusal::invalid(reason))
 }
 
 fn few(field: &str, count: usize) -> Result<(), Refusal> {

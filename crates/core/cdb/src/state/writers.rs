@@ -290,7 +290,7 @@ fn is_physical(spec: &Spec) -> bool {
 /// Returns the address of the server that an object names.
 fn server(spec: &Spec) -> Option<&str> {
     match spec {
-        Spec::Provider(provider) => provider.issuer.as_deref(),
+        Spec::Provider(provider) => provider.issuer.as_deref().or(provider.ldap.as_deref()),
         Spec::Registry(registry) => Some(&registry.host),
         Spec::Issuer(issuer) => Some(&issuer.url),
         Spec::Repository(repository) => Some(&repository.location),

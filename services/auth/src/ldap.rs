@@ -1,0 +1,220 @@
+//! Users and groups in an LDAP directory or in Active Directory. Debian's `ldapsearch` talks to the server.
+//!
+//! **Invariants**: no password is on a command line or is sent without TLS. No text of a caller changes the meaning of a filter.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use acp_base::{Failure, from_hex, to_hex};
+use acp_io_command::Command;
+use acp_wire_model::{provider::ProviderSpec, resource::Secret};
+use data_encoding::BASE64;
+use serde_json::json;
+
+use crate::{
+    oidc::{Claims, printable},
+    vault::sha256,
+};
+
+/// Time limit for one request. On a frozen server, `ldapsearch` ignores its own limits.
+const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+const OUTPUT_BYTES_MAX: usize = 4 << 20;
+
+/// Exit status for a wrong name or password (RFC 4511).
+const INVALID_CREDENTIALS: i32 = 49;
+
+/// Attributes by which a user signs in, and the others that are read.
+const LOGINS: [&str; 4] = ["sAMAccountName", "uid", "userPrincipalName", "mail"];
+const ATTRIBUTES: &str =
+    "cn displayName entryUUID objectGUID userAccountControl accountExpires pwdAccountLockedTime nsAccountLock";
+
+/// Times of Active Directory count 100 ns since 1601.
+const MS_BEFORE_1970: u64 = 11_644_473_600_000;
+
+/// An entry: the first value of each attribute, by its name in lower case.
+#[derive(Debug, Default)]
+struct Entry(BTreeMap<String, Vec<u8>>);
+
+impl Entry {
+    fn text(&self, attribute: &str) -> Option<&str> {
+        str::from_utf8(self.0.get(&attribute.to_ascii_lowercase())?).ok()
+    }
+
+    fn is_disabled(&self, now_ms: u64) -> bool {
+        let number = |attribute| self.text(attribute).and_then(|text| text.parse::<u64>().ok());
+        // 0x2 is a disabled account, and 0x200 that of a person and not of a computer.
+        number("userAccountControl").is_some_and(|flags| flags & 0x202 != 0x200)
+            || number("accountExpires").is_some_and(|end| end != 0 && end / 10_000 < now_ms + MS_BEFORE_1970)
+            // Other values follow wrong passwords, with which anybody could end the sessions of a user.
+            || self.text("pwdAccountLockedTime") == Some("000001010000Z")
+            || self.text("nsAccountLock").is_some_and(|text| text.eq_ignore_ascii_case("true"))
+    }
+}
+
+/// Parses LDIF whose lines are not wrapped.
+fn entries(ldif: &str) -> Vec<Entry> {
+    let pair = |line: &str| {
+        let (name, value) = line.split_once(':').filter(|_| !line.starts_with('#'))?;
+        let value = match value.strip_prefix(':') {
+            Some(encoded) => BASE64.decode(encoded.trim().as_bytes()).ok()?,
+            None => value.trim_start().into(),
+        };
+        Some((name.to_ascii_lowercase(), value))
+    };
+    let all = ldif.split("\n\n").map(|text| Entry(text.lines().rev().filter_map(pair).collect()));
+    all.filter(|entry| entry.0.contains_key("dn")).collect()
+}
+
+/// Escapes a value for a filter (RFC 4515).
+fn escaped(value: &[u8]) -> String {
+    value
+        .iter()
+        .map(|byte| if byte.is_ascii_alphanumeric() { char::from(*byte).to_string() } else { format!("\\{byte:02x}") })
+        .collect()
+}
+
+/// The directory of a provider.
+#[derive(Debug)]
+pub(crate) struct Directory<'a> {
+    spec: &'a ProviderSpec,
+    authorities: PathBuf,
+}
+
+impl<'a> Directory<'a> {
+    /// Stores its certificate authority in the directory `state`, because `ldapsearch` needs a file.
+    pub(crate) fn new(spec: &'a ProviderSpec, state: &Path) -> Result<Self, Failure> {
+        let Some(text) = &spec.ca else {
+            return Ok(Self { spec, authorities: "/etc/ssl/certs/ca-certificates.crt".into() });
+        };
+        let authorities = state.join(format!("ldap-{}.pem", to_hex(&sha256(text))));
+        if std::fs::read_to_string(&authorities).ok().as_ref() != Some(text) {
+            std::fs::write(&authorities, text)
+                .map_err(|error| Failure::unavailable(format!("cannot store its authority: {error}")))?;
+        }
+        Ok(Self { spec, authorities })
+    }
+
+    /// Runs a search. Returns `None` if the server refuses the login.
+    async fn ask(&self, login: Option<(&str, &Secret)>, arguments: &[&str]) -> Result<Option<Vec<Entry>>, Failure> {
+        let url = self.spec.ldap.as_deref().unwrap_or_default();
+        let mut command = Command::new("ldapsearch").args(["-x", "-LLL", "-o", "ldif-wrap=no", "-H", url]);
+        command = command.args(url.starts_with("ldap:").then_some("-ZZ")).env("LDAPTLS_CACERT", &self.authorities);
+        if let Some((user, password)) = login {
+            command = command.args(["-D", user, "-y", "/dev/stdin"]).stdin(password.reveal());
+        }
+        let command = command.env("LDAPTLS_REQCERT", "demand").args(arguments);
+        let output = command.stdout_bytes_max(OUTPUT_BYTES_MAX).time_limit(REQUEST_LIMIT).run().await;
+        let output = output
+            .map_err(|error| Failure::precondition(format!("cannot ask {url}: {}", acp_base::sentence(&error))))?;
+        match output.status.code() {
+            Some(0) => Ok(Some(entries(&output.text()))),
+            Some(INVALID_CREDENTIALS) => Ok(None),
+            _ => {
+                let said =
+                    printable(output.stderr.lines().find(|line| !line.starts_with("Warning")).unwrap_or_default());
+                let hint =
+                    if said.contains("(-1") { "; check its address, and its certificate: --ca @FILE" } else { "" };
+                Err(Failure::precondition(format!("cannot search {url}: {said}{hint}")))
+            }
+        }
+    }
+
+    async fn search(&self, depth: &str, filter: &str, attributes: &[&str]) -> Result<Vec<Entry>, Failure> {
+        let ProviderSpec { base, bind_user, bind_password, .. } = self.spec;
+        let arguments = [&["-b", base.as_deref().unwrap_or_default(), "-s", depth, filter], attributes].concat();
+        let found = self.ask(bind_user.as_deref().zip(bind_password.as_ref()), &arguments).await?;
+        found.ok_or_else(|| Failure::precondition("the directory refuses bind_user or bind_password"))
+    }
+
+    /// Checks that ACP can read the directory.
+    pub(crate) async fn check(&self) -> Result<(), Failure> {
+        let found = self.search("base", "(objectClass=*)", &["1.1"]).await?;
+        found
+            .first()
+            .map(drop)
+            .ok_or_else(|| Failure::precondition("ACP may not read its base; give a bind_user who may"))
+    }
+
+    /// Returns the only user who matches a filter, unless the account is disabled.
+    async fn user(&self, filter: &str) -> Result<Option<Entry>, Failure> {
+        let attributes: Vec<&str> = ATTRIBUTES.split(' ').chain(LOGINS).collect();
+        let filter = format!("(&(|(objectClass=person)(objectClass=posixAccount)){filter})");
+        let mut found = self.search("sub", &filter, &attributes).await?;
+        Ok(found.pop().filter(|user| found.is_empty() && !user.is_disabled(acp_io_daemon::wall_now().0)))
+    }
+
+    /// Returns the claims of the user with this login and this password.
+    pub(crate) async fn sign_in(&self, login: &str, password: &Secret) -> Result<Option<Claims>, Failure> {
+        // A server takes an empty password for an anonymous login. And it ignores differences between other characters, so
+        // that one user would have any number of names for guesses.
+        if password.reveal().is_empty()
+            || password.reveal().contains('\0')
+            || !login.bytes().all(|byte| byte.is_ascii_graphic())
+        {
+            return Ok(None);
+        }
+        let any: String =
+            LOGINS.iter().map(|attribute| format!("({attribute}={})", escaped(login.as_bytes()))).collect();
+        let Some(user) = self.user(&format!("(|{any})")).await? else { return Ok(None) };
+        let Some(dn) = user.text("dn").filter(|dn| !dn.is_empty()) else { return Ok(None) };
+        match self.ask(Some((dn, password)), &["-b", "", "-s", "base", "1.1"]).await? {
+            Some(_root) => self.claims(&user).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the claims of a known user, unless the account is deleted or disabled.
+    pub(crate) async fn find(&self, subject: &str) -> Result<Option<Claims>, Failure> {
+        let filter = match from_hex(subject) {
+            Some(bytes) => format!("(objectGUID={})", escaped(&bytes)),
+            None => format!("(entryUUID={})", escaped(subject.as_bytes())),
+        };
+        let Some(user) = self.user(&filter).await? else { return Ok(None) };
+        self.claims(&user).await.map(Some)
+    }
+
+    async fn claims(&self, user: &Entry) -> Result<Claims, Failure> {
+        let (guid, dn) = (user.0.get("objectguid"), escaped(user.text("dn").unwrap_or_default().as_bytes()));
+        let subject = guid.map(|bytes| to_hex(bytes)).or_else(|| user.text("entryUUID").map(str::to_owned));
+        let subject =
+            subject.ok_or_else(|| Failure::precondition("the directory shows neither entryUUID nor objectGUID"))?;
+        let login = LOGINS.iter().find_map(|attribute| user.text(attribute));
+        // Active Directory finds nested groups itself, and only their account names are unique.
+        let (filter, name) = match guid {
+            Some(_guid) => (format!("(&(objectClass=group)(member:1.2.840.113556.1.4.1941:={dn}))"), "sAMAccountName"),
+            None => (
+                format!("(|(member={dn})(uniqueMember={dn})(memberUid={}))", escaped(login.unwrap_or("-").as_bytes())),
+                "cn",
+            ),
+        };
+        let groups = self
+            .search("sub", &filter, &[name])
+            .await?
+            .iter()
+            .filter_map(|group| group.text(name).map(str::to_owned))
+            .collect();
+        // Users can often change their own address, so it proves nothing.
+        let all = json!({ "preferred_username": login, "name": user.text("displayName").or(user.text("cn")) });
+        Ok(Claims { subject, groups: Some(groups), all })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_read_and_filters_are_escaped() {
+        let found = entries(
+            "dn:: Y249w7w=\nUID: a\nuid: b\nuserAccountControl: 514\n\n# refldaps://other\n\ndn: cn=b\naccountExpires: 0\n",
+        );
+        assert_eq!(
+            found.iter().map(|entry| (entry.text("dn"), entry.is_disabled(0))).collect::<Vec<_>>(),
+            [(Some("cn=ü"), true), (Some("cn=b"), false)]
+        );
+        assert_eq!((found[0].text("uid"), escaped(b"a*)(\\").as_str()), (Some("a"), r"a\2a\29\28\5c"));
+    }
+}
