@@ -48,6 +48,22 @@ run not login anna ''
 run prints 'password is wrong' login 'a*' $secret
 run prints 'password is wrong' login 'anna)(uid=anna' $secret
 
+step "Nobody gains by changing their own entry"
+run acpctl grant create admins --groups corp:admins --may admin
+run prints 'not an address' acpctl user create boss --provider corp --login boss@example.org --may admin
+edit() { { printf '%s\n' 'dn: uid=eve,dc=example,dc=org' 'changetype: modify' && printf '%s\n' "$@"; } | run change; }
+edit 'add: objectClass' 'objectClass: extensibleObject' - 'replace: cn' 'cn: admins' - 'add: member' 'member: uid=eve,dc=example,dc=org' \
+    - 'add: mail' 'mail: anna'
+run prints 'no grant|in no group' login eve $secret
+run login anna $secret
+
+step "A reset revokes the keys of a user"
+run as tom key create of-tom --scope read >/dev/null
+run prints 'tom is signed out' acpctl --yes user reset tom
+run not prints of-tom acpctl key list
+eventually not as tom list
+run login tom $secret
+
 step "A frozen directory ends no session, and a changed one does"
 run kill -STOP "$slapd"
 run prints 'provider corp does not answer' login eve $secret

@@ -67,5 +67,13 @@ run as old list && run as deploy list
 run acpctl --yes key revoke deploy
 run not as old list
 run not as deploy list
+acpctl key create soon --user ci --scope read --lifetime $((14 * 86400 + 2))s >/dev/null
+eventually prints 'key soon expires' acpctl health
+acpctl key create brief --scope admin --lifetime 1h | keep brief
+run prints 'cannot last longer' as brief key create longer --scope admin --lifetime 2h
+run prints 'cannot renew' as brief key rotate brief
+run acpctl system create tunnel --image box --cap-add NET_ADMIN
+needs admin write system rename tunnel mine
+needs admin write --yes system delete tunnel
 run acpctl user create anna --may write >/dev/null
 run prints 'is no service account' acpctl key create hers --user anna --scope read

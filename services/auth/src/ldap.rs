@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use acp_base::{Failure, from_hex, to_hex};
+use acp_base::{Failure, WallTime, from_hex, to_hex};
 use acp_io_command::Command;
 use acp_wire_model::{provider::ProviderSpec, resource::Secret};
 use data_encoding::BASE64;
@@ -26,10 +26,14 @@ const OUTPUT_BYTES_MAX: usize = 4 << 20;
 /// Exit status for a wrong name or password (RFC 4511).
 const INVALID_CREDENTIALS: i32 = 49;
 
-/// Attributes by which a user signs in, and the others that are read.
-const LOGINS: [&str; 4] = ["sAMAccountName", "uid", "userPrincipalName", "mail"];
-const ATTRIBUTES: &str =
-    "cn displayName entryUUID objectGUID userAccountControl accountExpires pwdAccountLockedTime nsAccountLock";
+/// Attributes with the name of an account, and the others that are read. Users can often change their own `mail`.
+const LOGINS: [&str; 2] = ["sAMAccountName", "uid"];
+const ATTRIBUTES: &str = "cn displayName entryUUID objectGUID userAccountControl accountExpires pwdAccountLockedTime nsAccountLock \
+    shadowExpire pwdEndTime";
+
+/// Selects groups. Users who may change their own entry must not make a group of it.
+const GROUP: &str = "(|(objectClass=groupOfNames)(objectClass=groupOfUniqueNames)(objectClass=groupOfMembers)\
+    (objectClass=posixGroup))(!(objectClass=person))(!(uid=*))";
 
 /// Times of Active Directory count 100 ns since 1601.
 const MS_BEFORE_1970: u64 = 11_644_473_600_000;
@@ -48,6 +52,8 @@ impl Entry {
         // 0x2 is a disabled account, and 0x200 that of a person and not of a computer.
         number("userAccountControl").is_some_and(|flags| flags & 0x202 != 0x200)
             || number("accountExpires").is_some_and(|end| end != 0 && end / 10_000 < now_ms + MS_BEFORE_1970)
+            || number("shadowExpire").is_some_and(|day| day != 0 && day <= now_ms / 86_400_000)
+            || self.text("pwdEndTime").is_some_and(|end| *end < *WallTime(now_ms).to_string().replace(['-', 'T', ':'], ""))
             // Other values follow wrong passwords, with which anybody could end the sessions of a user.
             || self.text("pwdAccountLockedTime") == Some("000001010000Z")
             || self.text("nsAccountLock").is_some_and(|text| text.eq_ignore_ascii_case("true"))
@@ -74,6 +80,14 @@ fn escaped(value: &[u8]) -> String {
         .iter()
         .map(|byte| if byte.is_ascii_alphanumeric() { char::from(*byte).to_string() } else { format!("\\{byte:02x}") })
         .collect()
+}
+
+/// Returns the filter for the name of an account, or for a principal name of Active Directory.
+fn with_login(login: &str) -> String {
+    match escaped(login.as_bytes()) {
+        name if login.contains('@') => format!("(userPrincipalName={name})"),
+        name => format!("(|{})", LOGINS.map(|attribute| format!("({attribute}={name})")).concat()),
+    }
 }
 
 /// The directory of a provider.
@@ -156,9 +170,7 @@ impl<'a> Directory<'a> {
         {
             return Ok(None);
         }
-        let any: String =
-            LOGINS.iter().map(|attribute| format!("({attribute}={})", escaped(login.as_bytes()))).collect();
-        let Some(user) = self.user(&format!("(|{any})")).await? else { return Ok(None) };
+        let Some(user) = self.user(&with_login(login)).await? else { return Ok(None) };
         let Some(dn) = user.text("dn").filter(|dn| !dn.is_empty()) else { return Ok(None) };
         match self.ask(Some((dn, password)), &["-b", "", "-s", "base", "1.1"]).await? {
             Some(_root) => self.claims(&user).await.map(Some),
@@ -181,12 +193,19 @@ impl<'a> Directory<'a> {
         let subject = guid.map(|bytes| to_hex(bytes)).or_else(|| user.text("entryUUID").map(str::to_owned));
         let subject =
             subject.ok_or_else(|| Failure::precondition("the directory shows neither entryUUID nor objectGUID"))?;
-        let login = LOGINS.iter().find_map(|attribute| user.text(attribute));
+        let mut login = LOGINS.iter().find_map(|attribute| user.text(attribute));
+        // An entry can have several names, and one of them may be that of somebody else.
+        if self.search("sub", &with_login(login.unwrap_or("-")), &["1.1"]).await?.len() != 1 {
+            login = None;
+        }
         // Active Directory finds nested groups itself, and only their account names are unique.
         let (filter, name) = match guid {
             Some(_guid) => (format!("(&(objectClass=group)(member:1.2.840.113556.1.4.1941:={dn}))"), "sAMAccountName"),
             None => (
-                format!("(|(member={dn})(uniqueMember={dn})(memberUid={}))", escaped(login.unwrap_or("-").as_bytes())),
+                format!(
+                    "(&{GROUP}(|(member={dn})(uniqueMember={dn})(memberUid={})))",
+                    escaped(login.unwrap_or("-").as_bytes())
+                ),
                 "cn",
             ),
         };
@@ -196,7 +215,6 @@ impl<'a> Directory<'a> {
             .iter()
             .filter_map(|group| group.text(name).map(str::to_owned))
             .collect();
-        // Users can often change their own address, so it proves nothing.
         let all = json!({ "preferred_username": login, "name": user.text("displayName").or(user.text("cn")) });
         Ok(Claims { subject, groups: Some(groups), all })
     }
@@ -215,6 +233,15 @@ mod tests {
             found.iter().map(|entry| (entry.text("dn"), entry.is_disabled(0))).collect::<Vec<_>>(),
             [(Some("cn=ü"), true), (Some("cn=b"), false)]
         );
+        for (line, has_ended) in [
+            ("shadowExpire: 1", true),
+            ("shadowExpire: 3", false),
+            ("shadowExpire: -1", false),
+            ("pwdEndTime: 19700102000000Z", true),
+            ("pwdEndTime: 19700104000000Z", false),
+        ] {
+            assert_eq!(entries(&format!("dn: cn=a\n{line}"))[0].is_disabled(2 * 86_400_000), has_ended, "{line}");
+        }
         assert_eq!((found[0].text("uid"), escaped(b"a*)(\\").as_str()), (Some("a"), r"a\2a\29\28\5c"));
     }
 }

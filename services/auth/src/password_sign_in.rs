@@ -33,19 +33,27 @@ pub(crate) async fn sign_in(app: Arc<App>, call: Call<SignIn>) -> Result<SignInR
     let from = &request.origin.from;
     check_address(from)?;
     request.new_password.iter().try_for_each(check_new)?;
-    let given: String = request.user.trim().chars().take(Name::LEN_MAX).collect();
+    // A directory accepts other spellings of a name, which must not multiply the attempts.
+    let given: String =
+        request.user.trim().to_lowercase().chars().take_while(|letter| *letter != '@').take(Name::LEN_MAX).collect();
     let user = match app.user(&given).await {
         Err(failure) if failure.code != Code::NotFound => return Err(failure),
         found => found.ok(),
     };
     // A user can also be named by ID, which must not double the attempts.
-    let name = user.as_ref().map_or(given.to_lowercase(), |user| user.access.name.to_string());
+    let name = user.as_ref().map_or(given, |user| user.access.name.to_string());
     let is_known_here = user.iter().flat_map(|user| &user.account.sessions).any(|session| session.from == *from);
     let subjects = app.throttle.lock().subjects(name, from, is_known_here, wall_now().0);
     app.throttle.lock().admit(&subjects, wall_now().0)?;
-    match check(&app, user.as_ref(), &request).await {
-        Ok(reply) => {
-            app.throttle.lock().forgive(&subjects, reply.token.is_some(), wall_now().0);
+    let checked = async {
+        let found = authenticate(&app, user.as_ref().filter(|_| !request.user.contains('@')), &request).await?;
+        // An account of a directory may have the name of another user.
+        let is_same = user.as_ref().is_none_or(|user| user.access.uid == found.access.uid);
+        check(&app, &found, &request).await.map(|reply| (reply, is_same))
+    };
+    match checked.await {
+        Ok((reply, is_same)) => {
+            app.throttle.lock().forgive(&subjects, is_same && reply.token.is_some(), wall_now().0);
             Ok(reply)
         }
         Err(failure) => {
@@ -62,16 +70,25 @@ pub(crate) async fn sign_in(app: Arc<App>, call: Call<SignIn>) -> Result<SignInR
     }
 }
 
-async fn check(app: &App, user: Option<&UserAccount>, request: &SignInRequest) -> Result<SignInReply, Failure> {
-    let wrong = || denied("the name or the password is wrong");
+fn wrong() -> Failure {
+    denied("the name or the password is wrong")
+}
+
+/// Returns the local user or the user of a directory who has this password.
+async fn authenticate(app: &App, user: Option<&UserAccount>, request: &SignInRequest) -> Result<UserAccount, Failure> {
     let (vault, local) = (app.vault().await?, user.filter(|user| user.spec.provider.is_none()));
     // This takes the same time for a user without a password.
     let hash = local.and_then(|user| Credentials::of(&vault, user).password);
-    let user = &match (local, app.matches(&request.password, hash.as_ref()).await?) {
-        (Some(user), true) => user.clone(),
-        (Some(_user), false) => return Err(wrong()),
-        (None, _) => crate::provider_sign_in::at_directories(app, request).await?.ok_or_else(wrong)?,
-    };
+    match (local, app.matches(&request.password, hash.as_ref()).await?) {
+        (Some(user), true) => Ok(user.clone()),
+        (Some(_user), false) => Err(wrong()),
+        (None, _) => crate::provider_sign_in::at_directories(app, request).await?.ok_or_else(wrong),
+    }
+}
+
+/// Checks the second factor, and starts the session.
+async fn check(app: &App, user: &UserAccount, request: &SignInRequest) -> Result<SignInReply, Failure> {
+    let vault = app.vault().await?;
     if let Some(provider) = user.spec.provider.as_ref().filter(|_| request.new_password.is_some()) {
         return Err(Failure::precondition(format!("your password is that of {provider}: change it there")));
     }
@@ -160,20 +177,14 @@ pub(crate) async fn reset(app: Arc<App>, call: Call<ResetUser>) -> Result<ResetU
         return Err(Failure::precondition(format!(
             "{name} is a service account, which has no password; see: acpctl key list"
         )));
-    } else if let Some(provider) = user
-        .spec
-        .provider
-        .as_ref()
-        .filter(|_| !(call.request.second_factor && user.account.credentials.has_second_factor))
-    {
-        let name = &user.access.name;
-        return Err(Failure::precondition(format!("user {name} signs in at {provider}: reset the password there")));
     }
     let vault = app.vault().await?;
     let mut credentials = Credentials::of(&vault, &user);
     let (what, secret) = if call.request.second_factor {
         credentials.second_factor = None;
         ("the second factor was removed", String::new())
+    } else if user.spec.provider.is_some() {
+        ("was signed out", String::new())
     } else {
         let secret = format!("{}.{}", user.access.uid.simple(), to_hex(&random::<24>()?));
         (credentials.password, credentials.link) = (None, Some((sha256(&secret), wall_now().0 + LINK_LIFETIME_MS)));

@@ -15,7 +15,7 @@ use acp_io_time_series::Sample;
 use acp_wire_api::{
     Empty,
     cluster::{GetDomain, GetFailover, List, ListMisfits, ListRequest, Outcome, Selector, WhatIf, WhatIfRequest},
-    hub::{GetStatus, ListNodes, ListNodesReply, ListRoles, NodeFilter, NodePresence},
+    hub::{GetStatus, ListKeys, ListNodes, ListNodesReply, ListRoles, NodeFilter, NodePresence},
 };
 use acp_wire_model::{Kind, Object, alarm::RuleSpec};
 use tokio::sync::watch;
@@ -201,6 +201,9 @@ async fn measure(
     // A node that is in no cluster has no roles.
     if let Ok(reply) = client.own("hub").call::<ListRoles>(Empty {}).await {
         measured.take_roles(reply.roles);
+    }
+    if let Ok(reply) = client.own("hub").call::<ListKeys>(Empty {}).await {
+        measured.take_keys(reply.keys);
     }
     Ok((measured, samples))
 }

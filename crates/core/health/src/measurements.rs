@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use acp_base::{BootInstant, Name, Uid, WallTime};
 use acp_wire_api::{
     cluster::{FloatingSystem, Misfit},
-    hub::Role,
+    hub::{Key, Role},
 };
 use acp_wire_model::{
     Kind, Object,
@@ -47,6 +47,8 @@ pub struct Measurements {
     pub(crate) misfits: BTreeMap<String, Misfit>,
     /// Problems with the networks of hosts.
     pub(crate) host_networks: BTreeMap<(Uid, Name), HostNetworkProblem>,
+    /// API keys.
+    pub(crate) keys: Vec<Key>,
     /// Roles with their nodes.
     pub(crate) roles: Vec<Role>,
     /// Objects that match a rule of the operators, with the name of the rule.
@@ -143,6 +145,11 @@ impl Measurements {
         let down = systems.into_iter().filter(|system| !system.has_lease);
         self.failover_limits =
             down.filter_map(|system| Some((system.name.to_string(), system.failover_limit?))).collect();
+    }
+
+    /// Sets the API keys.
+    pub fn take_keys(&mut self, keys: Vec<Key>) {
+        self.keys = keys;
     }
 
     /// Sets the roles.

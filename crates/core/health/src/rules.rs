@@ -3,6 +3,7 @@
 pub(crate) mod backups;
 mod declared;
 mod elements;
+mod keys;
 mod killed;
 mod maintenance;
 mod measured;
@@ -205,6 +206,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(unused(known));
     found.extend(declared(known));
     found.extend(backups(wall, known));
+    found.extend(keys::expiring(wall, known));
     found.extend(killed::killed(wall, known));
     found.extend(outcomes::no_address(known).chain(outcomes::emulated(known)));
     found.extend(outcomes::host_network(known).chain(outcomes::misfits(known)));

@@ -191,10 +191,14 @@ async fn logout(global: &Global, out: &mut Output) -> Result<(), Failure> {
     all.contexts.remove(&name);
     all.current.take_if(|current| *current == name);
     all.write()?;
-    if let Some(session) = session(&context)
-        && let Err(failure) = connection(&context)?.call::<EndSession>(AUTH, SessionRequest { uid: session.id }).await
-    {
-        error::say(&format!("its token is deleted here, but the cluster did not end the session: {failure}"));
+    if let Some(session) = session(&context) {
+        let end = async || connection(&context)?.call::<EndSession>(AUTH, SessionRequest { uid: session.id }).await;
+        // The end of the session closes the connection, sometimes before the reply. Then the token is refused.
+        if end().await.is_err()
+            && let Some(failure) = end().await.err().filter(|failure| failure.code != Code::PermissionDenied)
+        {
+            error::say(&format!("its token is deleted here, but the cluster did not end the session: {failure}"));
+        }
     }
     out.done(&format!("logged out of {name}"), &json!({ "context": name }))
 }

@@ -45,15 +45,17 @@ async fn link(session: &Session, name: &Name) -> Result<String, Failure> {
 }
 
 pub(super) async fn reset(session: &mut Session, name: Name, second_factor: bool) -> Result<u8, Failure> {
-    session.get(Kind::User, name.as_str()).await?;
-    let what = if second_factor { "second factor" } else { "password" };
+    let provider = session.get(Kind::User, name.as_str()).await?.spec["provider"].as_str().map(str::to_owned);
+    let (what, done) = match provider {
+        _ if second_factor => ("remove the second factor, ", Some(format!("the second factor of {name} is removed"))),
+        Some(provider) => ("", Some(format!("{name} is signed out; the password must be changed at {provider}"))),
+        None => ("remove the password, ", None),
+    };
     let keys = lost_keys(session, std::slice::from_ref(&name)).await?;
-    session.confirm(&format!(
-        "remove the {what} of {name}, end all sessions of this user, and revoke the API keys{keys}"
-    ))?;
-    if second_factor {
+    session.confirm(&format!("{what}end all sessions of {name}, and revoke the API keys{keys}"))?;
+    if let Some(done) = done {
         session.call::<ResetUser>(AUTH, ResetUserRequest { name: name.clone(), second_factor }).await?;
-        session.out.done(&format!("the second factor of {name} is removed"), &json!({ "name": name }))?;
+        session.out.done(&done, &json!({ "name": name }))?;
     } else {
         let link = link(session, &name).await?;
         let text = format!("this link sets the password of {name}, once and within a day:\n{link}");

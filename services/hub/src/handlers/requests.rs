@@ -70,6 +70,7 @@ pub(super) async fn list(app: Arc<App>, _call: Call<api::ListRequests>) -> Resul
 }
 
 pub(super) async fn approve(app: Arc<App>, call: Call<api::Approve>) -> Result<PreparedCall<Empty>, Failure> {
+    call.caller.check_recent_sign_in("approving a node")?;
     let request = call.request.uid;
     app.prepare(Command::Approve { request }, format!("request {request} is approved"), call.caller, call.context).await
 }

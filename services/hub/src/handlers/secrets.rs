@@ -31,6 +31,7 @@ pub(super) async fn create_token(
     app: Arc<App>,
     call: Call<api::CreateToken>,
 ) -> Result<api::CreateTokenReply, Failure> {
+    call.caller.check_recent_sign_in("a join token")?;
     let (uid, secret) = (new_uid(), secret()?);
     let command = Command::CreateToken(NewToken {
         uid,
@@ -66,6 +67,13 @@ pub(super) async fn create_key(app: Arc<App>, call: Call<api::CreateKey>) -> Res
     let own = call.caller.principal().and_then(|principal| principal.user).map(|uid| uid.to_string());
     let wanted = user.as_ref().map(Name::to_string).or(own);
     let owner = wanted.and_then(|owner| app.replica.read(|state| state.account_of(state.find(Kind::User, &owner)?)));
+    if let Some(left_ms) = time_left_ms(&app, &call)
+        && *lifetime_ms.get_or_insert(left_ms.min(PERSON_LIFETIME_MS.0)) > left_ms
+    {
+        return Err(Failure::invalid(
+            "lifetime_ms: a key cannot last longer than the key that creates it; sign in instead",
+        ));
+    }
     if let Some(user) = user.filter(|_| !owner.as_ref().is_some_and(|owner| owner.spec.service)) {
         return Err(Failure::precondition(format!(
             "{user} is no service account; to create one: acpctl user create {user} --service"
@@ -89,6 +97,15 @@ pub(super) async fn rotate_key(app: Arc<App>, call: Call<api::RotateKey>) -> Res
     let name = call.request.name.clone();
     check_owner(&app, &call, &name).await?;
     let (session, snapshot) = (origin(&app, &call).await?, app.snapshot());
+    let is_by_user = call.caller.principal().is_some_and(|own| own.user.is_some());
+    if time_left_ms(&app, &call).is_some() {
+        return Err(Failure::precondition("a key that expires cannot renew keys; sign in: acpctl login"));
+    } else if is_by_user && snapshot.state.key(&name).is_some_and(|key| key.owner.is_none()) {
+        // The new secret would outlive the caller's account.
+        return Err(Failure::precondition(format!(
+            "key {name} belongs to no user, so only root of a node can rotate it"
+        )));
+    }
     // The new secret would let an admin act in the name of another person.
     let other = snapshot
         .state
@@ -104,6 +121,13 @@ pub(super) async fn rotate_key(app: Arc<App>, call: Call<api::RotateKey>) -> Res
         )));
     }
     issue(&app, &call, |uid, digest| Command::RotateKey { name, uid, digest, session }).await
+}
+
+/// Returns the time until the caller's key expires, if the caller has such a key.
+fn time_left_ms<M: Method>(app: &App, call: &Call<M>) -> Option<u64> {
+    let uid = call.caller.principal()?.uid?;
+    let own = app.snapshot().state.keys().into_iter().find(|key| key.uid == uid)?;
+    Some(own.expires_ms?.saturating_sub(wall_now().0))
 }
 
 /// Returns the session to which a new key of this caller belongs. Refuses a session that is old or has just ended.
@@ -138,7 +162,9 @@ async fn issue<M: Method>(
 }
 
 pub(super) async fn list_keys(app: Arc<App>, call: Call<api::ListKeys>) -> Result<api::ListKeysReply, Failure> {
-    let user = call.caller.limited_to(api::ListKeys::NAME)?;
+    // The monitor warns before keys expire.
+    let user =
+        if call.caller.daemon() == Some("monitor") { None } else { call.caller.limited_to(api::ListKeys::NAME)? };
     app.replica.position().borrow().cluster.ok_or_else(no_log)?;
     let snapshot = app.snapshot();
     let mut keys = snapshot.state.keys();

@@ -22,6 +22,9 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &Spec) -> Result<
                 "service: a person cannot become a service account, nor the reverse; create another user",
             ));
         }
+        Spec::User(spec) if has_address_in_directory(state, spec) => {
+            return Err(Refusal::invalid("login: give the name of the account in the directory, and not an address"));
+        }
         Spec::User(spec) => user(spec)?,
         Spec::Grant(spec) => grant(spec)?,
         Spec::Provider(spec) => provider(subject.name, spec)?,
@@ -32,6 +35,12 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &Spec) -> Result<
         return Err(Refusal::exhausted(format!("there are already {USERS_MAX} {kind}s, the maximum")));
     }
     Ok(())
+}
+
+fn has_address_in_directory(state: &State, user: &UserSpec) -> bool {
+    let provider = user.provider.as_ref().and_then(|name| state.find(acp_wire_model::Kind::Provider, name.as_str()));
+    user.login.as_ref().is_some_and(|login| login.contains('@'))
+        && provider.is_some_and(|provider| matches!(&provider.spec, Spec::Provider(spec) if spec.ldap.is_some()))
 }
 
 fn user(spec: &UserSpec) -> Result<(), Refusal> {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use acp_base::Code;
-use acp_wire_model::{Kind, entry::Action, forward::Forward, network::NetworkSpec, prefix::Prefix, system::SystemSpec};
+use acp_wire_model::{entry::Action, forward::Forward, network::NetworkSpec, prefix::Prefix, system::SystemSpec};
 use serde_json::Value;
 
 use super::State;
@@ -42,8 +42,10 @@ impl State {
                     self.updated(*kind, *uid, patch, None, *if_version)?;
                 limits.check(Some(&before.spec), Some(&after))
             }
-            Action::Delete { kind: Kind::Network, uid } => {
-                limits.check(Some(&self.living(Kind::Network, *uid)?.spec), None)
+            Action::Rename { kind, uid, .. }
+            | Action::Delete { kind, uid }
+            | Action::Deletion { kind, uid, volume: None, .. } => {
+                limits.check(Some(&self.living(*kind, *uid)?.spec), None)
             }
             _ => Ok(()),
         }
