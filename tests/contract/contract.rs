@@ -106,7 +106,7 @@ fn every_method_that_a_key_may_call_declares_its_target() {
 }
 
 /// Methods that a key may call for a change, and that have no plan, by the reason.
-const WITHOUT_PLAN: [(&str, &str); 8] = [
+const WITHOUT_PLAN: [(&str, &str); 9] = [
     (
         "they carry a stream",
         "agent.Measure agent.RequestJoin backup.ReadFiles orchestrator.UploadImportPart cluster.UploadPackage \
@@ -125,6 +125,7 @@ const WITHOUT_PLAN: [(&str, &str); 8] = [
         hub.CreateToken",
     ),
     ("they work without a quorum, and have `plan` in the request", "hub.Recover hub.Restore"),
+    ("they follow a plan", "cluster.ApplyBatch cluster.ProposeChanges"),
     ("only the effect makes their checks", "hub.Transfer hypervisor.AdaptSystem"),
     (
         "the worker of the pool has no separate checks yet",

@@ -1,6 +1,6 @@
 #!/bin/bash
 # What can each scope get at? Keys and sessions try the REST API and acpctl, and `grep` looks for the secrets of others.
-# packages: busybox libcap2-bin
+# packages: busybox libcap2-bin nmap python3 restic
 . "$(dirname "$0")/lib.sh"
 
 as() { acpctl --key-file "$work/$1.key" "${@:2}"; }
@@ -20,14 +20,14 @@ read_all() {
 
 step "An admin has secrets in a container, a machine and a registry"
 start_site
-start_nodes 1
+start_nodes 3
 . "$journeys/docker-contract/image.sh"
 umoci init --layout box.oci && umoci new --image box.oci:1 && umoci raw add-layer --image box.oci:1 base.tar
 umoci config --image box.oci:1 --config.env PATH=/bin --config.cmd={sleep,3600} && tar -C box.oci -cf box.tar .
 run acpctl image import box "$work/box.tar"
 echo MARK-of-admins >password && printf '#!/bin/sh\necho MARK-of-writers\n' >user-data
-run acpctl run box db --env TOKEN=MARK-of-writers --command 'sh -c "exec sleep 3600 # MARK-of-writers"'
-run acpctl system create vm --disk root,size=1MiB --user-data "$work/user-data"
+run acpctl run box db --node n1 --env TOKEN=MARK-of-writers --command 'sh -c "exec sleep 3600 # MARK-of-writers"'
+run acpctl system create vm --node n1 --disk root,size=1MiB --user-data "$work/user-data"
 run acpctl registry create site --host registry.test --user ci --password "@$work/password"
 for scope in read operate exec write admin; do acpctl key create $scope --scope $scope | keep $scope; done
 
@@ -77,3 +77,5 @@ needs admin write system rename tunnel mine
 needs admin write --yes system delete tunnel
 run acpctl user create anna --may write >/dev/null
 run prints 'is no service account' acpctl key create hers --user anna --scope read
+
+. "$journeys/reach/projects.sh"

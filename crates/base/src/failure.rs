@@ -29,6 +29,8 @@ pub enum Code {
     Conflict,
     /// The operation was cancelled.
     Cancelled,
+    /// The change was stored as a proposal, and a person has to approve it.
+    ApprovalRequired,
     /// The method, feature or format is not supported.
     Unimplemented,
     /// Stored data is corrupted.
@@ -39,7 +41,7 @@ pub enum Code {
 
 impl Code {
     /// All codes, in the order of their exit codes.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::InvalidArgument,
         Self::NotFound,
         Self::AlreadyExists,
@@ -50,6 +52,7 @@ impl Code {
         Self::Unavailable,
         Self::Conflict,
         Self::Cancelled,
+        Self::ApprovalRequired,
         Self::Unimplemented,
         Self::DataLoss,
         Self::Internal,
@@ -68,6 +71,7 @@ impl Code {
             Self::Unavailable => "Unavailable",
             Self::Conflict => "Conflict",
             Self::Cancelled => "Cancelled",
+            Self::ApprovalRequired => "ApprovalRequired",
             Self::Unimplemented => "Unimplemented",
             Self::DataLoss => "DataLoss",
             Self::Internal => "Internal",
@@ -93,6 +97,7 @@ impl Code {
             Self::Unavailable => 75,
             Self::Conflict => 7,
             Self::Cancelled => 8,
+            Self::ApprovalRequired => 9,
             Self::DataLoss => 74,
             Self::Internal => 70,
         }
@@ -172,7 +177,7 @@ impl Failure {
             | Code::AlreadyExists
             | Code::FailedPrecondition
             | Code::PermissionDenied => (Party::Caller, Retry::Never),
-            Code::Unimplemented | Code::Cancelled => (Party::Caller, Retry::Never),
+            Code::Unimplemented | Code::Cancelled | Code::ApprovalRequired => (Party::Caller, Retry::Never),
             Code::ResourceExhausted => (Party::Operator, Retry::Later),
             Code::DeadlineExceeded | Code::Unavailable | Code::Conflict => (Party::Transient, Retry::Later),
             Code::DataLoss => (Party::Operator, Retry::Never),

@@ -34,6 +34,9 @@ const TAGS: &str = "spec.notes.tags";
 /// Shortest name of a field for which a similar name counts as a typing error.
 const SIMILAR_MIN: usize = 4;
 
+/// Field that the names of objects imply.
+const PROJECT: &str = "project";
+
 /// Parses conditions on objects of a kind. A word without an operator is a name.
 ///
 /// # Errors
@@ -50,8 +53,8 @@ fn condition(kind: Kind, word: &str) -> Result<Selector, Failure> {
         let values = word.split(',').map(str::to_owned).collect();
         return Ok(Selector { path: "name".to_owned(), op: SelectorOp::Eq, values });
     };
-    let path = path(kind, field)?;
-    if path.starts_with(TAGS) {
+    let path = if field == PROJECT && kind.is_in_project() { field.to_owned() } else { path(kind, field)? };
+    if path.starts_with(TAGS) || path == PROJECT {
         return Ok(Selector { path, op, values: values.split(',').map(str::to_owned).collect() });
     }
     let choices = choices(kind, &path);

@@ -86,6 +86,8 @@ impl Objects<'_> {
             | Kind::Upgrade
             | Kind::Window
             | Kind::Manifest
+            | Kind::Project
+            | Kind::Proposal
             | Kind::Stack
             | Kind::Registry
             | Kind::Issuer

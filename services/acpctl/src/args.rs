@@ -61,7 +61,7 @@ pub use self::{
         TokenSource,
     },
     object::ObjectVerb,
-    people::{AccessVerb, ContextVerb, LoginArgs, UserVerb},
+    people::{AccessVerb, ContextVerb, LoginArgs, ProposalVerb, UndoArgs, UserVerb},
     pipeline::{PipelineVerb, SourceVerb},
     stack::{StackArgs, StackVerb, UpArgs},
     storage::{DiskFormatArg, ImageBuild, ImageVerb, SystemAtSnapshot, VolumeName, VolumeVerb},
@@ -138,6 +138,19 @@ pub struct Global {
     /// File with the API key to use [default: for other nodes, the key of this node's root user]
     #[arg(long, global = true, env = "ACP_KEY_FILE", hide_env_values = true, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
+    /// Complete short names with this project [default: that of the context, or your only one]
+    #[arg(
+        id = "chosen_project",
+        long = "project",
+        global = true,
+        env = "ACP_PROJECT",
+        hide_env_values = true,
+        value_name = "PROJECT"
+    )]
+    pub project: Option<Name>,
+    /// Print the secrets in specs instead of ***, if you may read them
+    #[arg(id = "shows_secrets", long = "secrets", global = true)]
+    pub secrets: bool,
     /// Print the route and the timing of each call to standard error
     #[arg(long, global = true)]
     pub trace: bool,
@@ -280,6 +293,11 @@ pub enum Command {
     Protect(ProtectArgs),
     /// Allow their deletion again
     Unprotect(ProtectArgs),
+    /// Reverse the changes of an API key or a user
+    Undo(UndoArgs),
+    /// Show and approve the changes that API keys have proposed
+    #[command(subcommand)]
+    Proposal(ProposalVerb),
     /// Take a system or a volume out of the recycle bin
     Undelete(UndeleteArgs),
     /// Manage the recycle bin

@@ -43,6 +43,7 @@ mod summary;
 mod system;
 mod top;
 mod trash;
+mod undo;
 mod upgrade;
 mod user;
 mod volume;
@@ -127,6 +128,8 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Unprotect(args) => {
             trash::protect::<acp_wire_api::cluster::Unprotect>(session, args, "can be deleted again").await
         }
+        Command::Undo(args) => undo::undo(session, args).await,
+        Command::Proposal(args::ProposalVerb::Approve { name }) => undo::approve(session, name).await,
         Command::Undelete(args) => trash::undelete(session, args).await,
         Command::Trash(verb) => trash::run(session, verb).await,
         Command::Completion { shell } => {
@@ -144,7 +147,12 @@ fn manual(directory: &Path) -> Result<u8, Failure> {
 
 /// Prints the objects of a kind that meet all conditions.
 async fn list(session: &mut Session, kind: Kind, which: &ListFilter) -> Result<u8, Failure> {
-    let (conditions, fields) = (conditions_on(kind, &which.conditions)?, fields(kind, which)?);
+    let project = session.given_project.as_ref().filter(|_| kind.is_in_project()).map(|name| format!("project={name}"));
+    let words: Vec<String> = which.conditions.iter().cloned().chain(project).collect();
+    if session.given_project.is_some() {
+        session.project().await?;
+    }
+    let (conditions, fields) = (conditions_on(kind, &words)?, fields(kind, which)?);
     let tag =
         conditions.iter().find_map(|condition| condition.path.strip_prefix("spec.notes.tags.").map(str::to_owned));
     let objects = session.list(kind, conditions).await?;
@@ -174,6 +182,9 @@ async fn rows(
     by: Option<&str>,
 ) -> Result<u8, Failure> {
     let mut rows: Vec<_> = objects.iter().map(view).collect();
+    rows.iter_mut()
+        .filter(|row| !session.shows_secrets && row["spec"].is_object())
+        .for_each(|row| acp_wire_model::resource::conceal(kind, &mut row["spec"]));
     if kind.is_per_node() {
         rows.sort_by_cached_key(|row| ["name", "node"].map(|field| row[field].as_str().map(str::to_owned)));
     }
@@ -231,7 +242,10 @@ async fn print(session: &mut Session, object: &Object) -> Result<u8, Failure> {
     if object.kind == Kind::Stack && session.out.is_for_people() {
         return Box::pin(stack::show(session, object)).await;
     }
-    let row = view(object);
+    let mut row = view(object);
+    if !session.shows_secrets {
+        acp_wire_model::resource::conceal(object.kind, &mut row["spec"]);
+    }
     per_node::print(session, object.kind, &row)?;
     if object.kind == Kind::Pool && session.out.is_for_people() {
         per_node::print_forecasts(session, object).await?;

@@ -40,6 +40,8 @@ pub(crate) struct Context {
     pub(crate) token: Option<Secret>,
     /// File with an API key, if there is no session.
     pub(crate) key_file: Option<PathBuf>,
+    /// The project that completes short names.
+    pub(crate) project: Option<acp_base::Name>,
 }
 
 impl Context {

@@ -19,6 +19,7 @@ mod root_key;
 mod secret;
 mod session;
 mod settled;
+mod short_names;
 mod terminal;
 mod trace;
 mod wait;
@@ -43,14 +44,14 @@ pub fn main() -> ExitCode {
     if completion::answer() {
         return ExitCode::SUCCESS;
     }
-    let cli = match read() {
-        Ok(cli) => cli,
+    let (cli, parser, slots) = match read() {
+        Ok(read) => read,
         Err(error) => {
             return help(&error).unwrap_or_else(|| error::usage(error, error::wants_json(std::env::args_os())));
         }
     };
     let is_json = cli.global.output == Format::Json;
-    match start(cli) {
+    match start(cli, &parser, &slots) {
         Ok(status) => ExitCode::from(status),
         Err(failure) if Writer::is_closed_early(&failure) => ExitCode::from(DONE),
         Err(failure) => error::report(&failure, is_json),
@@ -58,15 +59,21 @@ pub fn main() -> ExitCode {
 }
 
 /// Parses the command line. The help text uses the width of the terminal, up to a limit that is easy to read.
-fn read() -> Result<Cli, clap::Error> {
+fn read() -> Result<(Cli, clap::Command, Vec<short_names::Slot>), clap::Error> {
     let words: Vec<OsString> = std::env::args_os().collect();
     // Only aliases, help and errors need the parser of all commands.
-    if let Ok(mut matches) = args::only(&|name| words.iter().any(|word| word == name)).try_get_matches_from(&words) {
-        return Cli::read(&mut matches);
-    }
-    let width = terminal::size().map_or(HELP_WIDTH_MAX, |(_lines, columns)| usize::from(columns).min(HELP_WIDTH_MAX));
-    let mut matches = args::command().term_width(width).try_get_matches()?;
-    Cli::read(&mut matches)
+    let mut parser = args::only(&|name| words.iter().any(|word| word == name));
+    let mut matches = match parser.try_get_matches_from_mut(&words) {
+        Ok(matches) => matches,
+        Err(_alias) => {
+            let width =
+                terminal::size().map_or(HELP_WIDTH_MAX, |(_lines, columns)| usize::from(columns).min(HELP_WIDTH_MAX));
+            parser = args::command().term_width(width);
+            parser.try_get_matches_from_mut(&words)?
+        }
+    };
+    let slots = short_names::slots(&parser, &matches);
+    Ok((Cli::read(&mut matches)?, parser, slots))
 }
 
 /// Prints the help screens that are not clap's, if the command line asks for one.
@@ -97,7 +104,7 @@ fn help(error: &clap::Error) -> Option<ExitCode> {
     })
 }
 
-fn start(cli: Cli) -> Result<u8, Failure> {
+fn start(mut cli: Cli, parser: &clap::Command, slots: &[short_names::Slot]) -> Result<u8, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::internal(format!("cannot start the runtime: {error}")))?;
     let run_dir = cli.global.run_dir.clone();
@@ -110,6 +117,13 @@ fn start(cli: Cli) -> Result<u8, Failure> {
         let is_down = is_local && absence::has_only_stale_sockets(&run_dir).await;
         let work = async {
             let mut session = Session::open(&cli.global).await?;
+            if !slots.is_empty()
+                && let Some(project) = session.project().await?
+            {
+                let words = short_names::complete(parser, std::env::args_os().collect(), slots, project);
+                let read = parser.clone().try_get_matches_from(words).and_then(|mut matches| Cli::read(&mut matches));
+                cli.command = read.map_err(|error| Failure::invalid(error.to_string()))?.command;
+            }
             let result = commands::run(&mut session, cli.command).await;
             plan::show_if_made(&mut session, result)
         };

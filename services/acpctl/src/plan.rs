@@ -17,6 +17,12 @@ pub(crate) fn show_if_made(session: &mut Session, result: Result<u8, Failure>) -
     }
 }
 
+/// Returns the changes and the warnings of a plan.
+pub(crate) fn lines(plan: &Plan) -> Vec<String> {
+    let warnings = plan.warnings.iter().map(|warning| format!("note: {warning}"));
+    plan.changes.iter().flat_map(describe_object).chain(plan.effects.iter().cloned()).chain(warnings).collect()
+}
+
 fn describe(plan: &Plan) -> String {
     let mut lines: Vec<String> =
         plan.changes.iter().flat_map(describe_object).chain(plan.effects.iter().cloned()).collect();

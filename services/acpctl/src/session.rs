@@ -1,11 +1,15 @@
 //! Session: the connection, the output and the global options that all commands use.
 
-use std::{fmt::Display, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_client::{Connection, Options, ServiceClient};
-use acp_wire_api::{Method, cluster::Selector};
-use acp_wire_model::{Kind, Object};
+use acp_client::{Connection, Options, Project, ServiceClient};
+use acp_wire_api::{Empty, Method, Scope, auth::GetCaller, cluster::Selector};
+use acp_wire_model::{
+    Kind, Object,
+    project::{DEFAULT, qualify, suffix},
+    user::AUTH,
+};
 use tokio::time::timeout;
 
 use crate::{
@@ -34,6 +38,12 @@ pub(crate) struct Session {
     is_plan: bool,
     timeout: Option<Duration>,
     options: Vec<String>,
+    /// The project from `--project` or the context.
+    pub(crate) given_project: Option<Name>,
+    has_key: bool,
+    /// Whether `show` and `list` print the secrets that the caller may read.
+    pub(crate) shows_secrets: bool,
+    project: tokio::sync::OnceCell<Option<Project>>,
     pub(crate) out: Output,
 }
 
@@ -44,7 +54,9 @@ impl Session {
         let (run_dir, key_file) = (global.run_dir.clone(), global.key_file.clone());
         let usual = Options::default();
         let timeout_of_calls = timeout.unwrap_or(usual.timeout);
-        let (acp, servers) = match contexts::selected(global)? {
+        let context = contexts::selected(global)?;
+        let given_project = global.project.clone().or_else(|| context.as_ref()?.project.clone());
+        let (acp, servers) = match context {
             Some(context) => {
                 let (secret, servers) = (context.secret()?, Servers::new(context.servers));
                 (Connection::remote(servers.clone(), &secret, timeout_of_calls), Some(servers))
@@ -57,6 +69,10 @@ impl Session {
         let out = Output::new(format);
         let mut session = Self {
             acp,
+            given_project,
+            shows_secrets: global.secrets,
+            has_key: servers.is_some() || global.key_file.is_some(),
+            project: tokio::sync::OnceCell::new(),
             is_elsewhere: servers.is_some(),
             servers,
             is_agreed: global.yes || global.is_plan,
@@ -69,6 +85,52 @@ impl Session {
             session.go_to(node).await?;
         }
         Ok(session)
+    }
+
+    /// Returns the project that completes short names: the given one, or else the only one of the caller. `None` is `default`.
+    pub(crate) async fn project(&self) -> Result<Option<&Project>, Failure> {
+        let find = async {
+            let name = match &self.given_project {
+                Some(name) => name.to_string(),
+                None if !self.has_key => return Ok(None),
+                None => {
+                    // If this fails, so does the command, with its own error.
+                    let caller = self.acp.timeout(HOME_LIMIT).call::<GetCaller>(AUTH, Empty {}).await;
+                    let rights = caller.ok().and_then(|caller| caller.rights).unwrap_or_default();
+                    let of_systems = rights.systems.keys().map(|name| suffix(name).unwrap_or(DEFAULT));
+                    let mut all: BTreeSet<&str> =
+                        rights.projects.keys().map(String::as_str).chain(of_systems).collect();
+                    all.retain(|name| {
+                        *name != DEFAULT || !rights.reads_cluster() || rights.projects.get(DEFAULT) > Some(&Scope::Read)
+                    });
+                    match (all.pop_first(), all.is_empty()) {
+                        (Some(only), true) => only.to_owned(),
+                        _ => return Ok(None),
+                    }
+                }
+            };
+            if name == DEFAULT {
+                return Ok(None);
+            }
+            let mut project = self.acp.objects().project_of(&qualify("any", &name)).await?;
+            if project.name != name && self.given_project.is_some() {
+                return Err(Failure::not_found(format!("there is no project {name}; see: acpctl project list")));
+            }
+            project.name = name;
+            Ok(Some(project))
+        };
+        self.project.get_or_try_init(|| find).await.map(Option::as_ref)
+    }
+
+    /// Returns the mode of the caller's key.
+    pub(crate) async fn mode(&self) -> Option<acp_wire_api::principal::KeyMode> {
+        if self.has_key { self.acp.call::<GetCaller>(AUTH, Empty {}).await.ok()?.rights?.mode } else { None }
+    }
+
+    /// Returns the full name of a new object whose name the user has not given.
+    pub(crate) async fn qualify(&self, name: &str) -> Result<String, Failure> {
+        let project = self.project().await?.filter(|project| !project.is_full(name));
+        Ok(qualify(name, project.map_or(DEFAULT, |project| &project.name)))
     }
 
     /// Switches to the node of a system, unless `--node` is given. If that node cannot be determined, the session stays

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Uid, from_hex};
-use acp_core_access::{DecisionTime, Denial, key_scope, session_scope};
+use acp_core_access::{DecisionTime, Denial, key_rights, key_scope, session_scope, user_rights};
 use acp_io_daemon::wall_now;
 use acp_io_pki::{Authority, Fingerprint};
 use acp_wire_api::{
@@ -58,11 +58,13 @@ pub(crate) struct Credential {
     delegation: Option<Delegation>,
     /// Keeps the handle of a connection to the orchestrator valid.
     handle: Option<Arc<Handle>>,
+    /// For a connection to a `vmm`: the scope on its system.
+    pub(crate) guest: Option<crate::guest_access::GuestAccess>,
 }
 
 impl Credential {
     fn new(principal: Principal, key: Option<Key>) -> Self {
-        Self { principal, key, delegation: None, handle: None }
+        Self { principal, key, delegation: None, handle: None, guest: None }
     }
 
     /// Returns the credential of root, which is only valid on this node.
@@ -194,18 +196,37 @@ impl<'a> Verifier<'a> {
             (None, Some(session)) => self.of_session(session),
             _revoked => return false,
         };
-        current.is_ok_and(|current| current.scope == credential.principal.scope)
+        current.is_ok_and(|current| {
+            (current.scope, &current.rights) == (credential.principal.scope, &credential.principal.rights)
+        })
     }
 
     fn of_key(&self, key: &Key) -> Result<Principal, Denial> {
         let (name, scope) = (Some(key.name.clone()), Some(key_scope(self.users, key, self.now)?));
-        Ok(Principal { uid: Some(key.uid), name, scope, user: key.owner, ..Principal::of_kind(PrincipalKind::Key) })
+        let rights = key_rights(self.users, key, self.now.wall_ms);
+        Ok(Principal {
+            uid: Some(key.uid),
+            name,
+            scope,
+            rights,
+            user: key.owner,
+            ..Principal::of_kind(PrincipalKind::Key)
+        })
     }
 
     fn of_session(&self, session: SessionClaims) -> Result<Principal, Denial> {
         let (user, scope) = session_scope(self.users, &session, self.now)?;
         let (uid, name, scope) = (Some(user.uid), Some(user.name.to_string()), Some(scope));
-        Ok(Principal { uid, name, scope, user: uid, session: Some(session), ..Principal::of_kind(PrincipalKind::User) })
+        let rights = user_rights(user, self.now.wall_ms);
+        Ok(Principal {
+            uid,
+            name,
+            scope,
+            rights,
+            user: uid,
+            session: Some(session),
+            ..Principal::of_kind(PrincipalKind::User)
+        })
     }
 }
 
@@ -256,6 +277,8 @@ mod tests {
     fn key(number: u128, secret: &str, expires_ms: Option<u64>) -> Key {
         Key {
             details: None,
+            projects: Vec::new(),
+            mode: None,
             uid: Uid::from_u128(number),
             name: format!("k{number}").parse().expect("a name"),
             hash: Fingerprint::of(secret.as_bytes()).to_string(),

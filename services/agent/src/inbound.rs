@@ -137,7 +137,7 @@ impl Inbound {
     async fn lead(&self, opening: &ConversationHeader, context: &Context) -> Result<(Target, Value), Rejection> {
         let seat = self.place.register_stream()?;
         socket::check(&opening.service, opening.instance.as_deref())?;
-        let (principal, ground) = self.principal(opening, context).await?;
+        let (principal, mut ground) = self.principal(opening, context).await?;
         let is_here = context.node.is_none_or(|node| node == self.member.me);
         let (end, answer) = if !is_here {
             let opened = self.pass_on(opening, context).await?;
@@ -148,7 +148,10 @@ impl Inbound {
         } else {
             self.log(&principal, opening, &context.id);
             let started = Instant::now();
-            let local_call = socket::connect_for(&self.node, opening, principal, &context.id).await?;
+            let (local_call, guest) = socket::connect_for(&self.node, opening, principal, &context.id).await?;
+            if let Some(key) = &mut ground.key {
+                key.guest = guest;
+            }
             let hops = vec![hop(self.node.name(), &opening.service, "socket", started)];
             (Destination::Socket(local_call.into_raw()), AcceptReply { hops })
         };

@@ -10,6 +10,7 @@ mod database;
 mod delegation;
 mod dial;
 mod duplicate_node;
+mod guest_access;
 mod handlers;
 mod housekeeping;
 mod hub_session;

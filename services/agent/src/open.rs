@@ -274,10 +274,11 @@ async fn locally(node: &Node, asked: &OpenAttempt) -> Result<OpenConnection, Fai
     };
     let presented =
         request.needs_handle.then(|| PresentedCredential { secret: request.key.clone(), from: request.from.clone() });
-    let key = key.for_service(&request.service, request.on_behalf.is_some(), &node.handles, presented);
+    let mut key = key.for_service(&request.service, request.on_behalf.is_some(), &node.handles, presented);
     let opening = Context::default().opening(&asked.request.service, asked.request.instance.as_deref());
     let started = Instant::now();
-    let local_call =
+    let local_call;
+    (local_call, key.guest) =
         socket::connect_for(node, &opening, key.principal(None, asked.request.from.as_deref()), &asked.id).await?;
     let name = node.name().to_string();
     let hops = vec![hop(&name, &asked.request.service, "socket", started)];

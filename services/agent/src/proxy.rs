@@ -18,7 +18,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    authority::AccessBasis,
+    authority::{AccessBasis, Credential},
+    guest_access::GuestAccess,
     limits::{CLOCK_LOOK, FIRST_WORD, QUIET},
     member::Member,
 };
@@ -34,14 +35,14 @@ pub(crate) async fn forward<C, S>(
     C: AsyncRead + AsyncWrite + Unpin,
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    forward_until(caller, service, lapsed(member, ground), drain).await;
+    forward_until(caller, service, (lapsed(member, ground), ground.key.as_ref()), drain).await;
 }
 
 /// Does the same with other requirements. They are no longer fulfilled when `lapsed` returns.
 pub(crate) async fn forward_until<C, S>(
     caller: C,
     service: S,
-    lapsed: impl Future<Output = ()>,
+    (lapsed, key): (impl Future<Output = ()>, Option<&Credential>),
     drain: &CancellationToken,
 ) where
     C: AsyncRead + AsyncWrite + Unpin,
@@ -50,17 +51,20 @@ pub(crate) async fn forward_until<C, S>(
     let pace = Arc::new(Activity::default());
     let caller = TrackedStream { stream: caller, pace: Arc::clone(&pace) };
     tokio::select! {
-        spliced = splice(caller, service) => {
-            if let Err(error) = spliced {
-                tracing::debug!(%error, "a connection was interrupted");
-            }
-        }
-        () = lapsed => {
-            metrics::counter!("acp_agent_conversations_cut_total").increment(1);
-            tracing::info!("closed a connection because its API key, session or node is no longer valid");
-        }
-        () = drained(&pace, drain) => {}
+           spliced = splice(caller, service) => {
+               if let Err(error) = spliced {
+                   tracing::debug!(%error, "a connection was interrupted");
+               }
+           }
+           () = lapsed => {
+               metrics::counter!("acp_agent_conversations_cut_total").increment(1);
+               tracing::info!("closed a connection because its API key, session or node is no longer valid");
+           }
+           () = GuestAccess::revoked(key.and_then(|key| key.guest.as_ref())) => {
+    tracing::info!("closed a connection because its caller has lost the scope on the system");
     }
+           () = drained(&pace, drain) => {}
+       }
 }
 
 /// Waits until the requirements are no longer fulfilled, or this node has left the cluster.

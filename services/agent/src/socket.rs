@@ -15,6 +15,7 @@ use acp_wire_api::{
 };
 
 use crate::{
+    guest_access::GuestAccess,
     limits::{LOOK_PAUSE, SOCKET_LIMIT},
     local_call::LocalCall,
     node::Node,
@@ -100,9 +101,12 @@ pub(crate) async fn connect(node: &Node, service: &str, instance: Option<&str>) 
 pub(crate) async fn connect_for(
     node: &Node,
     opening: &ConversationHeader,
-    principal: Principal,
+    mut principal: Principal,
     id: &str,
-) -> Result<LocalCall, Failure> {
+) -> Result<(LocalCall, Option<GuestAccess>), Failure> {
+    let guest =
+        GuestAccess::check(node.context.client.with_request_id(id), &mut principal, opening.instance.as_deref())
+            .await?;
     // The instance on another node can answer as well.
     let is_single = routing::placement(&opening.service) == Some(routing::Placement::Single);
     if is_single && is_off(node, &opening.service).await {
@@ -118,7 +122,7 @@ pub(crate) async fn connect_for(
             format!("{} did not accept the caller's identity from the agent: {failure}", opening.service),
         )
     })?;
-    Ok(local_call)
+    Ok((local_call, guest))
 }
 
 #[cfg(test)]

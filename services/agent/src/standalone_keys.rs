@@ -49,7 +49,9 @@ pub(crate) async fn forward(
     let tasks = node.context.tasks.clone();
     tasks.spawn("conversation", async move {
         let _over = over;
-        ended.run_until_cancelled(forward_until(caller, service, lapsed(&node, &key), &node.context.drain)).await;
+        ended
+            .run_until_cancelled(forward_until(caller, service, (lapsed(&node, &key), Some(&key)), &node.context.drain))
+            .await;
     });
     // Until then, the connection counts towards the limit of the caller.
     drop(is_over.await);

@@ -82,6 +82,7 @@ pub(crate) const fn of(code: Code) -> (StatusCode, &'static str) {
         Code::DeadlineExceeded => (StatusCode::GATEWAY_TIMEOUT, "It was not done in time"),
         Code::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "A service does not answer"),
         Code::Conflict => (StatusCode::CONFLICT, "Two writers met"),
+        Code::ApprovalRequired => (StatusCode::FORBIDDEN, "A person has to approve it"),
         Code::Cancelled => (StatusCode::CONFLICT, "It was cancelled"),
         Code::Unimplemented => (StatusCode::NOT_IMPLEMENTED, "It is not known here"),
         Code::DataLoss => (StatusCode::INTERNAL_SERVER_ERROR, "Stored data does not verify"),

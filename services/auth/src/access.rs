@@ -35,6 +35,7 @@ pub(crate) async fn caller(app: Arc<App>, Call { caller, .. }: Call<GetCaller>) 
         groups: user.as_ref().map(|user| groups(&user.spec, &user.account)).unwrap_or_default(),
         user: user.map(|user| user.access.name),
         scope: principal.and_then(|principal| principal.scope).unwrap_or(local),
+        rights: principal.and_then(|principal| principal.rights.clone()),
     })
 }
 
@@ -52,8 +53,14 @@ fn explanation(user: &UserAccount, grants: &[DeclaredObject<GrantSpec>]) -> Acce
     let reasons: Vec<String> = match scope {
         Ok(scope) => current
             .iter()
-            .filter(|(permission, _)| permission.scope == scope)
-            .map(|(_, source)| source.to_string())
+            .filter_map(|(permission, source)| {
+                let names: Vec<_> =
+                    permission.projects.iter().chain(&permission.systems).map(acp_base::Name::as_str).collect();
+                match names.is_empty() {
+                    true => (permission.scope == scope).then(|| source.to_string()),
+                    false => Some(format!("{} on {} ({source})", permission.scope, names.join(", "))),
+                }
+            })
             .collect(),
         Err(_denial) if user.account.is_unlinked => {
             vec![format!("the user is unlinked; to link the user: acpctl user link {} --login LOGIN", user.access.name)]

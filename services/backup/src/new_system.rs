@@ -155,7 +155,13 @@ pub(crate) async fn draft(
     let mut disks = Vec::new();
     for (name, disk) in spec.disks.0.iter_mut().filter(|(_name, disk)| disk.volume.is_some()) {
         disk.pool = new.pool.clone().or(disk.pool.take());
-        disk.volume = disk.volume.take().filter(|_same| !new.is_copy);
+        disk.volume = disk.volume.take().filter(|volume| {
+            // A system that has moved to a project still has volumes with the names of the old one.
+            let ending = |name: &Name| acp_wire_model::project::suffix(name.as_str()).unwrap_or_default().to_owned();
+            !new.is_copy
+                && ending(volume).starts_with(&ending(&new.name))
+                && ending(volume).is_empty() == ending(&new.name).is_empty()
+        });
         let placed = place(api, &new.name, name, disk).await;
         disks.push(placed.map_err(|mut failure| {
             failure.message.push_str(match failure.code {

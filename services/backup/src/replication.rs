@@ -141,7 +141,7 @@ async fn limiting_schedule(api: &Api, system: Uid, target: &Name) -> Result<Opti
         let Ok(spec) = schedule.spec_as::<ScheduleSpec>() else { continue };
         let is_target =
             spec.replicate.as_ref().is_some_and(|nodes| nodes.contains(target) || *nodes == [api.context.node()]);
-        let Some(filter) = conditions(Kind::System, &spec.systems).ok().filter(|_| is_target) else { continue };
+        let Some(filter) = conditions(Kind::System, &spec.filter()).ok().filter(|_| is_target) else { continue };
         if (found.is_none() || spec.bandwidth_bytes.is_some())
             && api.systems(filter).await?.iter().any(|one| one.uid == system)
         {
@@ -176,7 +176,7 @@ pub(crate) async fn run_schedule(
     };
     let replicas = api.list_everywhere(Kind::Replica, Vec::new()).await?;
     let replicas: Vec<ReplicaStatus> = replicas.iter().filter_map(acp_wire_model::Object::status_as).collect();
-    for system in api.systems(conditions(Kind::System, &spec.systems)?).await? {
+    for system in api.systems(conditions(Kind::System, &spec.filter())?).await? {
         if !system.spec_as().is_ok_and(|system| acp_core_system::coverage::applies_to(spec, &system)) {
             continue;
         }

@@ -60,7 +60,7 @@ async fn statuses(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Resu
         let is_it = |name: &Name| schedule.spec.backup.as_ref() == Some(name);
         let Some(repository) = repositories.values().find(|repository| is_it(&repository.name)) else { continue };
         // The hypervisor reports a filter that cannot be read.
-        let Ok(filter) = conditions(Kind::System, &schedule.spec.systems) else { continue };
+        let Ok(filter) = conditions(Kind::System, &schedule.spec.filter()) else { continue };
         let (systems, stored) = (api.systems(filter).await?, repository.listed());
         let is_own = |backup: &&StoredBackup| {
             backup.state.schedule.as_ref() == Some(&schedule.name)
@@ -127,7 +127,13 @@ pub(crate) async fn items(
     series: &[Series],
 ) -> Result<Vec<Item>, Failure> {
     let (here, users, is_all) = (api.context.node(), api.users(repository).await?, spec.systems == "*");
-    let mut selected = api.list_everywhere(Kind::System, conditions(Kind::System, &spec.systems)?).await?;
+    let projects: Vec<String> = api.list(Kind::Project).await?.into_iter().map(|project| project.name).collect();
+    let is_own = |object: &Object| {
+        let project =
+            acp_wire_model::project::suffix(&object.name).filter(|suffix| projects.iter().any(|one| one == suffix));
+        spec.project.as_ref().is_none_or(|own| own.as_str() == project.unwrap_or(acp_wire_model::project::DEFAULT))
+    };
+    let mut selected = api.list_everywhere(Kind::System, conditions(Kind::System, &spec.filter())?).await?;
     selected.retain(|system| !has_tag(system, NO_BACKUP));
     let (volumes, directories): (Vec<_>, Vec<_>) =
         api.list(Kind::Share).await?.into_iter().partition(|share| share.spec["volume"].is_string());
@@ -154,18 +160,21 @@ pub(crate) async fn items(
         // Files stay on a node when their system leaves it.
         let has_files = users.iter().any(is_here) || !own(series, identity).is_empty();
         let is_stored_here = if is_shared { is_first(share) } else { has_files || users.is_empty() };
-        if (is_all || !users.is_empty()) && is_stored_here {
+        if ((is_all && is_own(share)) || !users.is_empty()) && is_stored_here {
             items.push(Item::new(BackupKind::Share, share, identity)?);
         }
     }
-    for image in
-        api.list(Kind::Image).await?.iter().filter(|image| is_all && is_first(image) && !has_tag(image, NO_BACKUP))
+    for image in api
+        .list(Kind::Image)
+        .await?
+        .iter()
+        .filter(|image| is_all && is_own(image) && is_first(image) && !has_tag(image, NO_BACKUP))
     {
         if !image.spec["source"].as_str().is_some_and(is_downloadable) {
             items.push(Item::new(BackupKind::Image, image, image.uid)?);
         }
     }
-    if users.first() == Some(&here) {
+    if users.first() == Some(&here) && spec.project.is_none() {
         let (cluster, name) = (api.owner(repository).await?.cluster, to_name(CONFIGURATION)?);
         items.push(Item { kind: BackupKind::Cluster, name, uid: cluster, identity: cluster, system: None });
     }
@@ -179,7 +188,7 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
         // A schedule can include systems of nodes without the repository. Those are backed up as soon as their node has it.
         let Some(repository) = repositories.values().find(|repository| repository.name == *name) else { continue };
         // A filter that cannot be read must not stop the other schedules. The hypervisor reports it.
-        let Some(stored) = repository.listed().filter(|_| conditions(Kind::System, &schedule.spec.systems).is_ok())
+        let Some(stored) = repository.listed().filter(|_| conditions(Kind::System, &schedule.spec.filter()).is_ok())
         else {
             continue;
         };

@@ -49,7 +49,10 @@ pub(crate) struct JobDetail {
 
 impl JobDetail {
     fn copy_name(&self) -> String {
-        format!("test-{}", self.copy.tail(8))
+        // The copy needs the images of the system's project.
+        let project =
+            acp_wire_model::project::suffix(self.backup.state.system_name.as_str()).filter(|end| end.len() <= 20);
+        acp_wire_model::project::qualify(&format!("test-{}", self.copy.tail(8)), project.unwrap_or("default"))
     }
 }
 

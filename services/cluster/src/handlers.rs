@@ -1,7 +1,10 @@
 //! Handlers of the interface `acp.cluster`. They convert requests and replies, and make no decisions.
 
+mod authorize;
 mod balance;
+mod batch;
 mod conditions;
+mod creation;
 mod defaults;
 mod domain;
 mod failover;
@@ -19,6 +22,7 @@ mod objects;
 mod placement;
 mod plan;
 mod promotion;
+mod proposals;
 mod provisioning;
 mod publish;
 mod recovery;
@@ -148,6 +152,10 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::Publish, _>(publish::publish);
     routes.once::<api::GetAt, _>(history::get_at);
     routes.planned::<api::Undo, _>(history::undo);
+    routes.once::<api::Authorize, _>(authorize::authorize);
+    routes.once::<api::ProposeChanges, _>(proposals::propose_changes);
+    routes.once::<api::PlanBatch, _>(batch::plan);
+    routes.once::<api::ApplyBatch, _>(batch::apply);
     routes.once::<api::JoinLog, _>(switch::enter);
     routes.once::<api::LeaveLog, _>(switch::part);
     routes.once::<api::ListLeases, _>(leases::list);

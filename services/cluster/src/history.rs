@@ -7,7 +7,7 @@ mod replay;
 use std::sync::Arc;
 
 use acp_base::{Code, Failure, WallTime};
-use acp_core_cdb::{Database, Outcome, Selector, State, View};
+use acp_core_cdb::{Database, Outcome, PastChange, Selector, State, View, decode};
 use acp_io_log_store::{Anchor, Row, Store, StoreError};
 use acp_wire_model::Kind;
 pub(crate) use replay::Describer;
@@ -20,6 +20,9 @@ use crate::{
 
 /// Maximum number of states that are rebuilt at the same time. Each one needs as much memory as a replica.
 const MAKING_MAX: usize = 1;
+
+/// Maximum number of changes that an undo looks at. Each one keeps two versions of a spec in memory.
+const CHANGES_MAX: usize = 100_000;
 
 /// Rebuilds earlier states. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -85,6 +88,48 @@ impl History {
         .await
     }
 
+    /// Returns the accepted changes from this time up to the entry with the index `end`.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` with the earliest time, if the log does not reach back that far.
+    pub(crate) async fn changes_since(&self, from_ms: u64, end: u64) -> Result<Vec<PastChange>, Failure> {
+        let time = async |index| self.entry(index).await.and_then(|row| Ok(decode(&row.bytes, index)?.time.0));
+        let anchor = match self.store.snapshot_before(0).await {
+            Err(StoreError::BeforeAnchor { anchor }) => Some(anchor),
+            Ok(_) | Err(_) => None,
+        };
+        if let Some(oldest) = anchor.filter(|anchor| anchor.time_ms >= from_ms) {
+            return Err(Failure::precondition(format!(
+                "since: the log reaches back only to {}",
+                WallTime(oldest.time_ms)
+            )));
+        }
+        // Search for the last entry before that time.
+        let (mut low, mut high) = (anchor.map_or(0, |anchor| anchor.index), end);
+        while low < high {
+            let middle = low + (high - low).div_ceil(2);
+            if time(middle).await? < from_ms { low = middle } else { high = middle - 1 }
+        }
+        let (mut state, mut changes) = (self.at(low).await?, Vec::new());
+        while state.index() < end {
+            let page = self.store.read(state.index() + 1, end).await.map_err(|error| read_failure(&error))?;
+            if page.rows.is_empty() || changes.len() > CHANGES_MAX {
+                return Err(Failure::new(
+                    Code::ResourceExhausted,
+                    "since: the log has too many changes in this time; give a shorter one",
+                ));
+            }
+            (state, changes) = aside(move || {
+                for row in &page.rows {
+                    changes.extend(state.replay_changes(&decode(&row.bytes, row.index)?, &row.bytes));
+                }
+                Ok((state, changes))
+            })
+            .await?;
+        }
+        Ok(changes)
+    }
+
     /// Returns the entry with this index.
     pub(crate) async fn entry(&self, index: u64) -> Result<Row, Failure> {
         let page = self.store.read(index, index).await.map_err(|error| read_failure(&error))?;
@@ -103,7 +148,9 @@ fn apply(mut state: State, rows: &[Row]) -> Result<State, Failure> {
 }
 
 /// Runs slow work on a separate thread.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Result<T, Failure> {
+pub(crate) async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| Err(Failure::internal(format!("cannot rebuild an earlier state: {error}"))))
 }

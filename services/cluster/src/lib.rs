@@ -27,7 +27,9 @@ mod purger;
 mod replica;
 mod service;
 mod source;
+mod tenancy;
 mod upgrade;
+mod usage;
 mod windows;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};

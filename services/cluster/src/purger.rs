@@ -16,6 +16,9 @@ use crate::{failover::order, service::Handle, upgrade::Upgrader};
 /// Interval at which the recycle bin is looked at. A guest can fill the reserve of a pool within seconds.
 const PERIOD: Duration = Duration::from_secs(1);
 
+/// Interval at which the usage of projects is measured.
+const USAGE_PERIOD: Duration = Duration::from_secs(5);
+
 /// Time after the end of a purge in which a pool may still report its old free space.
 const SETTLING: Duration = Duration::from_secs(3);
 
@@ -70,12 +73,18 @@ impl ClockWatch {
 pub(crate) async fn run(leader: Upgrader, drain: CancellationToken) {
     let mut period = interval(PERIOD);
     period.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut clock, mut last_purge) = (ClockWatch::default(), None);
+    let (mut clock, mut last_purge, mut tick) = (ClockWatch::default(), None, Instant::now());
     let rounds = async {
         loop {
             period.tick().await;
             if let Err(failure) = round(&leader, &mut clock, &mut last_purge).await {
                 tracing::debug!(%failure, "cannot purge the recycle bin yet");
+            }
+            if tick.elapsed() >= USAGE_PERIOD {
+                tick = Instant::now();
+                if let Err(failure) = crate::usage::round(&leader).await {
+                    tracing::debug!(%failure, "cannot record the usage of projects yet");
+                }
             }
         }
     };

@@ -14,6 +14,7 @@ use acp_wire_model::{
     network::NetworkSpec,
     object::DeclaredObject,
     prefix::Prefix,
+    project::{self, suffix},
     system::{NicSpec, SystemSpec},
     zone::{DEFAULT, NETWORKS, PROBE, RESOLVER, ZoneSpec},
 };
@@ -25,6 +26,8 @@ use crate::public::{Public, name_server};
 pub(crate) enum NamedObject {
     /// A zone with its name.
     Zone(Name, ZoneSpec),
+    /// A project.
+    Project(Name),
     /// A system with the addresses of its network interfaces, and those of its aliases.
     System(Name, Vec<(Name, IpAddr)>, Vec<(String, IpAddr)>),
 }
@@ -46,6 +49,7 @@ impl NamedObject {
         let name = object.name.parse().ok()?;
         match object.kind {
             Kind::Zone => return Some(Self::Zone(name, object.spec_as().ok()?)),
+            Kind::Project => return Some(Self::Project(name)),
             // A change of these objects triggers a new query for the members' addresses.
             Kind::Node | Kind::Network => return None,
             _ => {}
@@ -96,6 +100,34 @@ pub(crate) struct Nodes<'a> {
     pub(crate) ways_in: &'a BTreeMap<HostName, Vec<Name>>,
 }
 
+pub(crate) fn projects(all: &BTreeMap<Uid, (u64, NamedObject)>) -> BTreeSet<&str> {
+    all.values()
+        .filter_map(|(_version, named)| if let NamedObject::Project(name) = named { Some(name.as_str()) } else { None })
+        .collect()
+}
+
+/// Returns the objects whose names the guests of a project can resolve. For `default`, these are the systems without a project. A
+/// project's systems also get their short names.
+pub(crate) fn of_project(all: &BTreeMap<Uid, (u64, NamedObject)>, project: &str) -> BTreeMap<Uid, (u64, NamedObject)> {
+    let projects = projects(all);
+    let own = |(uid, (version, named)): (&Uid, &(u64, NamedObject))| {
+        let mut named = named.clone();
+        if let NamedObject::System(name, addresses, aliases) = &mut named {
+            suffix(name.as_str())
+                .filter(|end| projects.contains(end))
+                .unwrap_or(project::DEFAULT)
+                .eq(project)
+                .then_some(())?;
+            let short = project::short(name.as_str(), project).parse::<Name>().ok().filter(|short| short != name);
+            aliases.extend(
+                short.iter().flat_map(|short| addresses.iter().map(|(_nic, address)| (short.host_name(), *address))),
+            );
+        }
+        Some((*uid, (*version, named)))
+    };
+    all.iter().filter_map(own).collect()
+}
+
 /// Returns the names that this node answers: those of its zones. `has_upstream` states whether there is a name server
 /// for other names.
 pub(crate) fn names(
@@ -105,11 +137,17 @@ pub(crate) fn names(
     has_upstream: bool,
 ) -> Names {
     let (mut systems, mut aliases) = (BTreeMap::new(), Vec::new());
-    let mut names = Names::default();
+    let projects = projects(all);
+    let (mut names, mut in_projects) = (Names::default(), Vec::new());
     for (_, named) in all.values() {
         if let NamedObject::System(name, addresses, its_aliases) = named {
             aliases.extend(its_aliases);
             systems.insert(name.host_name(), addresses);
+            let end = suffix(name.as_str()).filter(|end| projects.contains(end));
+            let short = end.and_then(|end| Some((project::short(name.as_str(), end).parse::<Name>().ok()?, end)));
+            in_projects.extend(short.iter().flat_map(|(short, end)| {
+                addresses.iter().map(move |(_nic, address)| (format!("{}.{end}", short.host_name()), *address))
+            }));
         }
     }
     for (uid, (_, named)) in all {
@@ -135,7 +173,7 @@ pub(crate) fn names(
                 let label = |nic: &Name| format!("{}.{system}", nic.host_name());
                 addresses.iter().for_each(|(nic, address)| put(address, vec![system.clone(), label(nic)]));
             }
-            aliases.iter().for_each(|(label, address)| put(address, vec![label.clone()]));
+            aliases.iter().copied().chain(&in_projects).for_each(|(label, address)| put(address, vec![label.clone()]));
             reasons.extend(hidden.first().map(|label| {
                 format!(
                     "a system does not get the name {label}: a node, a record or an ingress has it; rename the system"

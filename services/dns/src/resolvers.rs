@@ -1,4 +1,4 @@
-//! The units `resolver@node`, `resolver@guests` and `resolver@public`: dnsmasq processes that use the files of this
+//! The units `resolver@node`, `resolver@guests`, `resolver@project-NAME` and `resolver@public`: dnsmasq processes that use the files of this
 //! service.
 
 use std::{net::IpAddr, path::Path};
@@ -18,19 +18,27 @@ const PUBLIC_TTL_S: u32 = 60;
 
 /// Names of the files for dnsmasq.
 pub(crate) const HOSTS: &str = "hosts";
+pub(crate) const GUEST_HOSTS: &str = "guests";
 pub(crate) const SERVERS: &str = "servers";
 pub(crate) const PUBLIC_HOSTS: &str = "public";
 
 /// Returns the arguments of the resolver for the node itself.
 pub(crate) fn for_node(state: &Path) -> Vec<String> {
-    within(state, &["--bind-interfaces", &format!("{LISTEN}{RESOLVER}")])
+    within(state, &["--bind-interfaces", &format!("{LISTEN}{RESOLVER}")], HOSTS)
 }
 
 /// Returns the arguments of the resolver for guests, which listens on their bridges.
 pub(crate) fn for_guests(state: &Path, wires: &[String]) -> Vec<String> {
     let mut listening = vec!["--bind-dynamic", "--interface=acpb*", "--except-interface=lo"];
     listening.extend(wires.iter().map(String::as_str));
-    within(state, &listening)
+    within(state, &listening, GUEST_HOSTS)
+}
+
+/// Returns the arguments of the resolver for the guests of a project, which listens on the bridges of its networks.
+pub(crate) fn for_project(state: &Path, hosts: &str, links: &[String]) -> Vec<String> {
+    let links: Vec<String> = links.iter().map(|link| format!("--interface={link}")).collect();
+    let listening = ["--bind-dynamic", "--except-interface=lo"].into_iter().chain(links.iter().map(String::as_str));
+    within(state, &listening.collect::<Vec<_>>(), hosts)
 }
 
 /// Returns arguments that exclude the bridges of physical networks. There are no guests behind them that use this node,
@@ -43,8 +51,8 @@ pub(crate) fn wires(networks: &[DeclaredObject<NetworkSpec>]) -> Vec<String> {
     wires
 }
 
-fn within(state: &Path, listening: &[&str]) -> Vec<String> {
-    let files = [format!("--servers-file={}", state.join(SERVERS).display()), hosts(state, HOSTS)];
+fn within(state: &Path, listening: &[&str], file: &str) -> Vec<String> {
+    let files = [format!("--servers-file={}", state.join(SERVERS).display()), hosts(state, file)];
     listening.iter().map(|argument| (*argument).to_owned()).chain(files).collect()
 }
 

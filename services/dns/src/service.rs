@@ -6,12 +6,19 @@ use acp_base::{Name, Uid};
 use acp_io_daemon::{Context, Pace, Reconciler};
 use acp_io_rpc::{Client, Mirror, Reporter};
 use acp_wire_api::{Empty, agent::ListMembers};
-use acp_wire_model::{Kind, host_name::HostName, object::Facet, zone::ZoneStatus};
+use acp_wire_model::{
+    Kind,
+    host_name::HostName,
+    network::NetworkSpec,
+    object::Facet,
+    project::{DEFAULT, suffix},
+    zone::ZoneStatus,
+};
 
 use crate::{
     config::Config,
     ingress_nodes,
-    names::{NamedObject, Names, Nodes, names},
+    names::{NamedObject, Names, Nodes, names, of_project},
     public::Public,
     resolvers::{self, Resolver},
     upstream::servers,
@@ -20,6 +27,9 @@ use crate::{
 /// Time for which changes are collected. dnsmasq does not answer while it reads its files, which takes 160 ms with
 /// 20,000 names.
 const GATHER: Duration = Duration::from_millis(200);
+
+/// Beginning of the instances of projects' resolvers.
+const PROJECT: &str = "project-";
 
 /// Pause before a failed step is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -53,6 +63,8 @@ pub(crate) struct Service {
     for_node: Resolver,
     for_guests: Resolver,
     for_everybody: Resolver,
+    /// The resolvers of projects, by their instances; `None` until those of an earlier run are known.
+    for_projects: Option<BTreeMap<String, Resolver>>,
     /// Zones with a slot, and the version of the spec that is applied.
     said: BTreeMap<Uid, u64>,
 }
@@ -70,13 +82,14 @@ impl Service {
             for_node: Resolver::new(&context.client, "node"),
             for_guests: Resolver::new(&context.client, "guests"),
             for_everybody: Resolver::new(&context.client, "public"),
+            for_projects: None,
             said: BTreeMap::new(),
         }
     }
 
     /// Runs until the daemon is drained. dnsmasq continues.
     pub(crate) async fn run(mut self, mut reconciler: Reconciler) {
-        let kinds = vec![Kind::Node, Kind::Network, Kind::System, Kind::Zone];
+        let kinds = vec![Kind::Node, Kind::Network, Kind::System, Kind::Zone, Kind::Project];
         let mut mirror = Mirror::new(self.client.clone(), kinds);
         // The host of an ingress gets the addresses of the nodes that report that they accept requests for it. This
         // happens after its declaration.
@@ -99,7 +112,10 @@ impl Service {
     }
 
     fn is_settled(&self) -> bool {
-        [&self.for_node, &self.for_guests, &self.for_everybody].into_iter().all(Resolver::is_settled)
+        [&self.for_node, &self.for_guests, &self.for_everybody]
+            .into_iter()
+            .chain(self.for_projects.iter().flat_map(BTreeMap::values))
+            .all(Resolver::is_settled)
     }
 
     /// Reconciles once. Does nothing until all objects have been received.
@@ -115,8 +131,21 @@ impl Service {
         }
         let upstream = servers(self.config.name_servers.as_deref());
         let nodes = Nodes { members: &self.members, ways_in: &self.ways_in };
-        let names = names(&self.node, all, &nodes, !upstream.is_empty());
-        let result = self.update_resolvers(&names, &upstream, &resolvers::wires(&mirror.all())).await;
+        let hosts = |project| names(&self.node, &of_project(all, project), &nodes, true).hosts;
+        let (networks, mut projects) = (mirror.all::<NetworkSpec>(), BTreeMap::new());
+        let mut wires = resolvers::wires(&networks);
+        for project in crate::names::projects(all) {
+            let own = networks.iter().filter(|one| {
+                suffix(one.name.as_str()) == Some(project) && one.spec.uplink.is_none() && one.spec.trunk.is_none()
+            });
+            let links: Vec<String> = own.map(|network| acp_core_network::bridge_link(network.uid)).collect();
+            wires.extend(links.iter().map(|link| format!("--except-interface={link}")));
+            projects.extend((!links.is_empty()).then(|| (format!("{PROJECT}{project}"), (hosts(project), links))));
+        }
+        let (of_guests, names) = (hosts(DEFAULT), names(&self.node, all, &nodes, !upstream.is_empty()));
+        projects.retain(|_instance, _resolver| !names.zones.is_empty());
+        let result = self.update_resolvers((&names, &of_guests), &upstream, &wires).await;
+        let result = result.and(self.update_projects(projects).await);
         let outside = self.update_public_resolver(&names.public).await.err();
         let before = std::mem::take(&mut self.said);
         for (uid, (count, reasons)) in names.zones {
@@ -134,21 +163,72 @@ impl Service {
         result
     }
 
-    async fn update_resolvers(&mut self, names: &Names, upstream: &str, wires: &[String]) -> Result<(), String> {
+    async fn update_resolvers(
+        &mut self,
+        (names, of_guests): (&Names, &String),
+        upstream: &str,
+        wires: &[String],
+    ) -> Result<(), String> {
         if names.zones.is_empty() {
             self.for_node.end().await?;
             return self.for_guests.end().await;
         }
-        for (name, text) in
-            [(resolvers::HOSTS, &names.hosts), (resolvers::SERVERS, &format!("{}{upstream}", names.servers))]
-        {
+        for (name, text) in [
+            (resolvers::HOSTS, &names.hosts),
+            (resolvers::GUEST_HOSTS, of_guests),
+            (resolvers::SERVERS, &format!("{}{upstream}", names.servers)),
+        ] {
             if self.write(name, text)? {
                 self.for_node.outdate();
                 self.for_guests.outdate();
+                self.for_projects
+                    .iter_mut()
+                    .flat_map(BTreeMap::values_mut)
+                    .filter(|_| name == resolvers::SERVERS)
+                    .for_each(Resolver::outdate);
             }
         }
         self.for_node.ensure(resolvers::for_node(&self.state)).await?;
         self.for_guests.ensure(resolvers::for_guests(&self.state, wires)).await
+    }
+
+    /// Updates the resolvers of projects, each with its names and its bridges.
+    async fn update_projects(&mut self, wanted: BTreeMap<String, (String, Vec<String>)>) -> Result<(), String> {
+        // The file of a resolver has the name of its instance.
+        let files = || {
+            std::fs::read_dir(&self.state)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter_map(|file| file.file_name().into_string().ok())
+        };
+        let earlier = || {
+            files()
+                .filter(|name| name.starts_with(PROJECT))
+                .map(|name| (name.clone(), Resolver::new(&self.client, &name)))
+                .collect()
+        };
+        let (mut all, mut result) = (self.for_projects.take().unwrap_or_else(earlier), Ok(()));
+        for (instance, mut resolver) in
+            all.extract_if(.., |instance, _resolver| !wanted.contains_key(instance)).collect::<Vec<_>>()
+        {
+            match resolver.end().await {
+                Ok(()) => drop(acp_io_state_file::remove(&self.state.join(&instance))),
+                Err(problem) => (result, _) = (Err(problem), all.insert(instance, resolver)),
+            }
+        }
+        for (instance, (hosts, links)) in wanted {
+            let resolver = all.entry(instance.clone()).or_insert_with(|| Resolver::new(&self.client, &instance));
+            let written = self.write(&instance, &hosts).map(|is_changed| {
+                if is_changed {
+                    resolver.outdate()
+                }
+            });
+            result =
+                result.and(written).and(resolver.ensure(resolvers::for_project(&self.state, &instance, &links)).await);
+        }
+        self.for_projects = Some(all);
+        result
     }
 
     /// Updates the resolver for public zones at this node's address.

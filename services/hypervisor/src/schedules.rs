@@ -249,7 +249,7 @@ impl Schedules {
 
     /// Lists the systems on this node that match a schedule.
     async fn systems(&self, schedule: &DeclaredObject<ScheduleSpec>) -> Result<Vec<Object>, Failure> {
-        let mut selectors = conditions(Kind::System, &schedule.spec.systems)?;
+        let mut selectors = conditions(Kind::System, &schedule.spec.filter())?;
         let here = vec![self.context.node().to_string()];
         selectors.push(Selector { path: "spec.node".to_owned(), op: SelectorOp::Eq, values: here });
         self.list(Kind::System, selectors).await
@@ -259,12 +259,12 @@ impl Schedules {
     async fn obstacle(&self, schedule: &DeclaredObject<ScheduleSpec>, here: &[Object]) -> Result<String, Failure> {
         let (name, spec, here) = (&schedule.name, &schedule.spec, specs(here));
         if !here.iter().any(|(_name, system)| coverage::applies_to(spec, system))
-            && let Some(reason) = coverage::idle_reason(name, spec, &specs(&self.anywhere(&spec.systems).await?))
+            && let Some(reason) = coverage::idle_reason(name, spec, &specs(&self.anywhere(&spec.filter()).await?))
         {
             return Ok(reason);
         }
         for part in coverage::listed_names(&spec.systems).into_iter().take(NAMES_CHECKED_MAX) {
-            if self.anywhere(part).await?.is_empty() {
+            if self.anywhere(&ScheduleSpec { systems: part.to_owned(), ..spec.clone() }.filter()).await?.is_empty() {
                 return Ok(format!(
                     "{part} in its filter matches no system; to change that: acpctl schedule set {name} --systems FILTER"
                 ));

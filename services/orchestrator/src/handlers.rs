@@ -20,7 +20,7 @@ use acp_wire_api::{
 use acp_wire_model::job::JobState;
 
 use crate::{
-    procedures::{Procedure, backup_test, balance, copy, import, launch, rebuild, recover, stack, update},
+    procedures::{Procedure, backup_test, balance, batch, copy, import, launch, rebuild, recover, stack, update},
     service::Service,
     uploads,
 };
@@ -34,6 +34,8 @@ pub(crate) fn router(service: &Service) -> Router {
     procedure::<PublishSystem, _>(&mut router, service, copy::prepare_publish);
     procedure::<RebuildSystem, _>(&mut router, service, rebuild::prepare);
     procedure::<acp_wire_api::orchestrator::PruneImages, _>(&mut router, service, crate::procedures::prune::prepare);
+    procedure::<acp_wire_api::orchestrator::UndoChanges, _>(&mut router, service, batch::prepare_undo);
+    procedure::<acp_wire_api::orchestrator::ApproveProposal, _>(&mut router, service, batch::prepare_approval);
     stacks(&mut router, service);
     procedure::<TestBackup, _>(&mut router, service, backup_test::prepare);
     procedure::<Balance, _>(&mut router, service, balance::prepare);
@@ -48,11 +50,13 @@ pub(crate) fn router(service: &Service) -> Router {
         crate::procedures::schedule_run::prepare,
     );
     let mut routes = router.with(service);
-    routes.planned::<StartImport, _>(|service, call| {
+    routes.planned::<StartImport, _>(|service, mut call| {
+        uploads::confine(&call.caller, &mut call.request.upload);
         let (own, is_plan) = (service.clone(), call.context.is_plan);
         prepare_job(service, call, move |acp, request| import::prepare_upload(acp, own, request, is_plan))
     });
-    routes.planned::<acp_wire_api::orchestrator::BuildImage, _>(|service, call| {
+    routes.planned::<acp_wire_api::orchestrator::BuildImage, _>(|service, mut call| {
+        uploads::confine(&call.caller, &mut call.request.upload);
         let uploads = service.uploads.clone();
         prepare_job(service, call, move |acp, request| crate::procedures::build::prepare(acp, uploads, request))
     });
@@ -65,8 +69,14 @@ pub(crate) fn router(service: &Service) -> Router {
         prepare_job(service, call, move |acp, request| import::archive::prepare(acp, node, request))
     });
     routes.planned::<acp_wire_api::orchestrator::RecoverNode, _>(prepare_recovery);
-    routes.upgrade::<UploadImportPart, _, _, _>(|service, call| ready(uploads::receive(service.uploads, call.request)));
-    routes.once::<DiscardUpload, _>(|service, call| ready(uploads::remove(&service.uploads, &call.request.upload)));
+    routes.upgrade::<UploadImportPart, _, _, _>(|service, mut call| {
+        uploads::confine(&call.caller, &mut call.request.upload);
+        ready(uploads::receive(service.uploads, call.request))
+    });
+    routes.once::<DiscardUpload, _>(|service, mut call| {
+        uploads::confine(&call.caller, &mut call.request.upload);
+        ready(uploads::remove(&service.uploads, &call.request.upload))
+    });
     routes.once::<Cancel, _>(cancel);
     routes.once::<ResumeJob, _>(resume);
     routes.once::<AbandonJob, _>(abandon);
@@ -84,7 +94,13 @@ fn stacks(router: &mut Router, service: &Service) {
     procedure::<BackUpStack, _>(router, service, stack::backup::prepare_backup);
     procedure::<RestoreStack, _>(router, service, stack::backup::prepare_restore);
     let mut routes = router.with(service);
-    routes.planned::<UpStack, _>(|service, call| {
+    routes.planned::<UpStack, _>(|service, mut call| {
+        call.request
+            .source
+            .contexts
+            .values_mut()
+            .flat_map(|context| &mut context.upload)
+            .for_each(|upload| uploads::confine(&call.caller, upload));
         let uploads = service.uploads.clone();
         prepare_job(service, call, move |acp, request| stack::up::prepare(acp, uploads, request))
     });

@@ -3,6 +3,7 @@
 
 pub(crate) mod backup_test;
 pub(crate) mod balance;
+pub(crate) mod batch;
 pub(crate) mod build;
 mod copies;
 pub(crate) mod copy;

@@ -12,6 +12,7 @@ use crate::{
     procedures::{
         backup_test::BackupTest,
         balance::Migration,
+        batch::BatchStep,
         build::Build,
         copy::{NewImage, TemporarySnapshot},
         import::{Import, NewVolumes},
@@ -63,6 +64,7 @@ pub(crate) enum Step {
     Protect(acp_base::Uid),
     DeleteUpload(Name),
     PruneImages(Vec<Name>),
+    Batch(BatchStep),
 }
 
 impl fmt::Display for Step {
@@ -94,6 +96,7 @@ impl fmt::Display for Step {
             Self::ReceiveDisks(_) => "receive disks",
             Self::DeleteUpload(_) => "delete upload",
             Self::Protect(_) => "protect",
+            Self::Batch(step) => step.name(),
             Self::PruneImages(_) => "delete images",
             Self::Migrate(migration) => return write!(f, "migrate {} to {}", migration.name, migration.to),
         })
@@ -121,6 +124,7 @@ impl Step {
             Self::TryImage(update) => update.try_image(calls).await,
             Self::FinishUpdate(update) => update.finish(calls).await,
             Self::Stack(step) => return step.run(calls).await,
+            Self::Batch(step) => step.run(calls).await,
             Self::RestoreCopy(test) => test.restore(calls).await,
             Self::WaitForGuest(test) => test.wait_for_guest(calls).await,
             Self::DeleteCopy(test) => test.delete_copy(calls).await,
@@ -154,6 +158,7 @@ impl Step {
             Self::BuildImage(_) | Self::DeleteBuilder(_) => return Ok(false),
             Self::ReplaceDisk(rebuild) => rebuild.undo(calls).await,
             Self::Stack(step) => return step.undo(calls).await,
+            Self::Batch(step) => return step.undo(calls).await,
             Self::SnapshotForUpdate(_) | Self::SetImage(_) if calls.is_marked(KEPT) => return Ok(false),
             Self::StopForUpdate(update) => update.start_again(calls).await,
             Self::SnapshotForUpdate(update) => update.delete_snapshot(calls).await,

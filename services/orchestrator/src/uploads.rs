@@ -73,6 +73,16 @@ impl Uploads {
     }
 }
 
+/// Gives each caller who is no admin names of their own, so that nobody can read or replace the upload of another project.
+pub(crate) fn confine(caller: &acp_io_daemon::Caller, upload: &mut Name) {
+    if let Some(uid) =
+        caller.principal().filter(|principal| principal.rights.is_some()).and_then(|principal| principal.uid)
+    {
+        let end = &upload.as_str()[upload.as_str().len().saturating_sub(Name::LEN_MAX - 13)..];
+        *upload = format!("{}-{end}", uid.tail(12)).parse().expect("it is a short name");
+    }
+}
+
 fn directory(uploads: &Uploads) -> PathBuf {
     uploads.context.paths.state.join(DIRECTORY)
 }

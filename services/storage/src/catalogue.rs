@@ -48,7 +48,12 @@ pub(crate) async fn answer(api: Api) -> Result<CatalogueReply, Failure> {
 /// Finds an entry by its name.
 pub(crate) async fn find(api: &Api, name: &Name) -> Result<Entry, Failure> {
     let mut known = read(api).await?;
-    known.remove(name).ok_or_else(|| {
+    // A project has its own copy, like `debian-13.shop`.
+    let short = name
+        .as_str()
+        .rsplit_once('.')
+        .filter(|(_short, end)| end.starts_with(|first: char| first.is_ascii_lowercase()));
+    known.remove(name).or_else(|| known.remove(&short?.0.parse::<Name>().ok()?)).ok_or_else(|| {
         let names = known.keys().map(Name::as_str).collect::<Vec<_>>().join(", ");
         Failure::not_found(format!(
             "the catalogue has no image {name}: also give the file or its URL; the catalogue contains {names}, and \

@@ -4,6 +4,10 @@
 //!
 //! **Invariants**: a key never has a higher scope than its owner. An additional grant never lowers a scope.
 
+mod rights;
+
+pub use rights::{Decision, decide, key_rights, user_rights};
+
 use acp_wire_api::{
     delegation::Delegation,
     principal::{Principal, PrincipalKind},
@@ -107,13 +111,19 @@ pub fn permissions<'a>(
     grants: impl Iterator<Item = (&'a Name, &'a GrantSpec)>,
 ) -> Vec<(Permission, Source)> {
     let groups = groups(spec, account);
-    let own = spec.may.map(|may| (Permission { scope: may.into(), until_ms: None }, Source::User));
+    let own = spec.may.map(|may| {
+        (Permission { scope: may.into(), until_ms: None, projects: Vec::new(), systems: Vec::new() }, Source::User)
+    });
     let granted = grants.filter_map(|(grant, spec)| {
         let group = match spec.users.contains(name) {
             true => None,
             false => Some(spec.groups.iter().find(|group| groups.contains(group))?.clone()),
         };
-        Some((Permission { scope: spec.may.into(), until_ms: spec.until_ms }, Source::Grant(grant.clone(), group)))
+        let (projects, systems) = (spec.projects.clone(), spec.systems.clone());
+        Some((
+            Permission { scope: spec.may.into(), until_ms: spec.until_ms, projects, systems },
+            Source::Grant(grant.clone(), group),
+        ))
     });
     own.into_iter().chain(granted).collect()
 }
@@ -159,7 +169,16 @@ pub fn key_scope(users: &Users, key: &Key, now: DecisionTime) -> Result<Scope, D
         return Err(Denial::KeyExpired);
     }
     let limit = key.owner.map_or(Ok(Scope::Admin), |owner| find(users, owner, now).map(|(_user, scope)| scope))?;
-    Ok(key.scope.min(limit))
+    key_rights(users, key, now.wall_ms).map_or(Ok(key.scope.min(limit)), |rights| {
+        rights
+            .projects
+            .values()
+            .chain(rights.systems.values())
+            .chain(&rights.cluster)
+            .max()
+            .copied()
+            .ok_or(Denial::NoGrant)
+    })
 }
 
 /// Returns the principal for which a job acts, with its current scope.
@@ -169,16 +188,16 @@ pub fn job_principal(
     delegation: &Delegation,
     now: DecisionTime,
 ) -> Result<Principal, Denial> {
-    let (name, user, scope) = match (delegation.principal_kind, delegation.principal) {
+    let (name, user, scope, rights) = match (delegation.principal_kind, delegation.principal) {
         _ if now.wall_ms >= delegation.expires_ms => return Err(Denial::NoDelegation),
-        (PrincipalKind::Root, _) => (None, None, Scope::Admin),
+        (PrincipalKind::Root, _) => (None, None, Scope::Admin, None),
         (PrincipalKind::Key, Some(uid)) => {
             let key = keys.iter().find(|key| key.uid == uid).ok_or(Denial::KeyRevoked)?;
-            (Some(key.name.clone()), key.owner, key_scope(users, key, now)?)
+            (Some(key.name.clone()), key.owner, key_scope(users, key, now)?, key_rights(users, key, now.wall_ms))
         }
         (PrincipalKind::User, Some(uid)) => match find(users, uid, now)? {
             (user, _scope) if delegation.generation < user.generation => return Err(Denial::AccountReset),
-            (user, scope) => (Some(user.name.to_string()), Some(uid), scope),
+            (user, scope) => (Some(user.name.to_string()), Some(uid), scope, user_rights(user, now.wall_ms)),
         },
         _ => return Err(Denial::NoDelegation),
     };
@@ -187,7 +206,16 @@ pub fn job_principal(
         return Err(Denial::Demoted);
     }
     let (uid, scope, job) = (delegation.principal, Some(scope), Some(delegation.job));
-    Ok(Principal { uid, name, scope, user, is_delegated: true, job, ..Principal::of_kind(delegation.principal_kind) })
+    Ok(Principal {
+        uid,
+        name,
+        scope,
+        rights,
+        user,
+        is_delegated: true,
+        job,
+        ..Principal::of_kind(delegation.principal_kind)
+    })
 }
 
 #[cfg(test)]
@@ -218,6 +246,8 @@ mod tests {
     fn key(scope: Scope, owner: Option<Uid>) -> Key {
         Key {
             details: None,
+            projects: Vec::new(),
+            mode: None,
             uid: Uid::from_u128(9),
             name: "ci".into(),
             hash: String::new(),
@@ -245,7 +275,15 @@ mod tests {
             (|_, now| now.offline_ms = 11, Some(Offline), Some(Offline)),
         ];
         for (row, (change, of_session, of_key)) in grid.into_iter().enumerate() {
-            let (mut users, mut now) = (users(vec![Permission { scope: Scope::Write, until_ms: None }]), NOW);
+            let (mut users, mut now) = (
+                users(vec![Permission {
+                    scope: Scope::Write,
+                    until_ms: None,
+                    projects: Vec::new(),
+                    systems: Vec::new(),
+                }]),
+                NOW,
+            );
             change(&mut users, &mut now);
             assert_eq!(session_scope(&users, &SESSION, now).err(), of_session, "row {row}");
             assert_eq!(key_scope(&users, &key(Scope::Read, Some(TOM)), now).err(), of_key, "row {row}");
@@ -258,7 +296,12 @@ mod tests {
     }
 
     fn permission() -> impl Strategy<Value = Permission> {
-        (scope(), prop::option::of(0..100_u64)).prop_map(|(scope, until_ms)| Permission { scope, until_ms })
+        (scope(), prop::option::of(0..100_u64)).prop_map(|(scope, until_ms)| Permission {
+            scope,
+            until_ms,
+            projects: Vec::new(),
+            systems: Vec::new(),
+        })
     }
 
     proptest! {

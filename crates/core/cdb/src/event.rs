@@ -14,6 +14,7 @@ use acp_wire_api::cluster::EventObject;
 use acp_wire_model::{
     Kind,
     account::AccountChange,
+    deletion::DeletionChange,
     diff::{FieldChange, diff},
     entry::{Action, ArmingAct, Entry, LeaseAct, NodeVerdict},
     merge,
@@ -103,6 +104,8 @@ pub struct DescribedEntry {
     pub text: String,
     /// The object that it is about.
     pub object: Option<EventObject>,
+    /// The objects that it is about, with their old and new names. An unknown object has its ID.
+    pub names: Vec<(Kind, String)>,
     pub(crate) before: Option<Arc<Record>>,
     pub(crate) after: Option<Arc<Record>>,
 }
@@ -123,12 +126,42 @@ impl State {
 
     /// Describes an entry with the names of this state. Unknown objects are shown by the end of their ID.
     pub fn describe_entry(&self, entry: &Entry) -> DescribedEntry {
-        let object = subject(&entry.action).map(|(kind, uid)| match &entry.action {
+        self.describe_action(&entry.action)
+    }
+
+    pub(crate) fn describe_action(&self, action: &Action) -> DescribedEntry {
+        let object = subject(action).map(|(kind, uid)| match action {
             Action::Create { name, .. } => EventObject { kind, uid, name: name.to_string() },
             _ => EventObject { kind, uid, name: self.name_of(uid) },
         });
         let before = object.as_ref().and_then(|object| self.get(object.uid).cloned());
-        DescribedEntry { text: self.action_in_words(&entry.action), object, before, after: None }
+        DescribedEntry { text: self.action_in_words(action), object, before, after: None, names: self.names_in(action) }
+    }
+
+    /// Returns the objects that an action is about; see [`DescribedEntry::names`].
+    pub fn names_in(&self, action: &Action) -> Vec<(Kind, String)> {
+        let known = |uid: Uid| self.get(uid).map_or_else(|| uid.to_string(), |record| record.known_name().to_string());
+        match action {
+            Action::Batch { actions, .. } => {
+                let is_new = |id: &str| {
+                    actions.iter().any(|one| matches!(one, Action::Create { uid, .. } if uid.to_string() == id))
+                };
+                actions
+                    .iter()
+                    .flat_map(|one| self.names_in(one))
+                    .filter(|(_kind, name)| name.parse::<Uid>().is_err() || !is_new(name))
+                    .collect()
+            }
+            Action::Create { kind, name, .. } => vec![(*kind, name.to_string())],
+            Action::Deletion { uid, volume: Some(volume), .. } => {
+                vec![(Kind::Volume, format!("{}/{}", known(*uid), volume.name))]
+            }
+            Action::Rename { kind, uid, name }
+            | Action::Deletion { kind, uid, change: DeletionChange::Untrash { name: Some(name), .. }, .. } => {
+                vec![(*kind, known(*uid)), (*kind, name.to_string())]
+            }
+            _ => Vec::from_iter(subject(action).map(|(kind, uid)| (kind, known(uid)))),
+        }
     }
 
     fn name_of(&self, uid: Uid) -> String {
@@ -141,6 +174,9 @@ impl State {
             Action::Genesis { node_name, .. } => format!("created the log on node {node_name}"),
             Action::Create { kind: Kind::Upgrade, spec, .. } => maintenance::of_upgrade(spec),
             Action::Create { kind: Kind::Alarm, spec, .. } => alarm_in_words(spec, spec),
+            Action::Create { kind: Kind::Proposal, name, spec, .. } => {
+                format!("proposed {name}: {}", spec["summary"].as_str().unwrap_or_default())
+            }
             Action::Create { kind, name, .. } => format!("created {kind} {name}"),
             Action::Update { kind, uid, patch, runtime, .. } => {
                 match runtime.as_ref().and_then(|runtime| runtime_in_words(runtime, patch)) {
@@ -159,6 +195,10 @@ impl State {
             Action::Deletion { kind, uid, volume, change } => {
                 self.deletion_in_words(*kind, *uid, volume.as_ref(), change)
             }
+            Action::Reserve { project, is_measured: true, .. } => format!("measured the volumes of project {project}"),
+            Action::Reserve { project, .. } => format!("reserved space for a volume of project {project}"),
+            Action::Batch { undoes, .. } if undoes.is_empty() => "made the changes of a proposal".to_owned(),
+            Action::Batch { undoes, .. } => format!("undid the events {}", acp_base::listed(undoes, FIELDS_MAX)),
             Action::TrashSettings { keep_ms } => deletion::settings_in_words(*keep_ms),
             Action::Membership { command } => match membership::node_named(command) {
                 Some(node) => membership::in_words(command).replace(&node.to_string(), &name(&node)),
@@ -285,6 +325,8 @@ fn subject(action: &Action) -> Option<(Kind, Uid)> {
         | Action::Arming { .. }
         | Action::EndEpoch { .. }
         | Action::FeatureLevel { .. }
+        | Action::Reserve { .. }
+        | Action::Batch { .. }
         | Action::TrashSettings { .. } => {
             return None;
         }

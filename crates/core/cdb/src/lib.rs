@@ -52,7 +52,8 @@ pub use slots::{PendingSlots, Publication, RemoteSlot, RemoteValue, SlotId, Slot
 pub use snapshot::{Image, SnapshotError};
 pub use spec::{Nodes, Spec};
 pub use state::{
-    Effect, EntryEffects, FailoverState, Identity, LeaseRecord, LowPool, NewSite, Outcome, Preview, Record, State,
-    TrashEntry, WriterLimits, check_keep, next_purge,
+    Effect, EntryEffects, FailoverState, GUEST_NOTE, Identity, LeaseRecord, LowPool, NewSite, Outcome, PastChange,
+    Preview, Record, Reservation, Reversal, State, TrashEntry, WriterLimits, caller_of, check_keep, next_purge,
+    volume_suffixes,
 };
 pub use view::{RenderedView, SlotRecord, SlotView, View};

@@ -6,12 +6,14 @@ use acp_base::{BootInstant, Uid};
 use acp_wire_model::{
     Kind, Object, Slot,
     object::Facet,
+    proposal::{ProposalSpec, ProposalState},
     resource::{conceal, has_secrets},
 };
 use serde::{Serialize, Serializer, ser::SerializeStruct};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::{
+    Spec,
     database::is_here,
     json::Json,
     state::{Record, State},
@@ -162,8 +164,40 @@ impl View {
     }
 }
 
+/// Reporter of the slots that follow from the log. They have no age.
+const COMPUTED: &str = "cluster";
+
+impl State {
+    /// Returns the state of a proposal.
+    pub fn proposal_state(&self, spec: &ProposalSpec) -> ProposalState {
+        let is_same = |(uid, version): (&String, &u64)| {
+            uid.parse().ok().and_then(|uid| self.get(uid)).is_some_and(|it| it.version == *version)
+        };
+        match spec.approved_by {
+            Some(_) => ProposalState::Approved,
+            None if spec.versions.iter().all(is_same) => ProposalState::Pending,
+            None => ProposalState::Stale,
+        }
+    }
+
+    /// Returns the usage of a project, or the status of a proposal.
+    pub(crate) fn computed_slot(&self, record: &Record) -> Option<SlotView> {
+        let (facet, data) = match &record.spec {
+            Spec::Project(_) => (Facet::Stats, json!(self.usage(record.name.as_str()))),
+            Spec::Proposal(spec) => (Facet::Status, json!({ "state": self.proposal_state(spec) })),
+            _ => return None,
+        };
+        let (reporter, received, data) = (COMPUTED.into(), BootInstant::default(), Json::new(&data));
+        let slot = SlotRecord { reporter, origin: None, facet, incarnation: 0, sequence: self.index(), received, data };
+        Some(SlotView { slot: Arc::new(slot), stood: received })
+    }
+}
+
 impl SlotView {
     fn age_ms(&self, now: BootInstant) -> u64 {
+        if &*self.reporter == COMPUTED {
+            return 0;
+        }
         u64::try_from(now.since(self.stood).as_millis()).unwrap_or(u64::MAX)
     }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     mounts::{Mount, Source},
-    names::{PART_MAX, fit},
+    names::PART_MAX,
     services::Translator,
 };
 
@@ -63,12 +63,14 @@ impl Translator<'_> {
                 spec[NOTES]["tags"][NO_BACKUP] = json!("");
             }
             let inside = Path::new(path).strip_prefix(&self.source.directory).ok().and_then(Path::to_str);
-            let name =
-                fit(&format!("{}-{}", self.name, inside.filter(|rest| !rest.is_empty()).unwrap_or(path)), PART_MAX);
+            let name = self.named(
+                &format!("{}-{}", self.short(self.name), inside.filter(|rest| !rest.is_empty()).unwrap_or(path)),
+                PART_MAX,
+            );
             // A volume or the grant of an earlier directory may have that name.
             let is_taken = self.existing(Kind::Share, &name).is_some_and(|old| old.spec["path"] != path.as_str())
                 || mounts.iter().any(|mount| mount.volume() == Some(&name));
-            let name = if is_taken { fit(&format!("{}{path}", self.name), PART_MAX) } else { name };
+            let name = if is_taken { self.named(&format!("{}{path}", self.short(self.name)), PART_MAX) } else { name };
             self.declare(key, Kind::Share, &name, spec);
         }
     }

@@ -8,7 +8,7 @@ use acp_wire_model::{Kind, Object};
 use crate::{
     Build, NewImage,
     keys::Key,
-    names::{OBJECT_MAX, digest, fit},
+    names::{OBJECT_MAX, digest},
     services::{Instance, Translator},
 };
 
@@ -71,8 +71,10 @@ impl Translator<'_> {
             images.iter().any(|image| image.name == name)
                 || self.result.images.keys().any(|other| other.as_str() == name)
         };
-        let name =
-            reference.free_name(is_taken).map_err(|failure| service.get("image").refuse(failure.message)).ok()?;
+        let name = reference
+            .free_name(&self.cluster.project, is_taken)
+            .map_err(|failure| service.get("image").refuse(failure.message))
+            .ok()?;
         self.result.images.insert(name.clone(), new);
         Some(name)
     }
@@ -106,7 +108,8 @@ impl Translator<'_> {
             "{:?}",
             (&context.digest, &context.dockerfile, &dockerfile_inline, &args, &target, &self.result.image_pool)
         ));
-        let name = format!("{}-{version}", fit(&format!("{}-{}", self.name, service.name()), OBJECT_MAX));
+        let stem = self.named(&format!("{}-{}", self.short(self.name), service.name()), OBJECT_MAX);
+        let name = acp_wire_model::project::qualify(&format!("{}-{version}", self.short(&stem)), &self.cluster.project);
         (name, NewImage::Built(Build { context, dockerfile_inline, args, target }))
     }
 }

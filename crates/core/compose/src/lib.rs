@@ -46,6 +46,10 @@ pub struct Cluster {
     pub architecture: &'static str,
     /// The stacks, systems, networks, shares, mappings, images, pools and volumes.
     pub objects: Vec<Object>,
+    /// The project of the stack in ACP.
+    pub project: String,
+    /// The spec of that project.
+    pub limits: acp_wire_model::project::ProjectSpec,
 }
 
 /// The result of a translation.

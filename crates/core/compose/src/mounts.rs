@@ -150,7 +150,7 @@ impl<'a> Translator<'a> {
             key.at("bind.propagation").changed("later mounts below it are not passed on");
         }
         let (is_read_only, target) = (key.get("read_only").is_true(), normal(&target));
-        let own_volume = fit(&format!("{system}{target}"), PART_MAX);
+        let own_volume = self.named(&format!("{}{target}", self.short(system)), PART_MAX);
         let source = match kind.as_str() {
             "tmpfs" => {
                 let mode = key.at("tmpfs.mode").parsed::<u32>().map(|mode| format!("{mode:o}"));
@@ -184,8 +184,10 @@ impl<'a> Translator<'a> {
             options.refuse("mount this file system on the node and use a bind mount, or choose a pool with x-acp");
         }
         let usual = format!("{}_{}", self.top.get("name").text().unwrap_or_default(), about.name());
-        let name =
-            fit(&if docker == usual { format!("{}-{}", self.name, about.name()) } else { docker.clone() }, PART_MAX);
+        let name = self.named(
+            &if docker == usual { format!("{}-{}", self.short(self.name), about.name()) } else { docker.clone() },
+            PART_MAX,
+        );
         let exists = self.existing(Kind::Share, &name).is_some() || self.old.volumes.contains_key(name.as_str());
         if about.get("external").is_true() && !exists && !self.source.docker_volumes.contains_key(&docker) {
             self.need(format!(

@@ -145,9 +145,12 @@ impl<'a> Translator<'a> {
         let usual = format!("{}_{}", self.top.get("name").text().unwrap_or_default(), about.name());
         let given = given.filter(|given| *given != usual);
         let name = match (&given, about.name()) {
-            (Some(given), _) => fit(given, OBJECT_MAX),
+            (Some(given), _) if self.cluster.limits.uses.contains(&format!("network/{given}")) => {
+                fit(given, OBJECT_MAX)
+            }
+            (Some(given), _) => self.named(given, OBJECT_MAX),
             (None, "default") => self.name.clone(),
-            (None, key) => fit(&format!("{}-{key}", self.name), OBJECT_MAX),
+            (None, key) => self.named(&format!("{}-{key}", self.short(self.name)), OBJECT_MAX),
         };
         let (old, key) = (self.existing(Kind::Network, &name), (Kind::Network, name.clone()));
         // Like Docker Compose, a stack uses a network with the given name if somebody else has created it.
@@ -222,10 +225,17 @@ impl<'a> Translator<'a> {
 
     fn free_subnet(&mut self) -> Option<String> {
         let used: Vec<Cidr> = self.network_specs().filter_map(|spec| spec["address"].as_str()?.parse().ok()).collect();
-        let mut all = (0..=u8::MAX).map(|third| format!("10.78.{third}.1/24"));
+        let range =
+            self.cluster.limits.subnets.iter().find(|range| range.contains('.')).map_or("10.78.0.0/16", String::as_str);
+        let (first, length) = range
+            .split_once('/')
+            .and_then(|(first, length)| first.parse::<Ipv4Addr>().ok().zip(length.parse::<u8>().ok()))?;
+        let count = 1_u32 << 24_u8.saturating_sub(length).min(8);
+        let mut all =
+            (0..count).map(|number| format!("{}/24", Ipv4Addr::from_bits(first.to_bits() + (number << 8) + 1)));
         let free = all.find(|text| text.parse().is_ok_and(|free: Cidr| used.iter().all(|used| !used.overlaps(&free))));
         if free.is_none() {
-            self.need("a free subnet of 10.78.0.0/16; delete unused networks, or give a subnet in ipam".to_owned());
+            self.need(format!("a free subnet of {range}; delete unused networks, or give a subnet in ipam"));
         }
         free
     }

@@ -7,6 +7,7 @@ use acp_wire_api::orchestrator::stack::{KeyVerdict, StackSource};
 use acp_wire_model::{
     Kind, Object, merge,
     notes::NOTES,
+    project::{qualify, short},
     stack::{STACK_TAG, StackSpec},
 };
 use serde_json::{Value, json};
@@ -133,6 +134,18 @@ impl<'a> Translator<'a> {
         self.all(kind).find(|object| object.name == name.as_str())
     }
 
+    /// Returns a name without the project.
+    pub(crate) fn short<'n>(&self, name: &'n Name) -> &'n str {
+        short(name.as_str(), &self.cluster.project)
+    }
+
+    /// Returns a text as the name of an object in the stack's project.
+    pub(crate) fn named(&self, text: &str, length_max: usize) -> Name {
+        let project = &self.cluster.project;
+        let name = fit(short(text, project), length_max - qualify("", project).len());
+        qualify(name.as_str(), project).parse().expect("it is short enough")
+    }
+
     pub(crate) fn is_own(&self, object: &Object) -> bool {
         object.spec[NOTES]["tags"][STACK_TAG] == self.name.as_str()
     }
@@ -151,7 +164,8 @@ impl<'a> Translator<'a> {
             service.same();
         }
         let end = |number| if number == 1 { String::new() } else { format!("-{number}") };
-        let name = |number| fit(&format!("{}-{}{}", self.name, service.name(), end(number)), OBJECT_MAX);
+        let name =
+            |number| self.named(&format!("{}-{}{}", self.short(self.name), service.name(), end(number)), OBJECT_MAX);
         (1..=count.min(REPLICAS_MAX)).map(name).collect()
     }
 

@@ -30,7 +30,13 @@ mod tests {
             &stack_name("shop"),
             &Project { document, all_services },
             &source,
-            &Cluster { node: stack_name("n1"), architecture: "amd64", objects },
+            &Cluster {
+                node: stack_name("n1"),
+                architecture: "amd64",
+                project: "default".to_owned(),
+                limits: Default::default(),
+                objects,
+            },
         )
     }
 

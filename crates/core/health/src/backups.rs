@@ -148,7 +148,10 @@ impl Backups {
             Kind::Schedule if object.spec["backup"].is_string() || object.spec["replicate"].is_array() => {
                 let schedule = Schedule {
                     name: object.name.clone(),
-                    filter: text(&object.spec["systems"]),
+                    filter: object.spec_as().map_or_else(
+                        |_| text(&object.spec["systems"]),
+                        |spec: acp_wire_model::schedule::ScheduleSpec| spec.filter(),
+                    ),
                     repository: text(&object.spec["backup"]),
                     nodes: object.spec["replicate"].as_array().into_iter().flatten().map(text).collect(),
                     every_ms: object.spec["every_s"].as_u64().unwrap_or_default().saturating_mul(1_000),

@@ -177,6 +177,8 @@ impl State {
                 session: None,
                 used: None,
                 scope: Scope::Admin,
+                projects: Vec::new(),
+                mode: None,
                 created_ms: now_ms,
                 expires_ms: None,
             };

@@ -155,6 +155,8 @@ impl State {
             created_ms: now_ms,
             expires_ms: new.lifetime_ms.map(|lifetime_ms| now_ms.saturating_add(lifetime_ms)),
             owner: new.owner,
+            projects: new.projects,
+            mode: new.mode,
         };
         self.keys.insert(new.name.to_string(), key);
         self.directory_changed();

@@ -263,6 +263,12 @@ pub struct NewKey {
     /// The user on whom it depends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Uid>,
+    /// The only projects in which it is valid.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub projects: Vec<Name>,
+    /// Limit on its changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<acp_wire_api::principal::KeyMode>,
     /// The session in which it is created, directly or with another key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<Uid>,

@@ -180,6 +180,12 @@ pub struct Key {
     /// The user on whom it depends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Uid>,
+    /// The only projects in which it is valid.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub projects: Vec<Name>,
+    /// Limit on its changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<acp_wire_api::principal::KeyMode>,
     /// The session in which it was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<Uid>,
@@ -384,6 +390,8 @@ fn describe_key(name: &str, key: &Key) -> api::Key {
         created_ms: key.created_ms,
         expires_ms: key.expires_ms,
         owner: key.owner,
+        projects: key.projects.clone(),
+        mode: key.mode,
         details: None,
     }
 }

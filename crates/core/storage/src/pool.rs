@@ -87,6 +87,7 @@ pub const fn judge(failure: Option<acp_base::Code>) -> Verdict {
             | Code::AlreadyExists
             | Code::FailedPrecondition
             | Code::PermissionDenied
+            | Code::ApprovalRequired
             | Code::ResourceExhausted
             | Code::Conflict
             | Code::Unimplemented

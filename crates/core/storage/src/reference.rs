@@ -73,11 +73,15 @@ impl Reference {
         images.iter().filter(is_it).max_by_key(|image| image.uid)
     }
 
-    /// Returns a name for a new image.
-    pub fn free_name(&self, is_taken: impl Fn(&str) -> bool) -> Result<Name, Failure> {
-        let stem = self.stem();
-        let mut names = std::iter::once(stem.clone()).chain((2..u32::MAX).map(|number| format!("{stem}_{number}")));
-        let name = names.find(|name| !is_taken(name)).unwrap_or_default();
+    /// Returns a name for a new image of a project.
+    pub fn free_name(&self, project: &str, is_taken: impl Fn(&str) -> bool) -> Result<Name, Failure> {
+        let stem: String =
+            self.stem().chars().take(STEM_CHARS_MAX - acp_wire_model::project::qualify("", project).len()).collect();
+        let names = std::iter::once(stem.clone()).chain((2..u32::MAX).map(|number| format!("{stem}_{number}")));
+        let name = names
+            .map(|name| acp_wire_model::project::qualify(&name, project))
+            .find(|name| !is_taken(name))
+            .unwrap_or_default();
         name.parse().map_err(|error| Failure::invalid(format!("image {self}: {error}")))
     }
 }

@@ -299,6 +299,7 @@ mod tests {
             session: None,
             from: None,
             handle: None,
+            rights: None,
             is_delegated: false,
             job: None,
         };
@@ -345,6 +346,7 @@ mod tests {
                     session: None,
                     from: None,
                     handle: None,
+                    rights: None,
                     is_delegated: false,
                     job: None
                 })

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::{Context, Fatal, Router, accept};
 
+mod authorization;
 mod closing_errors;
 mod common;
 mod connection;

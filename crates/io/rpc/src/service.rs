@@ -5,7 +5,7 @@ use std::{os::fd::OwnedFd, path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 use acp_base::{Change, Code, Failure};
 use acp_io_varlink::{CallContext, IncomingReply, UpgradedStream};
 use acp_wire_api::{
-    Method, MethodDescription, Scope,
+    Method, MethodDescription,
     cluster::{List, ListRequest},
     plan::Plan,
 };
@@ -156,7 +156,7 @@ impl ServiceClient {
 
     /// Calls a method by its description, with its request and reply as JSON.
     pub async fn call_described(&self, method: &MethodDescription, request: &Value) -> Result<Value, Failure> {
-        let is_question = method.access.scope == Scope::Read;
+        let is_question = acp_wire_api::is_question(method.name, method.access);
         let verb = Verb {
             name: method.name,
             flavor: method.flavor,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use acp_base::{Code, Failure};
-use acp_wire_api::{Flavor, Method, Scope, plan::PLAN_PARAMETER};
+use acp_wire_api::{Flavor, Method, plan::PLAN_PARAMETER};
 use serde_json::value::RawValue;
 
 /// Properties of a method that a call needs.
@@ -28,7 +28,7 @@ impl Verb {
         Self {
             name: M::NAME,
             flavor: M::FLAVOR,
-            is_question: M::ACCESS.scope == Scope::Read,
+            is_question: acp_wire_api::is_question(M::NAME, M::ACCESS),
             is_change: acp_wire_api::is_change(M::NAME, M::ACCESS, M::VERB),
             has_plan: M::HAS_PLAN,
             is_plan: false,

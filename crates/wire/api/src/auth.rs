@@ -290,6 +290,9 @@ pub struct CallerIdentity {
     pub user: Option<Name>,
     /// The groups of that user.
     pub groups: Vec<String>,
-    /// The scope of the caller.
+    /// The highest scope of the caller.
     pub scope: Scope,
+    /// Where the caller has which scope; absent: everywhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rights: Option<crate::principal::Rights>,
 }

@@ -1,6 +1,8 @@
 //! `acp.cluster`: the cluster database.
 
 mod balance;
+mod batch;
+mod change;
 mod domain;
 mod failover;
 mod history;
@@ -19,6 +21,11 @@ mod watch;
 use acp_base::{Name, Uid};
 use acp_wire_model::{Kind, Object, object::Facet, runtime::Power};
 pub use balance::{BALANCE_REASON, BalanceMove, BalancePlan, FindMigrationsRequest, NodeLoad};
+pub use batch::{
+    ApproveProposalRequest, AuthorizeReply, AuthorizeRequest, BatchPlan, BatchRequest, SystemSnapshot,
+    UndoChangesRequest,
+};
+pub use change::{CreateRequest, DeleteReply, DeleteRequest, NoteRequest, RenameRequest, UpdateRequest, WriteReply};
 pub use domain::{
     AskRelayRequest, DatagramRoute, Domain, DomainLink, DomainPeer, RejectedDatagrams, RelayPosition, RelayReply,
     RelayRequest,
@@ -126,6 +133,15 @@ interface! {
     Stream ListAt(ListAtRequest) -> ListAtReply, Read, [], rows;
     /// Reverses a log entry: restores the fields of the spec that it changed. Fails if they have changed since.
     Once Undo(UndoRequest) -> WriteReply | Empty, Write, [], cluster;
+    /// Decides whether a caller who is no admin may make a call that another daemon of this node has received.
+    Once Authorize(AuthorizeRequest) -> AuthorizeReply, Internal,
+        ["agent", "backup", "cluster", "hypervisor", "monitor", "network", "orchestrator", "storage"];
+    /// Stores changes as one proposal, and fails with `ApprovalRequired`. Only for keys with the mode `propose`.
+    Once ProposeChanges(PlanRequest) -> Empty, Write, [], cluster;
+    /// Returns the result that an undo or an approval would have. Changes nothing.
+    Once PlanBatch(BatchRequest) -> BatchPlan, Write, [], cluster;
+    /// Makes the changes of specs of an undo or an approval, in one entry. Only jobs can call it.
+    Once ApplyBatch(BatchRequest) -> Empty, Write, [], cluster;
     /// Sends log entries, or a snapshot and then entries, to a replica that has fallen behind.
     Stream Follow(FollowRequest) -> FollowReply, Internal, ["cluster", "node"];
     /// Switches to the log of the cluster that this node has joined, and declares this node's own objects there. Repeat
@@ -219,105 +235,6 @@ interface! {
     Once ConfirmNodeOff(ConfirmNodeOffRequest) -> Empty, Admin, [], cluster;
     /// Returns the identity of the node, its log position and statistics.
     Once GetStatus(Empty) -> Status, Read, [], node => GET getDatabase "/database";
-}
-
-/// See [`Create`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct CreateRequest {
-    /// A declared kind.
-    pub kind: Kind,
-    /// Name, unique within the kind.
-    pub name: Name,
-    /// Id of the object; generated if absent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub uid: Option<Uid>,
-    /// The spec, as in the `...Spec` of this kind.
-    pub spec: Value,
-    /// Whether a system gets a network and a size that suits its image, and a network a subnet, unless the spec has them.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub defaults: bool,
-    /// Whether a system gives up the addresses, ports and networks that are not available. The plan lists them as warnings.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub reassign: bool,
-}
-
-impl CreateRequest {
-    /// Requests an object with exactly this spec.
-    pub const fn new(kind: Kind, name: Name, uid: Option<Uid>, spec: Value) -> Self {
-        Self { kind, name, uid, spec, defaults: false, reassign: false }
-    }
-}
-
-/// See [`Update`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct UpdateRequest {
-    /// The kind.
-    pub kind: Kind,
-    /// Name of the object.
-    pub uid: Uid,
-    /// JSON merge patch (RFC 7396).
-    pub patch: Value,
-    /// Merge patch for the runtime state of a system, in the same entry. Only the hypervisor may change other fields than
-    /// `previous_image`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub runtime: Option<Value>,
-    /// Expected version of the object. If it differs, the call fails with `Conflict`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub if_version: Option<u64>,
-}
-
-/// See [`Rename`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct RenameRequest {
-    /// The kind.
-    pub kind: Kind,
-    /// Current name.
-    pub uid: Uid,
-    /// New name, unique within the kind.
-    pub name: Name,
-}
-
-/// See [`Create`], [`Update`] and [`Rename`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-pub struct WriteReply {
-    /// Id of the object.
-    pub uid: Uid,
-    /// Index of the log entry, for `min_index`.
-    pub index: u64,
-    /// The resulting spec.
-    pub spec: Value,
-}
-
-/// See [`Delete`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct DeleteRequest {
-    /// The kind.
-    pub kind: Kind,
-    /// Name of the object.
-    pub uid: Uid,
-}
-
-/// See [`Note`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct NoteRequest {
-    /// The kind.
-    pub kind: Kind,
-    /// Name of the object.
-    pub uid: Uid,
-    /// One line of text, at most 1,024 bytes.
-    pub text: String,
-}
-
-/// See [`Delete`] and [`Note`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-pub struct DeleteReply {
-    /// Index of the log entry.
-    pub index: u64,
 }
 
 /// See [`Get`]. Contains either `uid` or `name`.

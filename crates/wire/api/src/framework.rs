@@ -50,7 +50,8 @@ interface! {
     /// them begins again, and so do the time limits of the guard and of systemd.
     Once DelayShutdown(Empty) -> Empty, Internal, ["hypervisor"];
     /// Returns the last lines of a unit's log, and new ones if requested. Also works for units that no longer exist.
-    Stream ReadLog(ReadLogRequest) -> ReadLogReply, Read, [], service name;
+    /// The logs of other units than guests need the scope `admin`.
+    Stream ReadLog(ReadLogRequest) -> ReadLogReply, Operate, ["hypervisor", "ingress"], service name;
     /// Returns properties of the host that were detected at the start.
     Once GetHost(Empty) -> Host, Read, [], node;
     /// Returns the processes whose program was replaced on disk since they started, in start order. After an upgrade,

@@ -45,7 +45,8 @@ interface! {
         => DELETE deleteSystem "/systems/{name}" "system delete";
     /// Takes a snapshot of all disks of a system. A running guest continues. The snapshot includes unwritten data if it
     /// contains the memory, or if the guest agent has flushed it.
-    Once TakeSnapshot(TakeSnapshotRequest) -> Empty | Empty, Operate, [], system name => POST takeSnapshot "/systems/{name}/snapshot" "snapshot create";
+    Once TakeSnapshot(TakeSnapshotRequest) -> Empty | Empty, Operate, ["cluster", "node"], system name
+        => POST takeSnapshot "/systems/{name}/snapshot" "snapshot create";
     /// Takes a snapshot of all disks as the base of a backup or a replica. Replies when it is taken. Then its layers can
     /// be read until the caller ends the call, or until the call fails because something else needs the system.
     Stream TakeRestorePoint(TakeRestorePointRequest) -> Empty, Internal, ["backup"], system name;
@@ -66,7 +67,7 @@ interface! {
     /// virtio driver.
     Once AdaptSystem(SystemRequest) -> AdaptSystemReply, Write, [], system name => POST adaptSystem "/systems/{name}/adapt" "system adapt";
     /// Sends the log of a container on this node, the oldest lines first.
-    Stream ReadOutput(ReadOutputRequest) -> ReadOutputReply, Read, [], system name;
+    Stream ReadOutput(ReadOutputRequest) -> ReadOutputReply, Operate, [], system name;
     /// Returns everything that prevents the migration of a system to another node. Changes nothing. Fails if the system is busy with an operation
     /// that can take hours.
     Once CheckMove(MoveSystemRequest) -> CheckMoveReply, Internal, ["cluster", "node"];

@@ -306,9 +306,22 @@ impl MethodDescription {
     }
 }
 
+/// Whether a method only reads. Some of these need a higher scope than `read`, because guests print secrets.
+pub fn is_question(name: &str, access: Access) -> bool {
+    use crate::{cluster, framework, hypervisor, vmm};
+    let others = [
+        cluster::PlanBatch::NAME,
+        framework::ReadLog::NAME,
+        hypervisor::ReadOutput::NAME,
+        vmm::ReadConsole::NAME,
+        vmm::TakeScreenshot::NAME,
+    ];
+    access.scope == Scope::Read || others.contains(&name)
+}
+
 /// See [`MethodDescription::is_change`].
 pub fn is_change(name: &str, access: Access, verb: Option<Verb>) -> bool {
-    access.scope != Scope::Read && name != crate::cluster::Plan::NAME && verb.is_none_or(|verb| verb.http != "GET")
+    !is_question(name, access) && name != crate::cluster::Plan::NAME && verb.is_none_or(|verb| verb.http != "GET")
 }
 
 fn fields(ty: &'static idl::Type<'static>) -> Vec<idl::Parameter<'static>> {

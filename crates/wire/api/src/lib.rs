@@ -38,7 +38,9 @@ pub mod worker;
 
 #[cfg(feature = "openapi")]
 pub use interface::Visitor;
-pub use interface::{Access, Empty, Flavor, Interface, Method, MethodDescription, Scope, Target, Verb, is_change};
+pub use interface::{
+    Access, Empty, Flavor, Interface, Method, MethodDescription, Scope, Target, Verb, is_change, is_question,
+};
 #[doc(hidden)]
 pub use layout::lay_out;
 

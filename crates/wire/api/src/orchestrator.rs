@@ -15,7 +15,10 @@ use zlink::introspect::Type;
 
 use crate::{
     Empty,
-    cluster::{BalancePlan, RecoverNodeRequest, RecoverSiteRequest, RecoveryPlan},
+    cluster::{
+        ApproveProposalRequest, BalancePlan, BatchPlan, RecoverNodeRequest, RecoverSiteRequest, RecoveryPlan,
+        UndoChangesRequest,
+    },
     jobs::{JobReply, JobRequest, StartedJob},
 };
 
@@ -69,6 +72,11 @@ interface! {
     /// Starts a copy of a backup without networks, and checks that its guest responds. The copy is always deleted.
     Once TestBackup(TestBackupRequest) -> StartedJob | Empty, Write, [], backup repository system
         => POST testBackup "/backups/{repository}/{system}/test";
+    /// Reverses the changes of an API key or a user: specs, deletions and power states. Later changes of others stay.
+    Once UndoChanges(UndoChangesRequest) -> StartedJob | BatchPlan, Write, [], cluster => POST undoChanges "/undo";
+    /// Makes the changes of a proposal. This needs the session of a person, or root of a node.
+    Once ApproveProposal(ApproveProposalRequest) -> StartedJob | BatchPlan, Write, [], proposal name
+        => POST approveProposal "/proposals/{name}/approve";
     /// Migrates systems to satisfy placement rules or to relieve busy nodes. After a failure, finished migrations stay.
     Once Balance(BalanceRequest) -> StartedJob | BalancePlan, Admin, [], cluster => POST balance "/balance";
     /// Continues the systems of a lost node on other nodes, each from its newest replica or backup. Later changes are lost. The

@@ -1,5 +1,7 @@
 //! Caller of a method from another node, or through the API.
 
+use std::collections::BTreeMap;
+
 use acp_base::{Uid, from_hex, to_hex};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -43,6 +45,9 @@ pub struct Principal {
     /// Scope of a key or a user; absent for others, whose permissions depend on the listed callers of a method.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Scope>,
+    /// Where that scope applies; absent for admins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rights: Option<Rights>,
     /// The node whose certificate was used for the connection; absent if the call came from this node's own API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<Uid>,
@@ -80,6 +85,7 @@ impl Principal {
             uid: None,
             name: None,
             scope: None,
+            rights: None,
             via: None,
             daemon: None,
             fingerprint: None,
@@ -91,6 +97,44 @@ impl Principal {
             job: None,
         }
     }
+}
+
+/// The scopes of a key or a user who is no admin.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Rights {
+    /// Scope on the whole cluster: `send` or `read`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<Scope>,
+    /// Scopes in projects, by their names.
+    #[serde(default)]
+    pub projects: BTreeMap<String, Scope>,
+    /// Scopes on single systems, by their names.
+    #[serde(default)]
+    pub systems: BTreeMap<String, Scope>,
+    /// Mode of a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<KeyMode>,
+}
+
+impl Rights {
+    /// Whether the objects of all projects, and the cluster itself, can be read.
+    pub fn reads_cluster(&self) -> bool {
+        self.cluster >= Some(Scope::Read)
+    }
+}
+
+/// Limit on the changes of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum KeyMode {
+    /// It makes only changes that `acpctl undo` can reverse.
+    Undoable,
+    /// It changes nothing. Its requests become proposals, which a person approves.
+    Propose,
 }
 
 /// Content of a session token.

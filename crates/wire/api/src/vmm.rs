@@ -50,7 +50,7 @@ interface! {
     /// Turns the connection into VNC (RFB) with the system's screen, keyboard and mouse. Several clients can connect.
     Upgrade AttachDisplay(Empty) -> Empty, Exec, ["hypervisor"], system;
     /// Takes a screenshot. The bytes of a PNG file follow the reply. At most one per second.
-    Upgrade TakeScreenshot(Empty) -> ScreenshotReply, Read, ["hypervisor"], system;
+    Upgrade TakeScreenshot(Empty) -> ScreenshotReply, Operate, ["hypervisor"], system;
     /// Runs a program in the guest through the guest agent. Replies when it has ended, followed by its output.
     Upgrade Execute(ExecuteRequest) -> ExecuteReply, Exec, ["backup", "hypervisor"], system;
     /// Reads or writes a file of a virtual machine with its guest agent. The content and the result follow in the frames of
@@ -60,7 +60,7 @@ interface! {
     /// `acp_wire_model::program`. Closing the connection ends the program.
     Upgrade AttachProgram(Program) -> Empty, Exec, [], system;
     /// Returns the end of the console log, and new output if requested.
-    Stream ReadConsole(ReadConsoleRequest) -> ReadConsoleReply, Read, [], system;
+    Stream ReadConsole(ReadConsoleRequest) -> ReadConsoleReply, Operate, ["backup"], system;
 }
 
 /// State of the virtual machine.

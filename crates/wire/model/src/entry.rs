@@ -1,5 +1,7 @@
 //! Entries of the cluster log.
 
+use std::collections::BTreeMap;
+
 use acp_base::{EpochId, Name, Uid, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -187,6 +189,24 @@ pub enum Action {
         /// The change.
         change: AccountChange,
     },
+    /// Records the space that the volumes of a project need beyond the specs of its systems.
+    Reserve {
+        /// The project.
+        project: Name,
+        /// Sizes in bytes, by `POOL/VOLUME`; 0 removes one.
+        volumes: BTreeMap<String, u64>,
+        /// Whether nodes have reported these sizes. Otherwise the entry is rejected if they exceed the quota.
+        is_measured: bool,
+    },
+    /// Changes several objects: all or none. A deleted object without data can be created again with its id.
+    Batch {
+        /// The changes in their order: `Create`, `Update`, `Rename`, `Delete` or `Deletion`.
+        actions: Vec<Action>,
+        /// Expected versions of objects. If one differs, the entry is rejected.
+        versions: Vec<(Uid, u64)>,
+        /// Indexes of the entries that it reverses.
+        undoes: Vec<u64>,
+    },
     /// Records something that happened to an object, for people. Changes nothing.
     Note {
         /// The kind.
@@ -208,6 +228,8 @@ impl Action {
             | Self::Move { .. }
             | Self::Power { .. }
             | Self::Arming { .. }
+            | Self::Reserve { .. }
+            | Self::Batch { .. }
             | Self::Account { .. } => 1,
             Self::Genesis { .. }
             | Self::Create { .. }

@@ -21,6 +21,9 @@ pub struct ScheduleSpec {
     /// Filter for the systems, in the syntax of `--where`, for example `web-*` or `node=n2 state=running`. `*` stands
     /// for all systems.
     pub systems: String,
+    /// The only project whose systems it selects. Default: its own; for an admin's schedule in `default`, all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
     /// Repository for backups; absent: the schedule takes snapshots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Name>,
@@ -64,6 +67,20 @@ const fn week() -> Keep {
 }
 
 impl ScheduleSpec {
+    /// Returns the conditions that its systems meet, in the syntax of `--where`.
+    pub fn filter(&self) -> String {
+        let Some(project) = &self.project else { return self.systems.clone() };
+        let full = |word: &str| match word.contains(['=', '<', '>']) {
+            true => word.to_owned(),
+            false => word
+                .split(',')
+                .map(|name| crate::project::qualify(name, project.as_str()))
+                .collect::<Vec<_>>()
+                .join(","),
+        };
+        self.systems.split_whitespace().map(full).chain([format!("project={project}")]).collect::<Vec<_>>().join(" ")
+    }
+
     /// Returns whether the schedule takes snapshots, and neither backups nor replicas.
     pub const fn takes_snapshots(&self) -> bool {
         self.backup.is_none() && self.replicate.is_none()
@@ -109,8 +126,9 @@ pub struct ScheduleStatus {
 impl Resource for ScheduleSpec {
     const KIND: Kind = Kind::Schedule;
     const OWNER: &'static str = "hypervisor";
+    const SERVER_SET: &'static [&'static str] = &["project"];
     const OPEN_FIELDS: &'static str =
-        "systems backup replicate every_s at keep test_every_s bandwidth_bytes bandwidth_hours";
+        "systems project backup replicate every_s at keep test_every_s bandwidth_bytes bandwidth_hours";
     type Status = ScheduleStatus;
     type Stats = ScheduleStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[

@@ -39,7 +39,7 @@ pub struct UserSpec {
     /// Full name of the person.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub display: Option<String>,
-    /// Scope on the whole cluster. Default: only what grants give.
+    /// Scope in the project `default`, with `read` or `admin` on the cluster. Default: only what grants give.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub may: Option<UserScope>,
     /// Local groups, which grants can name.
@@ -136,8 +136,14 @@ pub struct GrantSpec {
     /// Groups whose members get the scope: local ones, or `PROVIDER:GROUP`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// Scope on the whole cluster.
+    /// The scope. Without projects and systems: in the project `default`, with `read` or `admin` on the cluster.
     pub may: UserScope,
+    /// Projects in which it applies. It shows nothing else of the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub projects: Vec<Name>,
+    /// Single systems to which it applies, with at most the scope `exec`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub systems: Vec<Name>,
     /// End time in milliseconds since 1970; absent: the grant does not end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
@@ -148,12 +154,21 @@ impl Resource for GrantSpec {
     const OWNER: &'static str = AUTH;
     type Status = GrantStatus;
     type Stats = NoStats;
-    const COLUMNS: &'static [(&'static str, &'static str)] =
-        &[("MAY", "/spec/may"), ("USERS", "/spec/users"), ("GROUPS", "/spec/groups"), ("UNTIL", "/spec/until_ms")];
+    const COLUMNS: &'static [(&'static str, &'static str)] = &[
+        ("MAY", "/spec/may"),
+        ("USERS", "/spec/users"),
+        ("GROUPS", "/spec/groups"),
+        ("PROJECTS", "/spec/projects"),
+        ("SYSTEMS", "/spec/systems"),
+        ("UNTIL", "/spec/until_ms"),
+    ];
 
     // A group refers to its provider. Otherwise a later provider with the same name would inherit the grant.
     fn names(&mut self, each: &mut dyn FnMut(Kind, &mut Name)) {
         self.users.iter_mut().for_each(|user| each(Kind::User, user));
+        let projects = self.projects.iter_mut().filter(|project| project.as_str() != crate::project::DEFAULT);
+        projects.for_each(|project| each(Kind::Project, project));
+        self.systems.iter_mut().for_each(|system| each(Kind::System, system));
         for group in &mut self.groups {
             if let Some((provider, name)) = group.split_once(':')
                 && let Ok(mut provider) = provider.parse()

@@ -83,7 +83,8 @@ fn name_arg() -> Arg {
 }
 
 /// Fields without a generated option, because ACP or other options set them.
-const NOT_GIVEN: [&str; 13] = [
+const NOT_GIVEN: [&str; 14] = [
+    "project",
     "builder",
     "root_keys",
     "restoring",

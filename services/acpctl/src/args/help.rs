@@ -27,8 +27,8 @@ pub(crate) const GROUPS: [(&str, &str); 9] = [
     ("Networks", "network firewall zone ingress issuer certificate"),
     ("Monitoring", "health top history why what-if alarm mute rule element pipeline source event job"),
     ("Cluster", "status cluster node role hub domain ha lease primary service upgrade window"),
-    ("Users and access", "web login logout whoami context user grant provider session key access"),
-    ("Automation", "stack apply manifest object completion"),
+    ("Users and access", "web login logout whoami context user grant project provider session key access"),
+    ("Automation", "stack apply undo proposal manifest object completion"),
 ];
 
 /// Options of systems in the short help, in this order.

@@ -56,3 +56,30 @@ pub enum AccessVerb {
         object: Option<String>,
     },
 }
+
+/// Arguments of `undo`.
+#[derive(Clone, Debug, Args)]
+pub struct UndoArgs {
+    /// The API key, or the user with all their keys, or root
+    #[arg(long, value_name = "KEY|USER")]
+    pub by: String,
+    /// How far to go back, like 1h
+    #[arg(long, value_name = "TIME")]
+    pub since: super::Span,
+    /// Leave out the changes that somebody else has changed again
+    #[arg(long)]
+    pub partial: bool,
+    /// Also return disks to their snapshots from before an undoable key went into the guests; this loses the writes of all users
+    #[arg(long)]
+    pub data: bool,
+}
+
+/// Commands for proposals.
+#[derive(Clone, Debug, Subcommand)]
+pub enum ProposalVerb {
+    /// Show the plan of a proposal, ask, and make its changes
+    Approve {
+        /// The proposal
+        name: Name,
+    },
+}

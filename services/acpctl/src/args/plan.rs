@@ -6,7 +6,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 pub(super) const PLAN: &str = "plan_only";
 
 /// Commands with this option that are neither common to all kinds nor declared with their methods.
-const WRITTEN: [(&str, &[&str]); 9] = [
+const WRITTEN: [(&str, &[&str]); 10] = [
+    ("proposal", &["approve"]),
     ("stack", &["down", "restart", "start", "stop", "update"]),
     ("snapshot", &["create", "delete", "restore"]),
     ("trash", &["purge", "set"]),
@@ -27,7 +28,7 @@ pub(super) fn flag() -> Arg {
 
 /// Adds the option to the commands of [`WRITTEN`].
 pub(super) fn add(command: Command) -> Command {
-    let alone = ["protect", "unprotect", "undelete"].iter();
+    let alone = ["protect", "unprotect", "undelete", "undo"].iter();
     let command = alone.fold(command, |command, verb| command.mut_subcommand(verb, |verb| verb.arg(flag())));
     WRITTEN.iter().fold(command, |command, (group, verbs)| {
         command.mut_subcommand(group, |group| {

@@ -85,7 +85,8 @@ fn common(kind: Kind) -> &'static [&'static str] {
         Kind::Node | Kind::Service | Kind::Upgrade => &[],
         Kind::Image => &["list", "show", "rename"],
         Kind::Backup | Kind::Snapshot => &["show"],
-        Kind::Certificate => &["list", "show", "delete"],
+        Kind::Certificate | Kind::Proposal => &["list", "show", "delete"],
+        Kind::Project => &["create", "set", "list", "show", "delete"],
         Kind::Stack => &["list", "show"],
         Kind::Manifest => &["list", "show", "rename", "delete"],
         // The deletion of a system is declared with its method.

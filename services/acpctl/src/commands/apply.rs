@@ -14,8 +14,9 @@ use std::{collections::BTreeSet, fmt::Write as _};
 use acp_base::{ByteSize, Change, Failure, Name};
 use acp_client::Connection;
 use acp_wire_api::{
-    cluster::{ObjectPlan, PlanAction, PlanStep, PlannedChange},
+    cluster::{ObjectPlan, PlanAction, PlanRequest, PlanStep, PlannedChange, ProposeChanges},
     hypervisor::{DeleteSystem, DeleteSystemRequest},
+    principal::KeyMode,
     storage::{DeleteImage, ImageRequest},
 };
 use acp_wire_model::{Kind, Object, manifest::ManifestSpec, notes::NOTES};
@@ -33,9 +34,24 @@ pub(super) async fn run(session: &mut Session, mut args: ApplyArgs) -> Result<u8
         let ApplyArgs { files, manifest: name, plan, prune: _ } = args;
         return stack::up(session, crate::args::UpArgs { name, files, plan, ..Default::default() }).await;
     }
-    let (desired, included) = files::read(&args.files)?;
+    let (mut desired, included) = files::read(&args.files)?;
+    if let Some(project) = session.project().await? {
+        for ((kind, name), spec) in std::mem::take(&mut desired) {
+            let is_short = kind.is_in_project() && !project.is_full(name.as_str());
+            desired.insert((kind, if is_short { project.qualify(name.as_str())? } else { name }), spec);
+        }
+    }
     included.iter().for_each(|note| error::say(note));
-    args.manifest = manifest_name(&args, &session.list(Kind::Manifest, Vec::new()).await?)?;
+    let (mut manifests, project) = (session.list(Kind::Manifest, Vec::new()).await?, session.project().await?);
+    if let Some(project) = project {
+        manifests.retain(|manifest| project.has(&manifest.name));
+        manifests.iter_mut().for_each(|manifest| {
+            manifest.name = acp_wire_model::project::short(&manifest.name, &project.name).to_owned()
+        });
+    }
+    args.manifest = manifest_name(&args, &manifests)?
+        .map(|name| project.map_or(Ok(name.clone()), |it| it.qualify(name.as_str())))
+        .transpose()?;
     let changes = converge(session, &args, &desired).await?;
     if changes > 0 && session.out.is_for_people() {
         session.out.writer().text("all changes are made\n")?;
@@ -69,7 +85,10 @@ async fn converge(session: &mut Session, args: &ApplyArgs, desired: &DesiredObje
     if args.plan {
         return Ok(0);
     }
-    if !changes.is_empty() {
+    let steps = changes.iter().map(|(step, _plan)| step.change.clone()).collect();
+    if !changes.is_empty() && session.mode().await == Some(KeyMode::Propose) {
+        return session.call::<ProposeChanges>("cluster", PlanRequest { steps }).await.map(|_empty| 0);
+    } else if !changes.is_empty() {
         session.confirm(&format!("make the changes above ({})", summary(&changes)))?;
     }
     let Some(name) = &args.manifest else { return make(session, &changes).await.map(|()| changes.len()) };

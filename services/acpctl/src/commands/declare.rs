@@ -70,7 +70,10 @@ pub(super) async fn declare(
     spec: Value,
     is_waiting: bool,
 ) -> Result<WriteReply, Failure> {
-    let spec = with_secrets(kind, spec)?;
+    let mut spec = with_secrets(kind, spec)?;
+    if let Some(project) = session.given_project.as_ref().filter(|_| kind == Kind::Schedule) {
+        spec["project"] = json!(project);
+    }
     let written = session.acp().objects().create_new(kind, name.clone(), spec, true).await?;
     settle(session, kind, written.uid, written.index, is_waiting).await?;
     Ok(written)

@@ -6,11 +6,11 @@ use acp_base::{Code, Failure, WallTime};
 use acp_client::Connection;
 use acp_wire_api::{
     Empty,
-    auth::{EndSession, ExplainAccess, SessionRequest, UserRequest},
+    auth::{EndSession, GetCaller, SessionRequest},
     principal::SessionClaims,
     webapi::{GetEndpoint, LoginRequest, LoginStep},
 };
-use acp_wire_model::{Kind, resource::Secret, user::AUTH};
+use acp_wire_model::{resource::Secret, user::AUTH};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -59,17 +59,16 @@ async fn login(global: &Global, arguments: &LoginArgs, out: &mut Output) -> Resu
         Some(path) => context.key_file = Some(std::path::absolute(path).unwrap_or_else(|_error| path.clone())),
         None => context.token = Some(sign_in(&server, arguments.password.as_deref()).await?),
     }
+    context.project.clone_from(&global.project);
     let acp = connection(&context)?;
     let agent = acp.nodes().status().await?;
     context.servers.extend(other_servers(&acp).await.into_iter().filter(|other| other.address != server.address));
     let cluster = agent.cluster.map_or(agent.name, |cluster| cluster.name).to_string();
     let who = match session(&context) {
         Some(session) => {
-            let name = acp.objects().get(Kind::User, &session.user.to_string()).await?.name;
-            let request = UserRequest { name: name.parse().map_err(|error| Failure::internal(format!("{error}")))? };
-            let scope =
-                acp.call::<ExplainAccess>(AUTH, request).await?.scope.map(|scope| format!(", with scope {scope}"));
-            format!("as {name}{}, until {}", scope.unwrap_or_default(), WallTime(session.ends_ms))
+            let caller = acp.call::<GetCaller>(AUTH, Empty {}).await?;
+            let name = caller.user.map(|name| name.to_string()).unwrap_or_default();
+            format!("as {name}, with scope {}, until {}", caller.scope, WallTime(session.ends_ms))
         }
         None => "with an API key".to_owned(),
     };

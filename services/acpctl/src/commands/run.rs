@@ -61,7 +61,17 @@ pub(super) async fn run(
             ));
         }
         Some(name) => name,
-        None => free_name(session, Kind::System, without_version(&stem(&image))).await?,
+        None => {
+            free_name(
+                session,
+                Kind::System,
+                without_version(&stem(acp_wire_model::project::short(
+                    &image,
+                    session.project().await?.map_or("default", |project| &project.name),
+                ))),
+            )
+            .await?
+        }
     };
     let (image, is_new) = if is_file { from_file(session, &image).await? } else { (image, false) };
     spec["disks"]["root"]["image"] = json!(image);
@@ -108,7 +118,8 @@ pub(super) async fn from_file(session: &mut Session, path: &str) -> Result<(Stri
     let is_newer = |image: &Object| {
         image.uid.simple().get(..12).and_then(|time| u128::from_str_radix(time, 16).ok()) > Some(changed_ms)
     };
-    let images = session.list(Kind::Image, Vec::new()).await?;
+    let project = session.acp().objects().project_of(&session.qualify("any").await?).await?;
+    let images = session.acp().objects().list_for(Kind::Image, &project).await?;
     let is_same = |image: &&Object| image.spec["source"] == source.as_str() && is_newer(image);
     let length = std::fs::metadata(path).map(|file| file.len()).ok();
     if let Some(image) = images.iter().filter(is_same).find(|image| image.spec["size_bytes"].as_u64() == length) {
@@ -145,8 +156,12 @@ pub(super) async fn free_name(session: &Session, kind: Kind, stem: &str) -> Resu
     let plain = stem.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-");
     let stem: String = plain.trim_matches(['-', '.']).chars().take(STEM_CHARS_MAX).collect();
     let taken: Vec<String> = session.list(kind, Vec::new()).await?.into_iter().map(|object| object.name).collect();
-    let mut names = [stem.clone()].into_iter().chain((2..).map(|number: u32| format!("{stem}-{number}")));
-    let name = names.find(|name| !taken.contains(name)).unwrap_or_default();
+    let names = [stem.clone()].into_iter().chain((2..).map(|number: u32| format!("{stem}-{number}")));
+    let project = session.project().await?.map_or("default", |project| &project.name);
+    let name = names
+        .map(|name| acp_wire_model::project::qualify(&name, project))
+        .find(|name| !taken.contains(name))
+        .unwrap_or_default();
     name.parse()
         .map_err(|_error| Failure::invalid(format!("cannot derive the name of {} from {stem:?}: give one", kind.one())))
 }

@@ -84,6 +84,12 @@ pub(super) async fn whoami(session: &mut Session) -> Result<u8, Failure> {
             .filter(|_| caller.actor.starts_with("key "))
             .map(|user| format!("The key belongs to {user}.")),
     );
+    if let Some(rights) = &caller.rights {
+        lines.extend(rights.cluster.map(|scope| format!("On the cluster: {scope}")));
+        lines.extend(rights.projects.iter().map(|(name, scope)| format!("In project {name}: {scope}")));
+        lines.extend(rights.systems.iter().map(|(name, scope)| format!("On system {name}: {scope}")));
+        lines.extend(rights.mode.map(|mode| format!("Mode: {}", json!(mode).as_str().unwrap_or_default())));
+    }
     lines.extend((!caller.groups.is_empty()).then(|| format!("Groups: {}", caller.groups.join(", "))));
     session.out.done(&lines.join("\n"), &caller).map(|()| crate::DONE)
 }
@@ -99,6 +105,8 @@ pub(super) async fn reason(session: &mut Session, name: Name, object: Option<Str
     let explanation = session.call::<ExplainAccess>(AUTH, UserRequest { name: name.clone() }).await?;
     let to_change = if kind.is_some_and(Kind::is_admins) { Scope::Admin } else { Scope::Write };
     let text = match explanation.scope {
+        // Grants on projects and systems name their own scopes.
+        Some(_) if explanation.reason.contains(" (grant ") => format!("{name} has: {}.", explanation.reason),
         None => format!("{name} has no access to {on}: {}.", explanation.reason),
         Some(scope) => {
             let limit =

@@ -40,7 +40,14 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
 /// Creates a key for the session. That needs a quorum; without one, root's own key is used.
 async fn key(session: &Session) -> Result<String, Failure> {
     let name: Name = format!("web-{}", now_ms()).parse().map_err(|error| Failure::internal(format!("{error}")))?;
-    let request = CreateKeyRequest { name, scope: Scope::Admin, lifetime_ms: Some(KEY_LIFETIME_MS), user: None };
+    let request = CreateKeyRequest {
+        name,
+        scope: Scope::Admin,
+        lifetime_ms: Some(KEY_LIFETIME_MS),
+        user: None,
+        projects: Vec::new(),
+        mode: None,
+    };
     let path = session.call::<GetStatus>("agent", Empty {}).await?.root_key_path;
     let own = key_file::read(Path::new(&path)).ok().flatten();
     let acp = if own.is_some() { session.acp().timeout(QUORUM_LIMIT) } else { session.acp().clone() };

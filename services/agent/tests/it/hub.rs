@@ -234,6 +234,8 @@ impl Hub {
         let hash = Fingerprint::of(text.as_bytes()).to_string();
         let key = Key {
             details: None,
+            projects: Vec::new(),
+            mode: None,
             uid: new_uid(),
             name: name.to_owned(),
             hash,
@@ -364,6 +366,8 @@ impl Hub {
         let name = format!("root@{}", node.name);
         let key = node.root_key_hash.clone().map(|hash| Key {
             details: None,
+            projects: Vec::new(),
+            mode: None,
             owner: None,
             uid: new_uid(),
             name: name.clone(),

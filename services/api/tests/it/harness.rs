@@ -58,6 +58,7 @@ fn principal(number: u128, name: &str, scope: Scope) -> Principal {
         session: None,
         from: None,
         handle: None,
+        rights: None,
         is_delegated: false,
         job: None,
     }

@@ -61,7 +61,7 @@ async fn start_due(
     let (here, mut scheduled) = (api.context.node(), BTreeSet::new());
     for schedule in schedules {
         // A filter that cannot be read must not stop the other schedules. The hypervisor reports it.
-        let Ok(filter) = conditions(Kind::System, &schedule.spec.systems) else { continue };
+        let Ok(filter) = conditions(Kind::System, &schedule.spec.filter()) else { continue };
         let systems = api.systems(filter).await?;
         let mut status = ScheduleStatus { observed: schedule.version, ..ScheduleStatus::default() };
         // A floating system has its disks in shared pools, and a container has no layers.

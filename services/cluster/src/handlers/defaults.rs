@@ -13,13 +13,18 @@ use super::{App, objects::is_running};
 const ROUTES_BYTES_MAX: u64 = 1 << 20;
 
 impl App {
-    pub(super) async fn with_defaults(&self, kind: Kind, mut spec: Value) -> Result<Value, Failure> {
+    pub(super) async fn with_defaults(
+        &self,
+        kind: Kind,
+        name: acp_base::Name,
+        mut spec: Value,
+    ) -> Result<Value, Failure> {
         let used = if kind == Kind::Network { self.used_subnets().await? } else { Vec::new() };
 
         let completed = self.database.look(move |state| {
             match kind {
-                Kind::System => state.add_system_defaults(&mut spec),
-                Kind::Network => state.add_network_defaults(&mut spec, &used)?,
+                Kind::System => state.add_system_defaults(&name, &mut spec),
+                Kind::Network => state.add_network_defaults(&name, &mut spec, &used)?,
                 _ => {}
             }
             Ok(spec)

@@ -96,12 +96,27 @@ pub(super) async fn undo(app: Arc<App>, call: Call<Undo>) -> Result<PreparedCall
     let index = call.request.index;
     app.is_past(index).await?;
     let row = app.history.entry(index).await?;
-    if let Some(reason) = row.refused {
-        return Err(Failure::precondition(format!("entry {index} changed nothing: it was rejected ({reason})")));
-    }
     let entry = decode(&row.bytes, index).map_err(|stall| Failure::new(Code::Unimplemented, stall.to_string()))?;
     let described = app.history.at(index - 1).await?.replay(&entry, &row.bytes);
-    let action = app.database.look(move |state| state.undo(&entry, &described)).await??;
+    let (rights, actor) = (call.caller.principal().and_then(|principal| principal.rights.clone()), call.caller.actor());
+    let action = app
+        .database
+        .look(move |state| {
+            let tenant = rights.as_ref().map(|rights| crate::tenancy::Tenant { state, rights, actor: &actor });
+            if tenant.is_some_and(|tenant| {
+                !tenant.rights.reads_cluster() && !super::log::sees_entry(tenant, &entry, &described)
+            }) {
+                return Err(Failure::not_found(format!("there is no event {index} in your projects")));
+            } else if let Some(reason) = row.refused {
+                return Err(Failure::precondition(format!(
+                    "entry {index} changed nothing: it was rejected ({reason})"
+                )));
+            }
+            let action = state.undo(&entry, &described)?;
+            tenant.iter().try_for_each(|tenant| tenant.check_action(&action))?;
+            Ok(action)
+        })
+        .await??;
     // An undo must not do more than the same change would.
     if let Action::Update { kind, uid, patch, .. } = &action {
         app.check_patch(&call.caller, *kind, *uid, patch).await?;

@@ -9,8 +9,13 @@ use acp_wire_api::cluster::{Lease, ListLeases, ListLeasesReply};
 
 use super::App;
 
-pub(super) async fn list(app: Arc<App>, _call: Call<ListLeases>) -> Result<ListLeasesReply, Failure> {
-    app.database.look(leases).await
+pub(super) async fn list(app: Arc<App>, call: Call<ListLeases>) -> Result<ListLeasesReply, Failure> {
+    let all = app.database.look(leases).await?.leases;
+    let visible = |tenant: crate::tenancy::Tenant<'_>, lease: Lease| {
+        tenant.sees(acp_wire_model::Kind::System, lease.name.as_str(), u64::MAX).then_some(lease)
+    };
+    let leases = super::secrets::Viewer::new(&call.caller).map(&app.database, all, visible, Some).await?;
+    Ok(ListLeasesReply { leases: leases.into_iter().flatten().collect() })
 }
 
 fn leases(state: &State) -> ListLeasesReply {

@@ -21,14 +21,30 @@ struct Reply<'a> {
 }
 
 pub(super) async fn list(app: Arc<App>, call: Call<List>, sink: Sink<List>) -> Result<ListReply, Failure> {
-    let selectors = selectors(call.request.selectors)?;
+    let (of_projects, others): (Vec<_>, Vec<_>) =
+        call.request.selectors.into_iter().partition(|one| one.path == "project");
+    let selectors = selectors(others)?;
     app.reach(call.request.min_index).await?;
     let share = app.shares.of(&call.caller);
     let _listing = share.listing().await?;
     let (mut views, index) = app.database.list(call.request.kind.into_iter().collect()).await?;
     let here = call.request.local;
     let viewer = Viewer::new(&call.caller);
-    views = views.into_iter().filter_map(|view| viewer.show(view).within(here)).collect();
+    views = viewer.show_all(&app.database, views).await?.into_iter().filter_map(|view| view?.within(here)).collect();
+    if !of_projects.is_empty() {
+        let is_in = move |project: String| {
+            of_projects.iter().all(|one| one.values.contains(&project) == (one.op == SelectorOp::Eq))
+        };
+        let select = move |state: &acp_core_cdb::State| {
+            views
+                .into_iter()
+                .filter(|view| {
+                    crate::tenancy::place(state, view.kind, &view.name).is_some_and(|place| is_in(place.project))
+                })
+                .collect()
+        };
+        views = app.database.look(select).await?;
+    }
     views.retain(|view| selectors.iter().all(|selector| selector.matches(view)));
     let mut batches = Batches::new(&views);
     loop {

@@ -14,7 +14,7 @@ use acp_wire_model::{
 use serde_json::{Value, json};
 
 use super::{App, secrets::Viewer};
-use crate::{epoch::Epoch, error::read_failure, history::Describer};
+use crate::{epoch::Epoch, error::read_failure, history::Describer, tenancy::Tenant};
 
 /// Maximum number of entries in one reply. With the largest possible specs, this is a few megabytes.
 const ENTRIES_MAX: usize = 64;
@@ -22,7 +22,7 @@ const ENTRIES_MAX: usize = 64;
 pub(super) async fn read(app: Arc<App>, call: Call<ReadLog>, sink: Sink<ReadLog>) -> Result<ReadLogReply, Failure> {
     let _open = app.shares.open_watch(&call.caller)?;
     let viewer = Viewer::new(&call.caller);
-    let describer = call.request.describe.then(|| app.history.describer());
+    let describer = (call.request.describe || viewer.is_confined()).then(|| app.history.describer());
     let applied = app.database.standing().await?.index;
     let mut end = app.stored(applied).await?;
     let mut next = match (&call.request.cursor, call.request.from) {
@@ -44,13 +44,21 @@ pub(super) async fn read(app: Arc<App>, call: Call<ReadLog>, sink: Sink<ReadLog>
             for rows in page.rows.chunks(ENTRIES_MAX) {
                 let mut entries: Vec<LogEntry> = rows.iter().map(|row| log_entry(row, &viewer)).collect();
                 if let Some(describer) = &describer {
-                    let summaries = app.summaries(describer, rows).await?;
-                    entries.iter_mut().zip(summaries).for_each(|(entry, summary)| entry.summary = Some(summary));
+                    let summaries = app.summaries(describer, rows, &viewer).await?;
+                    let visible = entries.into_iter().zip(summaries).filter(|(_entry, summary)| summary.is_some());
+                    entries = visible
+                        .map(|(entry, summary)| LogEntry {
+                            summary: summary.filter(|_| call.request.describe),
+                            ..entry
+                        })
+                        .collect();
                 }
                 if !call.request.follow && rows.last().is_some_and(|row| row.index >= end) {
                     return Ok(ReadLogReply { entries });
                 }
-                sink.send(ReadLogReply { entries }).await?;
+                if !entries.is_empty() {
+                    sink.send(ReadLogReply { entries }).await?;
+                }
             }
         }
         if !call.request.follow {
@@ -71,8 +79,13 @@ pub(super) async fn verify(app: Arc<App>, _call: Call<VerifyLog>) -> Result<Veri
 }
 
 impl App {
-    /// Describes consecutive entries, and checks for each whether it can be undone now.
-    async fn summaries(&self, describer: &Describer, rows: &[Row]) -> Result<Vec<EventSummary>, Failure> {
+    /// Describes consecutive entries, and checks for each whether it can be undone now. Hidden entries have no summary.
+    async fn summaries(
+        &self,
+        describer: &Describer,
+        rows: &[Row],
+        viewer: &Viewer,
+    ) -> Result<Vec<Option<EventSummary>>, Failure> {
         let rows: Vec<_> = rows.iter().map(|row| (row, read_entry(row).ok())).collect();
         let described = describer.describe(&rows).await?;
         let all: Vec<_> = rows
@@ -80,8 +93,15 @@ impl App {
             .zip(described)
             .map(|((row, entry), described)| (row.refused.is_some(), entry.zip(described)))
             .collect();
+        let visible = |tenant: Tenant<'_>, row: (bool, Option<(Entry, DescribedEntry)>)| {
+            let is_visible = row.1.as_ref().is_some_and(|(entry, described)| sees_entry(tenant, entry, described));
+            (is_visible || tenant.rights.reads_cluster()).then_some(row)
+        };
+        let all = viewer.map(&self.database, all, visible, Some).await?;
         self.database
-            .look(move |state| all.into_iter().map(|(is_refused, one)| summary(state, is_refused, one)).collect())
+            .look(move |state| {
+                all.into_iter().map(|row| row.map(|(is_refused, one)| summary(state, is_refused, one))).collect()
+            })
             .await
     }
 
@@ -113,6 +133,17 @@ impl App {
              start again without the cursor"
         )))
     }
+}
+
+/// Whether a caller can see all objects of an entry, under their names of then and of now.
+pub(super) fn sees_entry(tenant: Tenant<'_>, entry: &Entry, described: &DescribedEntry) -> bool {
+    let now = described
+        .object
+        .as_ref()
+        .and_then(|object| tenant.state.get(object.uid))
+        .filter(|now| now.kind.is_in_project());
+    let mut names = described.names.iter().cloned().chain(now.map(|now| (now.kind, now.known_name().to_string())));
+    !described.names.is_empty() && names.all(|(kind, name)| tenant.sees(kind, &name, entry.time.0))
 }
 
 /// Parses a [`LogEntry::cursor`] into epoch and index.

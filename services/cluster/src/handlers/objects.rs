@@ -4,28 +4,27 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name, Uid, sentence};
 use acp_core_cdb::{Key, View, check_patch_keys, check_spec_keys, limits::ENTRY_BYTES_MAX};
-use acp_io_daemon::{Call, Caller, PreparedCall, boot_now, new_uid};
+use acp_io_daemon::{Call, Caller, PreparedCall, boot_now};
 use acp_wire_api::{
     Method,
     cluster::{
-        AssignSystem, AssignSystemRequest, Create, CreateRequest, Delete, DeleteReply, DeleteRequest, Get, GetReply,
-        GetRequest, Note, NoteRequest, Rename, RenameRequest, Replace, ReplaceRequest, Update, UpdateRequest,
-        WriteReply,
+        AssignSystem, AssignSystemRequest, Create, Delete, DeleteReply, DeleteRequest, Get, GetReply, GetRequest, Note,
+        NoteRequest, Rename, RenameRequest, Replace, ReplaceRequest, Update, UpdateRequest, WriteReply,
     },
     hub::Proposal,
 };
 use acp_wire_model::{
     Kind,
-    deletion::{DeletionChange, is_reserved_name},
+    deletion::DeletionChange,
     entry::Action,
     merge,
     notes::without_notes,
     resource::{conceal, has_secrets},
     runtime::Power,
-    system::{DiskSpec, HARDWARE_NEWEST, SystemSpec, SystemState},
+    system::{DiskSpec, SystemSpec, SystemState},
 };
 use serde::Deserialize as _;
-use serde_json::{Value, json, to_value};
+use serde_json::{Value, to_value};
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
@@ -50,50 +49,8 @@ const APPLY_MAX: Duration = Duration::from_secs(10);
 const ENTRY_FRAME_BYTES: usize = 4 << 10;
 
 pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<PreparedCall<WriteReply>, Failure> {
-    let CreateRequest { kind, name, uid, mut spec, defaults, reassign } = call.request.clone();
-    if is_reserved_name(name.as_str()) {
-        return Err(Failure::invalid(format!("{name} is reserved for the recycle bin: choose another name")));
-    }
-    check_spec_keys(kind, &spec)?;
-    check_size(&spec)?;
-    if defaults {
-        spec = app.with_defaults(kind, spec).await?;
-    }
-    let mut conflicts = Vec::new();
-    if reassign && kind == Kind::System {
-        (conflicts, spec) =
-            app.database.look(move |state| state.resolve_conflicts(&mut spec).map(|found| (found, spec))).await??;
-    }
-    app.check_only(kind, &spec).await?;
-    let is_placed = kind == Kind::System && spec.is_object() && spec["node"].is_null();
-    if is_placed {
-        spec["node"] = json!(app.node_for(&name, &spec).await?);
-    }
-    app.wait_for_probe(kind, &spec).await?;
-    let is_system = kind == Kind::System && spec.is_object();
-    let (model, machine) = if is_system { app.placer.hardware(&name, &spec).await? } else { (None, None) };
-    if let Some(model) = model {
-        spec["vm"]["cpu_model"] = json!(model);
-    }
-    if kind == Kind::Repository && spec.is_object() && spec["key"].is_null() {
-        spec["key"] = json!(random_key()?);
-    }
-    if kind == Kind::Window && spec.is_object() && spec["time_zone"].is_null() {
-        spec["time_zone"] = json!(jiff::tz::TimeZone::system().iana_name().unwrap_or("UTC"));
-    }
-    if is_system && spec["vm"]["hardware"] == 0 {
-        spec["vm"]["hardware"] = json!(HARDWARE_NEWEST);
-    }
-    check_conditions(kind, &spec)?;
-    check_first_boot(kind, &spec)?;
-    check_time_zone(kind, &spec)?;
-    let host = app.check_host(kind, &spec).await?;
-    if let Some((oldest, newest)) = host.and_then(|host| host.machine_oldest.zip(host.machine_newest))
-        && spec["vm"]["machine"].is_null()
-    {
-        spec["vm"]["machine"] = json!(machine.unwrap_or(newest).min(newest).max(oldest));
-    }
-    let action = Action::Create { kind, name, uid: uid.unwrap_or_else(new_uid), spec };
+    let is_placed = call.request.kind == Kind::System && call.request.spec["node"].is_null();
+    let (action, conflicts) = app.complete_new(call.request.clone(), super::writers::is_limited(&call.caller)).await?;
     let is_open = is_placed && !app.peers.borrow().is_alone();
     let prepared = app.prepare(call, action, |_caller, written| write_reply(written)).await?;
     let prepared = prepared.map_plan(|plan| acp_wire_api::plan::Plan { warnings: conflicts, ..plan });
@@ -206,12 +163,29 @@ pub(super) async fn get(app: Arc<App>, call: Call<Get>) -> Result<GetReply, Fail
         app.reach(Some(app.hubs.read_index().await?)).await?;
     }
     app.reach(min_index).await?;
-    let ObjectLookup { view, index, node, moved_at_version } = app.database.get_as(kind, key, uids).await?;
     let viewer = Viewer::new(&call.caller);
+    let asked = match &key {
+        Key::Name(name) | Key::OnNode(_, name) => name.clone(),
+        Key::Uid(uid) => uid.to_string(),
+    };
+    let missing = || Failure::from(crate::tenancy::missing(kind, &asked));
+    let ObjectLookup { view, index, node, moved_at_version } = match app.database.get_as(kind, key, uids).await {
+        Err(failure) if failure.code == Code::NotFound && viewer.is_confined() => {
+            let sees = viewer.map(
+                &app.database,
+                vec![(kind, asked.clone())],
+                |tenant, (kind, name)| tenant.sees(kind, &name, u64::MAX),
+                |_| true,
+            );
+            return Err(if sees.await? == [true] { failure } else { missing() });
+        }
+        found => found?,
+    };
+    let view = viewer.show_all(&app.database, vec![view]).await?.pop().flatten().ok_or_else(missing)?;
     if view.is_deleted() && !viewer.finds_deleted(kind) {
         return Err(Failure::not_found(format!("this {kind} is in the recycle bin; see: acpctl trash list")));
     }
-    let view = viewer.show(view).within(local).ok_or_else(not_here)?;
+    let view = view.within(local).ok_or_else(not_here)?;
     Ok(GetReply { object: view.to_object(boot_now()), index, node, moved_at_version })
 }
 
@@ -293,6 +267,8 @@ impl App {
             self.database.look(move |state| state.check_volume_users(&asked, is_job)).await??;
         }
         self.check_mapping(action).await?;
+        self.check_project(action).await?;
+        self.keeps_an_admin(caller, action).await?;
         self.check_trash(Some(caller), action).await?;
         if kind == Kind::Network {
             let asked = action.clone();
@@ -407,12 +383,6 @@ impl App {
                 name = record.name
             ))),
         }
-    }
-
-    /// Selects the node of a new system whose spec does not name one. A single node gets every system.
-    async fn node_for(&self, name: &Name, spec: &Value) -> Result<Name, Failure> {
-        let is_alone = self.peers.borrow().is_alone();
-        if is_alone { Ok(self.here()) } else { self.placer.place(name, spec).await }
     }
 
     /// Rejects a write if its entry could not be stored here. The problem is over as soon as an entry is stored.

@@ -50,7 +50,16 @@ pub(super) async fn plan(app: Arc<App>, call: Call<cluster::Plan>) -> Result<Pla
         check_step(&call.caller, step).map_err(|failure| about(at, failure))?;
     }
     app.reach(Some(app.hubs.read_index().await?)).await?;
-    let previews = app.database.look(move |state| state.plan(&steps)).await?;
+    let is_limited = is_limited(&call.caller);
+    let previews = app
+        .database
+        .look(move |state| {
+            for step in steps.iter_mut().filter(|step| is_limited && step.action == PlanAction::Create) {
+                super::creation::limit_schedule(state, step.kind, &step.name, step.spec.iter_mut());
+            }
+            state.plan(&steps)
+        })
+        .await?;
     let previews = previews.map_err(|(at, refusal)| about(at, refusal.into()))?;
     let mut plans = Vec::new();
     for (at, (step, preview)) in call.request.steps.iter().zip(previews).enumerate() {
@@ -137,9 +146,15 @@ impl App {
         }
         let (kind, Preview { action, before, after }) = (step.kind, &preview);
         if is_limited(caller) {
-            self.writer_limits.check(before.as_ref().map(|old| &old.spec), after.as_ref().map(|new| &new.spec))?;
+            let (name, usual) =
+                (after.as_ref().map_or(&step.name, |new| &new.name).clone(), self.writer_limits.clone());
+            self.database
+                .look(move |state| state.writer_limits(&name, &usual))
+                .await?
+                .check(before.as_ref().map(|old| &old.spec), after.as_ref().map(|new| &new.spec))?;
         }
         self.check_mapping(action).await?;
+        self.check_project(action).await?;
         let asked = step.spec.as_ref().filter(|asked| kind == Kind::System && asked["node"].is_null());
         let placed = asked.filter(|_| step.action == PlanAction::Create && !self.peers.borrow().is_alone());
         match (action, after) {
@@ -179,7 +194,7 @@ impl App {
     }
 
     /// Describes the result of a change.
-    async fn describe(&self, Preview { action, before, after }: Preview) -> Result<ObjectPlan, Failure> {
+    pub(super) async fn describe(&self, Preview { action, before, after }: Preview) -> Result<ObjectPlan, Failure> {
         let object = before.as_ref().or(after.as_ref()).ok_or_else(|| Failure::internal("a change has no object"))?;
         let (kind, name, runs) = (object.kind, object.name.clone(), self.runs(before.as_ref()).await);
         let action = match action {

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use acp_base::{Code, Failure};
 use acp_core_cdb::View;
 use acp_io_daemon::Caller;
-use acp_wire_api::{Access, Scope, delegation::DELEGABLE_KINDS};
+use acp_wire_api::{Access, Scope, delegation::DELEGABLE_KINDS, principal::Rights};
 use acp_wire_model::{Kind, entry::Action, resource::conceal};
+
+use crate::{service::Handle, tenancy::Tenant};
 
 /// The caller for whom specs are shown. The owner of an object kind and admins see its secrets.
 #[derive(Clone, Debug)]
@@ -15,6 +17,41 @@ pub(crate) struct Viewer(Arc<Caller>);
 impl Viewer {
     pub(crate) fn new(caller: &Caller) -> Self {
         Self(Arc::new(caller.clone()))
+    }
+
+    /// Returns the rights of a key or a user who is no admin.
+    pub(crate) fn rights(&self) -> Option<&Rights> {
+        self.0.principal()?.rights.as_ref()
+    }
+
+    /// Whether some objects are hidden from the caller.
+    pub(crate) fn is_confined(&self) -> bool {
+        self.rights().is_some_and(|rights| !rights.reads_cluster())
+    }
+
+    /// Maps items with the rights of the caller. Admins and daemons get the result of `others`.
+    pub(crate) async fn map<T: Send + 'static, U: Send + 'static>(
+        &self,
+        database: &Handle,
+        items: Vec<T>,
+        of_tenant: fn(Tenant<'_>, T) -> U,
+        others: impl Fn(T) -> U,
+    ) -> Result<Vec<U>, Failure> {
+        let Some(rights) = self.rights().cloned() else { return Ok(items.into_iter().map(others).collect()) };
+        let actor = self.0.actor();
+        database
+            .look(move |state| {
+                items
+                    .into_iter()
+                    .map(|item| of_tenant(Tenant { state, rights: &rights, actor: &actor }, item))
+                    .collect()
+            })
+            .await
+    }
+
+    /// Returns each object as this caller may see it, or `None` if it is hidden.
+    pub(crate) async fn show_all(&self, database: &Handle, views: Vec<View>) -> Result<Vec<Option<View>>, Failure> {
+        self.map(database, views, |tenant, view| tenant.show(view), |view| Some(self.show(view))).await
     }
 
     pub(crate) fn sees_secrets(&self, kind: Kind) -> bool {
@@ -40,7 +77,8 @@ impl Viewer {
         // A clone of a container needs its variables and files. Those who may clone it also get its disks.
         let has_no_password = view.kind == Kind::System
             && view.record.as_ref().is_some_and(|record| record.value["vm"]["cloud_init"]["password"].is_null());
-        let may_clone = || self.0.check("this", Access { scope: Scope::Write, callers: &[] }).is_ok();
+        let may_clone =
+            || self.rights().is_none() && self.0.check("this", Access { scope: Scope::Write, callers: &[] }).is_ok();
         if self.sees_secrets(view.kind) || (has_no_password && may_clone()) { view } else { view.concealed() }
     }
 
@@ -52,6 +90,7 @@ impl Viewer {
             {
                 conceal(*kind, value);
             }
+            Action::Batch { actions, .. } => actions.iter_mut().for_each(|action| self.show_action(action)),
             _ => {}
         }
     }
@@ -94,9 +133,13 @@ pub(crate) fn check_declares(caller: &Caller, kind: Kind) -> Result<(), Failure>
     Err(Failure::new(Code::PermissionDenied, format!("the {daemon} service cannot change {kind} objects")))
 }
 
-/// Rejects creating and deleting the object of a node, also without a cluster. The node would lose its systems.
+/// Rejects creating and deleting the object of a node, also without a cluster. The node would lose its systems. Also rejects
+/// writing a proposal.
 pub(super) fn keeps_nodes(action: &Action) -> Result<(), Failure> {
     match action {
+        Action::Create { kind: Kind::Proposal, .. } | Action::Update { kind: Kind::Proposal, .. } => {
+            Err(Failure::precondition("a proposal cannot be written directly; see: acpctl proposal --help"))
+        }
         Action::Create { kind: Kind::Node, .. } | Action::Delete { kind: Kind::Node, .. } => {
             Err(Failure::precondition(
                 "nodes cannot be created or deleted directly: a node joins or leaves a cluster; see: acpctl node --help",

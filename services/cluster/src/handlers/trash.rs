@@ -65,8 +65,13 @@ pub(super) async fn forget_volume(app: Arc<App>, call: Call<ForgetVolume>) -> Re
     app.propose(&call, &action).await.map(|_written| Empty {})
 }
 
-pub(super) async fn list(app: Arc<App>, _call: Call<ListTrash>) -> Result<ListTrashReply, Failure> {
-    Ok(ListTrashReply { entries: app.database.look(State::trash).await?.into_iter().map(item).collect() })
+pub(super) async fn list(app: Arc<App>, call: Call<ListTrash>) -> Result<ListTrashReply, Failure> {
+    let all = app.database.look(State::trash).await?.into_iter().map(item).collect();
+    let visible = |tenant: crate::tenancy::Tenant<'_>, item: TrashItem| {
+        tenant.sees(item.kind, &item.name, item.deleted_ms).then_some(item)
+    };
+    let entries = super::secrets::Viewer::new(&call.caller).map(&app.database, all, visible, Some).await?;
+    Ok(ListTrashReply { entries: entries.into_iter().flatten().collect() })
 }
 
 pub(super) async fn undelete(app: Arc<App>, call: Call<Undelete>) -> Result<PreparedCall<TrashItem>, Failure> {

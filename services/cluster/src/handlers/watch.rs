@@ -1,6 +1,6 @@
 //! Watches: they send the state, then all changes without a gap.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{BootInstant, Failure, Name, Uid};
 use acp_core_cdb::{Cursor, CursorError, Event, RenderedView, View, WatchFilter};
@@ -52,7 +52,7 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
     let viewer = Viewer::new(&call.caller);
     let filter =
         Arc::new(WatchFilter { kinds, without_stats, here, on_node, uids, with_deleted: viewer.watches_deleted() });
-    let watcher = Watcher { app: Arc::clone(&app), filter, sink, open, viewer };
+    let mut watcher = Watcher { app: Arc::clone(&app), filter, sink, open, viewer, shown: BTreeMap::new() };
     let mut position = watcher.start(cursor).await?;
     loop {
         position = match app.database.follow(position, Arc::clone(&watcher.filter)).await? {
@@ -62,12 +62,15 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
             }
             WatchBatch::Events { events, position, cursor } => {
                 let now = boot_now();
-                let events: Vec<Event> = events.into_iter().map(|event| watcher.show(event)).collect();
+                let events = watcher.show(events).await?;
+                let is_hidden = events.is_empty() && watcher.viewer.is_confined();
                 let events = events.iter().map(|event| match event {
                     Event::Put(view) => ReplyEvent::of(WatchChange::Put, view, now),
                     Event::Delete(view) => ReplyEvent::of(WatchChange::Delete, view, now),
                 });
-                watcher.send(events.collect(), cursor).await?;
+                if !is_hidden {
+                    watcher.send(events.collect(), cursor).await?;
+                }
                 position
             }
         };
@@ -80,20 +83,37 @@ struct Watcher {
     sink: Sink<Watch>,
     open: OpenWatch,
     viewer: Viewer,
+    /// For a caller from whom objects are hidden: the names of those that were sent. One that becomes hidden counts as deleted.
+    shown: BTreeMap<Uid, Arc<str>>,
 }
 
 impl Watcher {
-    fn show(&self, event: Event) -> Event {
-        match event {
-            Event::Put(view) => Event::Put(self.viewer.show(view)),
-            Event::Delete(view) => Event::Delete(Arc::new(self.viewer.show(Arc::unwrap_or_clone(view)))),
-        }
+    async fn show(&mut self, events: Vec<Event>) -> Result<Vec<Event>, Failure> {
+        let split = |event| match event {
+            Event::Put(view) => ((view.kind, view.uid, false), view),
+            Event::Delete(view) => ((view.kind, view.uid, true), Arc::unwrap_or_clone(view)),
+        };
+        let (changes, views): (Vec<_>, Vec<_>) = events.into_iter().map(split).unzip();
+        let (views, is_confined) = (self.viewer.show_all(&self.app.database, views).await?, self.viewer.is_confined());
+        let event = |((kind, uid, is_gone), view): ((_, Uid, bool), Option<View>)| match view {
+            Some(view) if !is_gone => {
+                self.shown.extend(is_confined.then(|| (uid, Arc::clone(&view.name))));
+                Some(Event::Put(view))
+            }
+            Some(view) if !is_confined => Some(Event::Delete(Arc::new(view))),
+            last => {
+                let name = self.shown.remove(&uid)?;
+                Some(Event::Delete(Arc::new(last.unwrap_or(View { kind, name, uid, record: None, slots: Vec::new() }))))
+            }
+        };
+        Ok(changes.into_iter().zip(views).filter_map(event).collect())
     }
 
     /// Continues from the cursor if possible, otherwise sends the state. Returns the position from which to follow.
-    async fn start(&self, cursor: Option<Cursor>) -> Result<u64, Failure> {
+    async fn start(&mut self, cursor: Option<Cursor>) -> Result<u64, Failure> {
         let Some(cursor) = cursor else { return self.send_state(false).await };
-        match self.app.database.resume(cursor).await? {
+        // This watch does not know which objects the caller has got before.
+        match self.app.database.resume(cursor).await?.filter(|_| !self.viewer.is_confined()) {
             None => self.send_state(true).await,
             Some(position) => {
                 self.send(vec![ReplyEvent::bare(WatchChange::Synced)], cursor).await?;
@@ -103,10 +123,12 @@ impl Watcher {
     }
 
     /// Sends every object, then `synced`.
-    async fn send_state(&self, is_resync: bool) -> Result<u64, Failure> {
+    async fn send_state(&mut self, is_resync: bool) -> Result<u64, Failure> {
         let _listing = self.open.share().listing().await?;
         let WatchStart { views, position, cursor } = self.app.database.begin(&self.filter).await?;
-        let views: Vec<View> = views.into_iter().map(|view| self.viewer.show(view)).collect();
+        let views: Vec<View> = self.viewer.show_all(&self.app.database, views).await?.into_iter().flatten().collect();
+        self.shown =
+            views.iter().filter(|_| self.viewer.is_confined()).map(|view| (view.uid, Arc::clone(&view.name))).collect();
         // A watch cannot continue from an incomplete state. A caller that returns with this cursor gets the whole state
         // again.
         let incomplete = Cursor { boot: Uid::from_u128(0), ..cursor };

@@ -28,6 +28,7 @@ pub(crate) async fn acting(node: &Node, scope: Scope) -> Conversation {
         session: None,
         from: None,
         handle: None,
+        rights: None,
         is_delegated: false,
         job: None,
     };

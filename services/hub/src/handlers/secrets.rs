@@ -57,13 +57,26 @@ pub(super) async fn revoke_token(app: Arc<App>, call: Call<api::RevokeToken>) ->
 }
 
 pub(super) async fn create_key(app: Arc<App>, call: Call<api::CreateKey>) -> Result<api::CreateKeyReply, Failure> {
-    let api::CreateKeyRequest { name, scope, mut lifetime_ms, user } = call.request.clone();
+    let api::CreateKeyRequest { name, scope, mut lifetime_ms, user, projects, mode } = call.request.clone();
+    if (mode.is_some() || !projects.is_empty()) && !(Scope::Read..=Scope::Write).contains(&scope) {
+        return Err(Failure::invalid(
+            "scope: a key with projects or a mode needs one of read, operate, exec and write",
+        ));
+    }
     if call.caller.limited_to("creating a key with a key")?.is_some() {
         let (what, scope) =
             if user.is_some() { ("a key for a service account", Scope::Admin) } else { ("such a key", scope) };
         call.caller.check(what, Access { scope, callers: &[] })?;
     }
     let session = origin(&app, &call).await?;
+    let rights = call.caller.principal().and_then(|principal| principal.rights.as_ref());
+    let is_known = |name: &str| {
+        rights.is_none_or(|rights| rights.reads_cluster() || rights.projects.contains_key(name))
+            && (name == acp_wire_model::project::DEFAULT || app.replica.read(|state| state.project(name).is_some()))
+    };
+    if let Some(name) = projects.iter().find(|name| !is_known(name.as_str())) {
+        return Err(Failure::not_found(format!("projects: there is no project {name}; see: acpctl project list")));
+    }
     let own = call.caller.principal().and_then(|principal| principal.user).map(|uid| uid.to_string());
     let wanted = user.as_ref().map(Name::to_string).or(own);
     let owner = wanted.and_then(|owner| app.replica.read(|state| state.account_of(state.find(Kind::User, &owner)?)));
@@ -88,7 +101,7 @@ pub(super) async fn create_key(app: Arc<App>, call: Call<api::CreateKey>) -> Res
     // The key of a caller whose user was just deleted must not become one without an owner.
     let owner = owner.map(|owner| owner.access.uid).or(call.caller.principal().and_then(|principal| principal.user));
     issue(&app, &call, |uid, digest| {
-        Command::CreateKey(NewKey { uid, name, digest, scope, lifetime_ms, owner, session })
+        Command::CreateKey(NewKey { uid, name, digest, scope, lifetime_ms, owner, session, projects, mode })
     })
     .await
 }

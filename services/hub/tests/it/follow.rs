@@ -15,7 +15,14 @@ use crate::{
 };
 
 async fn key(node: &Node, name: &str) {
-    let request = CreateKeyRequest { name: valid(name), scope: Scope::Read, lifetime_ms: None, user: None };
+    let request = CreateKeyRequest {
+        name: valid(name),
+        scope: Scope::Read,
+        lifetime_ms: None,
+        user: None,
+        projects: Vec::new(),
+        mode: None,
+    };
     node.call::<api::CreateKey>(request).await.expect("a key");
 }
 

@@ -25,7 +25,14 @@ const LENGTH_BYTES: usize = 4;
 const HEAD_BYTES: usize = 9;
 
 async fn write(world: &World, name: &str) {
-    let request = CreateKeyRequest { name: valid(name), scope: Scope::Read, lifetime_ms: None, user: None };
+    let request = CreateKeyRequest {
+        name: valid(name),
+        scope: Scope::Read,
+        lifetime_ms: None,
+        user: None,
+        projects: Vec::new(),
+        mode: None,
+    };
     world.hub(0).call::<api::CreateKey>(request).await.expect("it is ordered");
 }
 

@@ -54,6 +54,7 @@ impl Peer {
             session: None,
             from: None,
             handle: None,
+            rights: None,
             is_delegated: false,
             job: None,
         }
@@ -85,6 +86,7 @@ pub(crate) fn joining_node() -> Principal {
         session: None,
         from: None,
         handle: None,
+        rights: None,
         is_delegated: false,
         job: None,
     }
@@ -106,6 +108,7 @@ pub(crate) fn key(name: &str, scope: Scope) -> Principal {
         session: None,
         from: None,
         handle: None,
+        rights: None,
         is_delegated: false,
         job: None,
     }

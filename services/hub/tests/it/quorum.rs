@@ -19,7 +19,14 @@ use crate::{
 const END_LIMIT: Duration = Duration::from_secs(5);
 
 async fn write(world: &World, at: usize, name: &str) -> Result<(), acp_base::Failure> {
-    let request = CreateKeyRequest { name: valid(name), scope: Scope::Read, lifetime_ms: None, user: None };
+    let request = CreateKeyRequest {
+        name: valid(name),
+        scope: Scope::Read,
+        lifetime_ms: None,
+        user: None,
+        projects: Vec::new(),
+        mode: None,
+    };
     world.hub(at).call::<api::CreateKey>(request).await.map(drop)
 }
 
@@ -159,7 +166,14 @@ async fn a_leader_stops_quickly_without_a_successor() {
     world.kill(2);
     // Sends a write that no majority can confirm.
     let hub = world.hub(0).deadline(LIMIT);
-    let request = CreateKeyRequest { name: valid("lost"), scope: Scope::Read, lifetime_ms: None, user: None };
+    let request = CreateKeyRequest {
+        name: valid("lost"),
+        scope: Scope::Read,
+        lifetime_ms: None,
+        user: None,
+        projects: Vec::new(),
+        mode: None,
+    };
     let writing = async move { hub.call::<api::CreateKey>(request).await.map(drop) };
     let told = Instant::now();
     world.tell_to_end(0);
@@ -191,7 +205,14 @@ async fn a_disconnected_leader_acknowledges_nothing() {
     let world = World::of_three_voters().await;
     world.part(0);
     let mut lost = world.hub(0).deadline(Duration::from_secs(15));
-    let request = CreateKeyRequest { name: valid("lost"), scope: Scope::Read, lifetime_ms: None, user: None };
+    let request = CreateKeyRequest {
+        name: valid("lost"),
+        scope: Scope::Read,
+        lifetime_ms: None,
+        user: None,
+        projects: Vec::new(),
+        mode: None,
+    };
     let failure = lost.call::<api::CreateKey>(request).await.expect_err("nobody confirms it");
     assert_ne!(failure.changed, Change::Partial, "{failure}");
     write(&world, 1, "kept").await.expect("the majority goes on");

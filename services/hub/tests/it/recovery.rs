@@ -28,7 +28,14 @@ async fn refused(node: &Node, backup: &BackupReply) -> Failure {
 }
 
 async fn key(node: &Node, name: &str) {
-    let request = CreateKeyRequest { name: valid(name), scope: Scope::Read, lifetime_ms: None, user: None };
+    let request = CreateKeyRequest {
+        name: valid(name),
+        scope: Scope::Read,
+        lifetime_ms: None,
+        user: None,
+        projects: Vec::new(),
+        mode: None,
+    };
     node.call::<api::CreateKey>(request).await.expect("a key");
 }
 

@@ -20,7 +20,14 @@ fn listed(key: &api::Key) -> api::Key {
 }
 
 fn key(name: &str) -> CreateKeyRequest {
-    CreateKeyRequest { name: valid(name), scope: Scope::Operate, lifetime_ms: Some(60_000), user: None }
+    CreateKeyRequest {
+        name: valid(name),
+        scope: Scope::Operate,
+        lifetime_ms: Some(60_000),
+        user: None,
+        projects: Vec::new(),
+        mode: None,
+    }
 }
 
 #[tokio::test]

@@ -26,7 +26,14 @@ async fn a_state_watch_sends_the_state_then_changes_and_heartbeats() {
     let (told, continues) = watch.next_directory().await.expect("it comes first");
     assert_eq!((told.revision, told.nodes.len(), continues), (3, 2, true));
 
-    let request = CreateKeyRequest { name: valid("ci"), scope: Scope::Read, lifetime_ms: None, user: None };
+    let request = CreateKeyRequest {
+        name: valid("ci"),
+        scope: Scope::Read,
+        lifetime_ms: None,
+        user: None,
+        projects: Vec::new(),
+        mode: None,
+    };
     let made = node.call::<api::CreateKey>(request).await.expect("a key");
     let (told, _continues) = watch.next_directory().await.expect("it is newer");
     assert_eq!((told.revision, told.keys), (4, vec![made.key]));

@@ -123,7 +123,7 @@ async fn may_have_replica(client: &Client, system: &Subject, disks: &[OpenDisk])
         timeout(SCHEDULES_MAX, list(Kind::Schedule, Vec::new())).await.ok().and_then(Result::ok).unwrap_or_default();
     let specs = schedules.iter().filter_map(|schedule| schedule.spec_as::<ScheduleSpec>().ok());
     for spec in specs.filter(|spec| spec.replicate.is_some() && !system.spec.is_container()) {
-        let mut selectors = conditions(Kind::System, &spec.systems)?;
+        let mut selectors = conditions(Kind::System, &spec.filter())?;
         selectors.extend(conditions(Kind::System, system.name.as_str())?);
         if !list(Kind::System, selectors).await?.is_empty() {
             return Ok(true);

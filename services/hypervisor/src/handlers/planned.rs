@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_cdb::{Spec, WriterLimits};
 use acp_core_system::{Task, convergence::in_words, work::Work};
 use acp_io_daemon::{Call, CallContext, Caller, PreparedCall, Router};
 use acp_wire_api::{
     Access, Empty, Method, Scope,
-    cluster::{Get, GetRequest, ObjectPlan, PlanAction, Retention, Trash, TrashRequest, Update},
+    cluster::{ObjectPlan, PlanAction, Retention, Trash, TrashRequest, Update},
     hypervisor::{
         DeleteSystem, DeleteSystemRequest, MoveDisk, MoveSystem, MoveSystemRequest, PauseSystem, ResetSystem,
         RestartSystem, ResumeSystem, RevertSystem, ShutdownSystem, StartSystem, StopSystem, SystemRequest,
@@ -135,15 +134,6 @@ impl Handlers {
             Err(failure) if failure.code == Code::NotFound => orphan_plan(&name, &caller)?,
             planned => planned?,
         };
-        // The cluster service cannot check this, because it sees this daemon as the caller.
-        if caller.principal().and_then(|principal| principal.scope).is_some_and(|scope| scope != Scope::Admin) {
-            let system = cluster.call::<Get>(GetRequest::of(Kind::System, uid)).await?.object;
-            let spec = system
-                .spec_as()
-                .map_err(|error| Failure::internal(format!("cannot read the spec of {name}: {error}")))?;
-            let checked = WriterLimits { subnets: Vec::new() }.check(Some(&Spec::System(spec)), None);
-            checked.map_err(|refusal| Failure::new(refusal.code, refusal.message))?;
-        }
         let retention = plan.details::<Trash>()?;
         // From here on, the name may belong to another system.
         let id: Name = uid.to_string().parse().map_err(|error| Failure::internal(format!("{uid}: {error}")))?;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Procedure;
 use crate::{
-    calls::{StepCalls, System, result_of, to_name},
+    calls::{StepCalls, System, result_of},
     steps::Step,
 };
 
@@ -35,7 +35,9 @@ pub(crate) async fn prepare(acp: Connection, request: TestBackupRequest) -> Resu
     if within_ms.is_some_and(|within_ms| Duration::from_millis(within_ms) > WITHIN_MAX) {
         return Err(Failure::invalid("within_ms: the maximum is one day"));
     }
-    let (name, copy) = (format!("{repository}/{system}"), to_name(&format!("{system}-test"))?);
+    let project = acp.objects().project_of(system.as_str()).await?;
+    let copy = project.qualify(&format!("{}-test", acp_wire_model::project::short(system.as_str(), &project.name)))?;
+    let name = format!("{repository}/{system}");
     let r#as = Some(copy.clone());
     let (start, isolated, uid) = (true, true, Some(acp_io_daemon::new_uid()));
     let mut restore =

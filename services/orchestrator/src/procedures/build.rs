@@ -13,7 +13,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
-use acp_client::Connection;
+use acp_client::{Connection, Project};
 use acp_core_storage::Reference;
 use acp_io_daemon::new_uid;
 use acp_io_sparse_transfer::{TransferError, deliver, send};
@@ -42,6 +42,9 @@ const DOCKERFILE_BYTES_MAX: usize = 128 << 10;
 
 /// Size of the builder's disk, for the context and all stages. It only takes the space that the build writes.
 const DISK: ByteSize = ByteSize::mib(32 * 1024);
+
+/// Memory of a builder in a project with a quota. Others use what their node has.
+const MEMORY_WITH_QUOTA: ByteSize = ByteSize::mib(1024);
 
 /// Time limit for the storage service to check and to unpack the new image.
 const IMPORT_MAX: Duration = Duration::from_secs(3600);
@@ -76,16 +79,17 @@ pub(crate) async fn prepare(
     }
     let parsed = dockerfile::parse(&text, &args, target.as_deref())
         .map_err(|reason| Failure::invalid(format!("Dockerfile: {reason}")))?;
+    let project = acp.objects().project_of(name.as_str()).await?;
     let network = match network {
         Some(network) => Some(acp.objects().get(Kind::Network, network.as_str()).await.map(|_found| network)?),
-        None => optional(acp.objects().get(Kind::Network, "default").await)?
+        None => optional(acp.objects().get(Kind::Network, project.qualify("default")?.as_str()).await)?
             .map(|found| to_name(&found.name))
             .transpose()?,
     };
-    let images = acp.objects().list(Kind::Image, Vec::new()).await?;
+    let images = acp.objects().list_for(Kind::Image, &project).await?;
     let mut plan = Plan::default().without_checking("whether the build succeeds");
     for base in &parsed.bases {
-        if find(base, &images)?.is_none() {
+        if find(base, &project, &images)?.is_none() {
             plan.effects.push(format!("{} is fetched", Reference::parse(base)?));
         }
     }
@@ -125,8 +129,10 @@ fn read_dockerfile(context: File, path: Option<&str>) -> Result<String, Failure>
 }
 
 /// Returns the image of the cluster that a Dockerfile means.
-fn find<'a>(base: &str, images: &'a [Object]) -> Result<Option<&'a Object>, Failure> {
-    match images.iter().find(|image| image.name == base && image.spec["format"] == "oci") {
+fn find<'a>(base: &str, project: &Project, images: &'a [Object]) -> Result<Option<&'a Object>, Failure> {
+    match images.iter().find(|image| {
+        acp_wire_model::project::short(&image.name, &project.name) == base && image.spec["format"] == "oci"
+    }) {
         None => Ok(Reference::parse(base)?.find(images, None)),
         named => Ok(named),
     }
@@ -152,13 +158,15 @@ pub(crate) struct Build {
 impl Build {
     /// Returns the name of a base image, which is fetched if the cluster lacks it. It stays after a failure.
     async fn fetch(&self, calls: &StepCalls<'_>, base: &str) -> Result<Name, Failure> {
-        let (acp, images) = (&calls.acp, calls.acp.objects().list(Kind::Image, Vec::new()).await?);
-        if let Some(found) = find(base, &images)? {
+        let (acp, project) = (&calls.acp, calls.acp.objects().project_of(self.name.as_str()).await?);
+        let images = acp.objects().list_for(Kind::Image, &project).await?;
+        if let Some(found) = find(base, &project, &images)? {
             return to_name(&found.name);
         }
         let reference = Reference::parse(base)?;
-        let name =
-            reference.free_name(|name| name == self.name.as_str() || images.iter().any(|image| image.name == name))?;
+        let name = reference.free_name(&project.name, |name| {
+            name == self.name.as_str() || images.iter().any(|image| image.name == name)
+        })?;
         // Another build, or an earlier attempt of this one, may be fetching it.
         let is_it = |job: &Job| job.verb == "image-import" && job.object_name == name.as_str() && !job.state.is_final();
         if let Some(other) = acp.call::<jobs::List>(STORAGE, Empty {}).await?.jobs.into_iter().find(is_it) {
@@ -184,17 +192,24 @@ impl Build {
 
     pub(crate) async fn create_builder(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         let pool = self.pool.as_ref().map_or("default", Name::as_str);
+        let project = calls.acp.objects().project_of(self.name.as_str()).await?;
+        let (burst_memory, burst_cpus) = (project.spec.memory_bytes.is_none(), project.spec.cpus.is_none());
         let mut spec = json!({
-            "type": "container", "node": self.node, "container": { "builder": true, "burst_memory": true, "burst_cpus": true },
+            "type": "container", "node": self.node, "container": { "builder": true, "burst_memory": burst_memory, "burst_cpus": burst_cpus },
             "disks": { "own": { "pool": pool, "mount": "/", "size_bytes": DISK } },
         });
+        if !burst_memory {
+            spec["memory_bytes"] = json!(MEMORY_WITH_QUOTA);
+        }
         for (number, base) in self.bases.iter().enumerate() {
             spec["disks"][dockerfile::disk_name(number)] = json!({ "image": self.fetch(calls, base).await? });
         }
         if let Some(network) = &self.network {
             spec["nics"][network.as_str()] = json!({});
         }
-        NewSystem::new(self.builder, to_name(&format!("build-{}", self.builder.tail(12)))?, spec).create(calls).await
+        NewSystem::new(self.builder, project.qualify(&format!("build-{}", self.builder.tail(12)))?, spec)
+            .create(calls)
+            .await
     }
 
     pub(crate) async fn run(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {

@@ -13,6 +13,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
+    project::{qualify, short},
     system::{ExitReason, SystemState},
 };
 use serde::{Deserialize, Serialize};
@@ -35,7 +36,7 @@ const IMAGE: &str = "/disks/root/image";
 
 pub(crate) async fn prepare(acp: Connection, request: LaunchSystemRequest) -> Result<Procedure, Failure> {
     let LaunchSystemRequest { name, mut spec, defaults, no_start, delete_on_failure, protect, timeout_ms } = request;
-    let fetch = find_image(&acp, &mut spec).await?;
+    let fetch = find_image(&acp, &name, &mut spec).await?;
     let summary = format!("system {name} is created");
     let new =
         NewSystem { defaults, is_kept: !delete_on_failure, summary, ..NewSystem::new(new_uid(), name.clone(), spec) };
@@ -62,13 +63,16 @@ pub(crate) async fn prepare(acp: Connection, request: LaunchSystemRequest) -> Re
 }
 
 /// Replaces a reference in a spec by the name of its image. Returns the step that fetches an image which is missing.
-async fn find_image(acp: &Connection, spec: &mut Value) -> Result<Option<Fetch>, Failure> {
+async fn find_image(acp: &Connection, system: &Name, spec: &mut Value) -> Result<Option<Fetch>, Failure> {
     let Some(text) = spec.pointer(IMAGE).and_then(Value::as_str).map(str::to_owned) else { return Ok(None) };
     let (pool, is_reference) = (image_pool(spec), Reference::is_one(&text));
-    if !is_reference && optional(acp.objects().get(Kind::Image, &text).await)?.is_some() {
+    let project = acp.objects().project_of(system.as_str()).await?;
+    let images = acp.objects().list_for(Kind::Image, &project).await?;
+    let (own, is_id) = (qualify(&text, &project.name), text.parse::<Uid>().is_ok());
+    // The cluster completes a short name, and explains why it refuses that of another project.
+    if is_id || (!is_reference && images.iter().any(|image| image.name == text || image.name == own)) {
         return Ok(None);
     }
-    let images = acp.objects().list(Kind::Image, Vec::new()).await?;
     if is_reference {
         let reference = Reference::parse(&text)?;
         // Programs of such images expect a network.
@@ -76,14 +80,16 @@ async fn find_image(acp: &Connection, spec: &mut Value) -> Result<Option<Fetch>,
             spec["nics"] = json!({ "default": {} });
         }
         let Some(found) = reference.find(&images, pool.as_ref()) else {
-            return Fetch::new(&reference, pool, &images).map(Some);
+            return Fetch::new(&reference, pool, &project.name, &images).map(Some);
         };
         spec["disks"]["root"]["image"] = json!(found.name);
         return Ok(None);
     }
     let catalogue = acp.call::<ReadCatalogue>(STORAGE, Empty {}).await?.images;
-    if let Some(known) = catalogue.iter().find(|known| known.name.as_str() == text) {
-        return Ok(Some(Fetch { url: None, name: known.name.clone(), pool }));
+    if let Some(known) = catalogue.iter().find(|known| known.name.as_str() == short(&text, &project.name)) {
+        return Ok(Some(Fetch { url: None, name: project.qualify(known.name.as_str())?, pool }));
+    } else if project.is_full(&text) && !project.has(&text) {
+        return Ok(None);
     }
     // A bare word is never sent to a registry: a typing error could fetch the image of a stranger.
     let names = images.iter().map(|image| image.name.as_str()).chain(catalogue.iter().map(|known| known.name.as_str()));
@@ -125,8 +131,13 @@ pub(crate) struct Fetch {
 }
 
 impl Fetch {
-    pub(super) fn new(reference: &Reference, pool: Option<Name>, images: &[Object]) -> Result<Self, Failure> {
-        let name = reference.free_name(|name| images.iter().any(|image| image.name == name))?;
+    pub(super) fn new(
+        reference: &Reference,
+        pool: Option<Name>,
+        project: &str,
+        images: &[Object],
+    ) -> Result<Self, Failure> {
+        let name = reference.free_name(project, |name| images.iter().any(|image| image.name == name))?;
         Ok(Self::named(reference, name, pool))
     }
 
@@ -177,7 +188,7 @@ impl Fetch {
         };
         let (acp, reference) = (&calls.acp, Reference::parse(url)?);
         let new = optional(acp.objects().get_consistent(Kind::Image, self.name.as_str()).await)?;
-        let images = acp.objects().list(Kind::Image, Vec::new()).await?;
+        let images = acp.objects().list_for(Kind::Image, &acp.objects().project_of(self.name.as_str()).await?).await?;
         let Some(new) = new else {
             // An earlier attempt has deleted the duplicate, after it had recorded the older image.
             return if Self::result(calls, self.name.as_str()).is_some() {

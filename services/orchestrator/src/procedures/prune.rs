@@ -15,10 +15,12 @@ use crate::{
     steps::Step,
 };
 
-/// Returns whether the image is used or gone. The cluster knows all users except rollbacks.
+/// Returns whether the image is used, gone, or not the caller's. The cluster knows all users except rollbacks.
 fn is_kept<T>(result: Result<T, Failure>) -> Result<bool, Failure> {
     match result {
-        Err(failure) if [Code::FailedPrecondition, Code::NotFound].contains(&failure.code) => Ok(true),
+        Err(failure) if [Code::FailedPrecondition, Code::NotFound, Code::PermissionDenied].contains(&failure.code) => {
+            Ok(true)
+        }
         result => result.map(|_reply| false),
     }
 }

@@ -28,7 +28,7 @@ pub(crate) async fn prepare(acp: Connection, request: RunScheduleRequest) -> Res
     } else if request.test && spec.backup.is_none() {
         return Err(Failure::invalid("test: only backups are tested"));
     }
-    let systems = objects.list(Kind::System, conditions(Kind::System, &spec.systems)?).await?;
+    let systems = objects.list(Kind::System, conditions(Kind::System, &spec.filter())?).await?;
     let repository =
         if let Some(name) = &spec.backup { Some(objects.get(Kind::Repository, name.as_str()).await?) } else { None };
     let (offline, mut nodes) = (acp.nodes().offline().await, Vec::new());

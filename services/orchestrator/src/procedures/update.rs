@@ -164,9 +164,14 @@ async fn find_image(
     old: &Name,
     given: Option<&str>,
 ) -> Result<(Option<Name>, Option<Fetch>), Failure> {
+    let project = acp.objects().project_of(system.name.as_str()).await?;
     let reference = match given {
         Some(reference) if Reference::is_one(reference) => Reference::parse(reference)?,
-        Some(image) => return Ok((Some(to_name(&acp.objects().get(Kind::Image, image).await?.name)?), None)),
+        Some(image) => {
+    let is_full = project.is_full(image) || project.uses(Kind::Image, image) || image.parse::<Uid>().is_ok();
+    let image = if is_full { to_name(image)? } else { project.qualify(image)? };
+    return Ok((Some(to_name(&acp.objects().get(Kind::Image, image.as_str()).await?.name)?), None));
+}
         None => Reference::of(&acp.objects().get(Kind::Image, old.as_str()).await?).ok_or_else(|| {
             Failure::precondition(format!(
                 "image {old} is not from a registry; import a newer one, and then: acpctl system update {} --image IMAGE",
@@ -174,8 +179,8 @@ async fn find_image(
             ))
         })?,
     };
-    let images = acp.objects().list(Kind::Image, Vec::new()).await?;
-    Ok((None, Some(Fetch::new(&reference, image_pool(&system.object.spec), &images)?)))
+    let images = acp.objects().list_for(Kind::Image, &project).await?;
+    Ok((None, Some(Fetch::new(&reference, image_pool(&system.object.spec), &project.name, &images)?)))
 }
 
 /// Returns the image of a rollback.

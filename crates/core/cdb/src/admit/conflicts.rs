@@ -12,13 +12,17 @@ use crate::State;
 
 /// Removes everything from a spec that is gone, or that another object holds by now. Returns each conflict as a clause.
 /// A missing firewall stays in the spec, because the system must not run without it.
-pub(crate) fn resolve(state: &State, system: Uid, spec: &mut SystemSpec) -> Vec<String> {
+pub(crate) fn resolve(state: &State, (system, name): (Uid, &Name), spec: &mut SystemSpec) -> Vec<String> {
+    let project = state.project_of(name.as_str());
     let mut conflicts = Vec::new();
-    let is_gone =
-        |kind: Kind, name: &Name| state.find(kind, name.as_str()).is_none_or(|found| !found.nodes.is_on(&spec.node));
+    let is_gone = |kind: Kind, name: &Name| {
+        !state.may_use(project, kind, name.as_str())
+            || state.find(kind, name.as_str()).is_none_or(|found| !found.nodes.is_on(&spec.node))
+    };
     let taken = |claim: Claim| {
         let holder = state.claims().holder(&claim).filter(|holder| *holder != system)?;
-        Some(format!("{} belongs to {}", describe_claim(&claim, &spec.node), state.describe(holder)))
+        let text = format!("{} belongs to {}", describe_claim(&claim, &spec.node), state.describe(holder));
+        Some(state.without_foreign_names(Kind::System, name, crate::Refusal::invalid(text)).message)
     };
     let mut keeps = |conflict: Option<String>| conflict.map(|conflict| conflicts.push(conflict)).is_none();
     if !keeps(taken(Claim::Identity(spec.identity(system)))) {
@@ -26,9 +30,9 @@ pub(crate) fn resolve(state: &State, system: Uid, spec: &mut SystemSpec) -> Vec<
         spec.identity = Some(Uid::from_u128(spec.identity(system).as_u128() ^ u128::from(state.index())));
     }
     spec.nics.0.retain(|name, nic| {
-        let network = nic.network.get_or_insert_with(|| name.clone()).clone();
+        let network = state.resolve(project, Kind::Network, nic.network.get_or_insert_with(|| name.clone()));
         if !keeps(is_gone(Kind::Network, &network).then(|| format!("network {network} is gone"))) {
-            let default = super::defaults::default_name();
+            let default = state.resolve(project, Kind::Network, &super::defaults::default_name());
             if is_gone(Kind::Network, &default) {
                 return false;
             }
@@ -62,7 +66,9 @@ pub(crate) fn resolve(state: &State, system: Uid, spec: &mut SystemSpec) -> Vec<
     spec.shares.0.retain(|name, _share| keeps(is_gone(Kind::Share, name).then(|| format!("share {name} is gone"))));
     spec.devices.0.retain(|name, device| {
         let mapping = device.mapping.as_ref().unwrap_or(name);
-        keeps(state.find(Kind::Mapping, mapping.as_str()).is_none().then(|| format!("mapping {mapping} is gone")))
+        let is_gone = !state.may_use(project, Kind::Mapping, mapping.as_str())
+            || state.find(Kind::Mapping, mapping.as_str()).is_none();
+        keeps(is_gone.then(|| format!("mapping {mapping} is gone")))
     });
     conflicts
 }
@@ -72,9 +78,14 @@ impl State {
     ///
     /// # Errors
     /// If the spec cannot be read.
-    pub fn resolve_conflicts(&self, asked: &mut serde_json::Value) -> Result<Vec<String>, crate::Refusal> {
-        let crate::Spec::System(mut spec) = self.read(Kind::System, asked)? else { return Ok(Vec::new()) };
-        let conflicts = resolve(self, Uid::from_u128(0), &mut spec);
+    pub fn resolve_conflicts(&self, name: &Name, asked: &mut serde_json::Value) -> Result<Vec<String>, crate::Refusal> {
+        let crate::Spec::System(mut spec) = crate::Spec::read(Kind::System, asked)? else { return Ok(Vec::new()) };
+        let project = self.project_of(name.as_str());
+        acp_wire_model::resource::Resource::names(&mut spec, &mut |kind, name| {
+            *name = self.resolve(project, kind, name)
+        });
+        spec.node = self.resolve(project, Kind::Node, &spec.node);
+        let conflicts = resolve(self, (Uid::from_u128(0), name), &mut spec);
         let resolved = serde_json::json!(spec);
         if let Some(identity) = resolved.get("identity") {
             asked["identity"] = identity.clone();

@@ -41,21 +41,26 @@ pub(super) fn default_name() -> Name {
 
 impl State {
     /// Adds the defaults to the spec of a new system. An invalid spec stays as it is, and admission names its error.
-    pub fn add_system_defaults(&self, spec: &mut Value) {
+    pub fn add_system_defaults(&self, name: &Name, spec: &mut Value) {
         let is_object = |value: &Value| value.is_null() || value.is_object();
         let parts = [&spec["disks"], &spec["disks"]["root"], &spec["disks"][CONTAINER_DISK.0], &spec["vm"]];
         if !spec.is_object() || !parts.into_iter().all(is_object) {
             return;
         }
         let node = spec["node"].as_str().and_then(|node| node.parse().ok());
-        let network = self.find(Kind::Network, "default");
+        let project = self.project_of(name.as_str());
+        let find = |kind, name: &str| {
+            let full = self.resolve(project, kind, &name.parse().ok()?);
+            self.find(kind, full.as_str()).filter(|found| self.may_use(project, kind, found.name.as_str()))
+        };
+        let network = find(Kind::Network, "default");
         if spec["nics"].is_null()
             && spec["container"]["network_of"].is_null()
             && network.is_some_and(|network| node.is_none_or(|node| network.nodes.is_on(&node)))
         {
             spec["nics"] = json!({ "default": {} });
         }
-        let image = |name: &Value| match &self.find(Kind::Image, name.as_str()?)?.spec {
+        let image = |name: &Value| match &find(Kind::Image, name.as_str()?)?.spec {
             Spec::Image(image) => Some(image),
             _ => None,
         };
@@ -86,15 +91,33 @@ impl State {
     ///
     /// # Errors
     /// `ResourceExhausted` if no subnet was found.
-    pub fn add_network_defaults(&self, spec: &mut Value, routes: &[Cidr]) -> Result<(), Refusal> {
+    pub fn add_network_defaults(&self, name: &Name, spec: &mut Value, routes: &[Cidr]) -> Result<(), Refusal> {
         if !spec.is_object() || ["address", "address6", "uplink", "trunk"].iter().any(|field| !spec[field].is_null()) {
             return Ok(());
         }
         let networks =
             self.objects(Kind::Network).filter_map(|network| network.value["address"].as_str()?.parse().ok());
-        let used: Vec<Cidr> = networks.chain(routes.iter().copied()).collect();
+        let mut used: Vec<Cidr> = networks.chain(routes.iter().copied()).collect();
+        let ranges = |project: &str| {
+            let all = self
+                .project(project)
+                .into_iter()
+                .flat_map(|spec| &spec.subnets)
+                .filter_map(|text| text.split_once('/'));
+            all.filter_map(|(address, length)| Some(Cidr::observed(address.parse().ok()?, length.parse().ok()?)))
+                .collect::<Vec<_>>()
+        };
+        let project = self.project_of(name.as_str());
+        used.extend(self.project_names().filter(|other| *other != project).flat_map(ranges));
+        let all: Vec<(Ipv4Addr, u32)> = match self.project(project) {
+            Some(_own) => ranges(project)
+                .iter()
+                .map(|range| (range.network(), 1 << 24_u8.saturating_sub(range.prefix())))
+                .collect(),
+            None => RANGES.to_vec(),
+        };
         let start = u32::from_str_radix(&self.cluster().tail(8), 16).unwrap_or_default();
-        let mut subnets = RANGES.into_iter().flat_map(|(first, count)| {
+        let mut subnets = all.into_iter().flat_map(|(first, count)| {
             let numbers = (0..TRIES).map(move |step| start.wrapping_add(step * STRIDE) % count);
             numbers
                 .filter_map(move |number| Cidr::new(Ipv4Addr::from_bits(first.to_bits() + (number << 8) + 1), 24).ok())

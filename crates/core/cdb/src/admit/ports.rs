@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use acp_wire_model::{
-    forward::{AUTOMATIC, Forward},
+    forward::Forward,
     resource::{Claim, Named},
     system::NicSpec,
 };
@@ -17,6 +17,7 @@ const PORTS_MAX: usize = 4_096;
 pub(super) fn fill(
     old: Option<&Named<NicSpec>>,
     nics: &mut Named<NicSpec>,
+    ranges: &[std::ops::RangeInclusive<u16>],
     is_free: impl Fn(&Claim) -> bool,
 ) -> Result<(), Refusal> {
     let all =
@@ -44,14 +45,15 @@ pub(super) fn fill(
                 old.and_then(|old| old.0.get(nic_name)?.forwards.0.get(name)).filter(|old| old.count == forward.count);
             // The ports of this system's other forwardings stay theirs.
             let is_unused = |one: &Forward| {
-                one.ports().all(|port| AUTOMATIC.contains(&port)) && !one.claims().any(|claim| earlier.contains(&claim))
+                one.ports().all(|port| ranges.iter().any(|range| range.contains(&port)))
+                    && !one.claims().any(|claim| earlier.contains(&claim))
             };
             let found = kept
                 .map(|old| at(old.port))
                 .filter(fits)
-                .or_else(|| AUTOMATIC.map(at).find(|one| fits(one) && is_unused(one)));
+                .or_else(|| ranges.iter().cloned().flatten().map(at).find(|one| fits(one) && is_unused(one)));
             *forward = found.ok_or_else(|| {
-                Refusal::exhausted(format!("forwards: no ports are free for {forward}; name those of the node"))
+                Refusal::exhausted(format!("forwards: no ports are free for {forward}; name those of the node, or ask an admin for ports for your project"))
             })?;
             own.extend(forward.claims());
         }
@@ -77,7 +79,10 @@ mod tests {
         let nics =
             |forwards: &Value| serde_json::from_value(json!({ "lan": { "forwards": forwards } })).expect("valid");
         let mut new = nics(new);
-        fill(Some(&nics(old)), &mut new, |claim| *claim != Claim::Port("tcp", 30_001)).ok()?;
+        fill(Some(&nics(old)), &mut new, &[acp_wire_model::forward::AUTOMATIC], |claim| {
+            *claim != Claim::Port("tcp", 30_001)
+        })
+        .ok()?;
         Some(json!(new)["lan"]["forwards"].take())
     }
 

@@ -3,7 +3,7 @@
 use acp_base::Name;
 use acp_wire_model::{
     provider::{LOCAL, ProviderSpec, is_secure_url},
-    user::{GrantSpec, UserSpec},
+    user::{GrantSpec, UserScope, UserSpec},
 };
 
 use super::{Subject, text};
@@ -62,6 +62,12 @@ fn grant(spec: &GrantSpec) -> Result<(), Refusal> {
     if spec.users.is_empty() && spec.groups.is_empty() {
         return Err(Refusal::invalid("a grant needs users or groups"));
     }
+    if spec.may == UserScope::Admin && !spec.projects.is_empty() {
+        return Err(Refusal::invalid("may: the highest scope in a project is write; admin is for the whole cluster"));
+    } else if spec.may > UserScope::Exec && !spec.systems.is_empty() {
+        return Err(Refusal::invalid("may: the highest scope on a single system is exec; for more, grant a project"));
+    }
+    few("projects and systems", spec.projects.len() + spec.systems.len())?;
     for group in &spec.groups {
         text("groups", group)?;
         let (name, rest) = group.split_once(':').unwrap_or((group, group));

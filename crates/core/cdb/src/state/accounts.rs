@@ -18,8 +18,11 @@ use super::{Effect, EntryEffects, Record, State};
 use crate::{admit, limits::SESSIONS_MAX, refusal::Refusal, spec::Spec};
 
 /// Whether an action can change the permissions of users.
-pub(super) const fn concerns_users(action: &Action) -> bool {
+pub(super) fn concerns_users(action: &Action) -> bool {
     match action {
+        // Grants name systems.
+        Action::Rename { kind: Kind::System, .. } => true,
+        Action::Batch { actions, .. } => actions.iter().any(concerns_users),
         Action::Create { kind, .. }
         | Action::Update { kind, .. }
         | Action::Rename { kind, .. }
@@ -87,15 +90,15 @@ impl State {
     /// Applies an action that [`concerns_users`], with its effects on accounts, keys and the directory.
     pub(super) fn with_accounts(
         &mut self,
+        is_batch: bool,
         apply: impl FnOnce(&mut Self) -> Result<EntryEffects, Refusal>,
     ) -> Result<EntryEffects, Refusal> {
         let before = self.users();
         let records: Vec<Arc<Record>> = self.objects(Kind::User).chain(self.objects(Kind::Provider)).cloned().collect();
         let effects = apply(self)?;
         // Other users in the list have only changed because their provider was renamed.
-        if let Some((effect, changed)) = effects.changes.first()
-            && let Some(old) = records.iter().find(|old| old.uid == changed.uid)
-        {
+        for (effect, changed) in effects.changes.iter().take(if is_batch { usize::MAX } else { 1 }) {
+            let Some(old) = records.iter().find(|old| old.uid == changed.uid) else { continue };
             if let (Spec::User(old), Spec::User(new)) = (&old.spec, &changed.spec) {
                 self.follow_user(changed.uid, old, Some(new).filter(|_new| *effect != Effect::Delete));
             }

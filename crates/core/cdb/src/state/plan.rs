@@ -33,10 +33,13 @@ impl State {
         let mut previews = Vec::new();
         for (at, step) in steps.iter().enumerate() {
             // No real object has such an ID, because it is not a version 7 UUID.
-            let uid = Uid::from_u128(u128::MAX - at as u128);
+            let uid = Uid::from_u128(u128::MAX - 2 * at as u128);
             let preview = preview(&mut state, step, uid).map_err(|refusal| (at, refusal))?;
             match (&preview.before, &preview.after) {
                 _ if at + 1 == steps.len() || preview.before == preview.after => {}
+                (None, Some(after)) if after.kind == Kind::Project => {
+                    state.to_mut().open_project(Record::clone(after)).map_err(|refusal| (at, refusal))?;
+                }
                 (_, Some(after)) => drop(state.to_mut().insert(Record::clone(after))),
                 (Some(before), None) => match state.after_deletion(before, &DeletionChange::Trash, "") {
                     // A system in the recycle bin still needs its pools and images.
@@ -98,8 +101,8 @@ impl State {
             return Err(refusal.unwrap_or_else(|| Refusal::precondition("the cluster has not been created yet")));
         }
         let action = Action::Create { kind, name: name.clone(), uid, spec: spec.clone() };
-        self.shares_no_subnet(&action)?;
         let after = self.created(kind, name, uid, spec)?;
+        self.shares_no_subnet(&action)?;
         Ok(Preview { action, before: None, after: Some(Arc::new(after)) })
     }
 

@@ -39,7 +39,7 @@ impl State {
         for path in server_set.iter().filter(|path| !KEPT_BY_RULES.contains(path)) {
             keep(&old.value, &mut asked, &path.split('.').collect::<Vec<_>>());
         }
-        let asked = admit::above_template(self, self.read(kind, &asked)?, asked);
+        let asked = admit::above_template(self, self.read_for(kind, &old.name, &asked, Some(&old.spec))?, asked);
         let mut known = old.spec.to_value();
         known[NOTES] = old.value[NOTES].clone();
         let mut patch = difference(&known, &asked);

@@ -17,6 +17,15 @@ impl State {
     /// # Errors
     /// `FailedPrecondition` with the other network and a remedy.
     pub fn shares_no_subnet(&self, action: &Action) -> Result<(), Refusal> {
+        let name = match action {
+            Action::Create { name, .. } => name,
+            Action::Update { uid, .. } if let Some(record) = self.get(*uid) => &record.name,
+            _ => return Ok(()),
+        };
+        self.check_subnets(action).map_err(|refusal| self.without_foreign_names(Kind::Network, name, refusal))
+    }
+
+    fn check_subnets(&self, action: &Action) -> Result<(), Refusal> {
         let Some((uid, before, after)) = self.proposed(action) else { return Ok(()) };
         let nodes = Spec::Network(after.clone()).nodes();
         for other in self.objects(Kind::Network).filter(|other| other.uid != uid) {

@@ -100,9 +100,27 @@ impl State {
                 return Err(Refusal::invalid("the recycle bin only holds systems and volumes"));
             }
             DeletionChange::Forget => return Err(Refusal::invalid("only the record of a volume can be forgotten")),
-            DeletionChange::Untrash { name, reassign } => return self.untrashed(old, name.as_ref(), *reassign),
+            DeletionChange::Untrash { name, reassign } => {
+                let new = self.untrashed(old, name.as_ref(), *reassign);
+                let new = new.map_err(|refusal| {
+                    self.without_foreign_names(kind, name.as_ref().unwrap_or(old.known_name()), refusal)
+                })?;
+                return self.check_quota(Some(old), &new).map(|()| new);
+            }
             DeletionChange::Trash | DeletionChange::Purge { .. } => {
                 old.check_unprotected("delete")?;
+                // A later system with this name would inherit the grant.
+                if let Some(grant) = self
+                    .claims()
+                    .users(kind, &old.name)
+                    .filter_map(|uid| self.get(uid))
+                    .find(|one| one.kind == Kind::Grant)
+                {
+                    let (name, grant) = (&old.name, &grant.name);
+                    return Err(Refusal::precondition(format!(
+                        "cannot delete system {name}: an admin has to remove it from grant {grant}"
+                    )));
+                }
                 new.runtime.deleted = Some(self.deletion(old.runtime.deleted.as_ref(), &old.name, change, by)?);
                 if !old.is_deleted() {
                     new.name = reserved_name(old.uid);
@@ -143,10 +161,11 @@ impl State {
         let known = &check_untrash(old.runtime.deleted.as_ref(), &old.name)?.name;
         let name = name.unwrap_or(known);
         is_no_uid(name)?;
+        self.check_move(old, name)?;
         let mut conflicts = Vec::new();
         let resolved = old.changed(old.version, |spec| {
             if let Spec::System(spec) = spec {
-                conflicts = admit::conflicts::resolve(self, old.uid, spec);
+                conflicts = admit::conflicts::resolve(self, (old.uid, name), spec);
             }
         });
         conflicts.retain(|_| !reassign);

@@ -55,6 +55,10 @@ impl State {
                 };
                 Ok(Action::Deletion { kind: *kind, uid: *uid, volume: volume.clone(), change })
             }
+            Action::Batch { .. } => Err(Refusal::precondition(format!(
+                "entry {} has several changes; to reverse them: acpctl undo --help",
+                entry.index
+            ))),
             Action::Move { system, from, .. } => {
                 let name =
                     |uid, unknown: &str| self.get(uid).map_or_else(|| unknown.to_owned(), |it| it.name.to_string());
@@ -134,7 +138,7 @@ fn too_old(index: u64) -> Refusal {
 }
 
 /// Whether a change records something that has happened. Reversing it would make a daemon repeat a step, like a reboot.
-fn is_progress(kind: Kind, patch: &Value) -> bool {
+pub(super) fn is_progress(kind: Kind, patch: &Value) -> bool {
     matches!(kind, Kind::Alarm | Kind::Upgrade) || (kind == Kind::Node && patch.get("maintenance").is_some())
 }
 
@@ -143,7 +147,7 @@ fn is_progress(kind: Kind, patch: &Value) -> bool {
 ///
 /// # Errors
 /// The path of the first difference that was changed again in `now`.
-fn reversal(before: &Value, after: &Value, now: &Value, path: &str) -> Result<Option<Value>, String> {
+pub(super) fn reversal(before: &Value, after: &Value, now: &Value, path: &str) -> Result<Option<Value>, String> {
     if before == after {
         return Ok(None);
     }

@@ -16,7 +16,7 @@ use crate::{refusal::Refusal, spec::Spec};
 const UNPRIVILEGED_FROM: u16 = 1_024;
 
 /// Higher ports of a node's services: NFS, overlays, the ingress between nodes, the agent, the API, the web interface.
-const NODE_PORTS: [u16; 7] = [2_049, 4_789, 4_790, 4_792, 9_932, 9_933, 9_943];
+pub(crate) const NODE_PORTS: [u16; 7] = [2_049, 4_789, 4_790, 4_792, 9_932, 9_933, 9_943];
 
 /// Limits for callers with the scope write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +27,14 @@ pub struct WriterLimits {
 }
 
 impl State {
+    /// Returns the limits for an object: those of its project, or else `usual`.
+    pub fn writer_limits(&self, name: &acp_base::Name, usual: &WriterLimits) -> WriterLimits {
+        self.project(self.project_of(name.as_str())).map_or_else(
+            || usual.clone(),
+            |project| WriterLimits { subnets: project.subnets.iter().filter_map(|text| text.parse().ok()).collect() },
+        )
+    }
+
     /// Rejects an action that needs the scope admin.
     ///
     /// # Errors
@@ -35,12 +43,12 @@ impl State {
         match action {
             Action::Create { kind, name, uid, spec } => {
                 let after = self.created(*kind, name, *uid, spec.clone())?.spec;
-                limits.check(None, Some(&after))
+                self.writer_limits(name, limits).check(None, Some(&after))
             }
             Action::Update { kind, uid, patch, if_version, .. } => {
                 let (before, super::Record { spec: after, .. }) =
                     self.updated(*kind, *uid, patch, None, *if_version)?;
-                limits.check(Some(&before.spec), Some(&after))
+                self.writer_limits(&before.name, limits).check(Some(&before.spec), Some(&after))
             }
             Action::Rename { kind, uid, .. }
             | Action::Delete { kind, uid }
@@ -62,7 +70,8 @@ impl WriterLimits {
             return Ok(());
         }
         self.check_values(before, after)?;
-        let closed = before.into_iter().chain(after).filter(|spec| !spec.kind().is_admins()).find_map(closed_field);
+        let closed =
+            before.into_iter().chain(after).filter(|spec| !spec.kind().open_fields().is_empty()).find_map(closed_field);
         closed.map_or(Ok(()), |field| {
             Err(denied(format!(
                 "{field}: this needs the scope admin, also for each later change of the object; ask an admin"

@@ -16,6 +16,7 @@ use acp_wire_model::{
     merge,
     notes::NOTES,
     pool::PoolDriver,
+    project::DEFAULT,
     resource::Secret,
     share::ShareSpec,
     stack::STACK_TAG,
@@ -40,13 +41,13 @@ impl State {
     /// `PermissionDenied` with the reason, or the refusal of an action that cannot be checked.
     pub fn check_writer(&self, action: &Action) -> Result<(), Refusal> {
         match action {
-            Action::Create { kind, name, spec, .. } => self.check_open(name, &self.read(*kind, spec)?),
+            Action::Create { kind, name, spec, .. } => self.check_open(name, &self.read_for(*kind, name, spec, None)?),
             Action::Update { kind, uid, patch, .. } => {
                 let record = self.living(*kind, *uid)?;
                 self.check_open(&record.name, &record.spec)?;
                 let mut after = Value::clone(&record.value);
                 merge(&mut after, patch);
-                self.check_open(&record.name, &self.read(*kind, &after)?)
+                self.check_open(&record.name, &self.read_for(*kind, &record.name, &after, Some(&record.spec))?)
             }
             Action::Rename { kind, uid, .. }
             | Action::Delete { kind, uid }
@@ -98,16 +99,25 @@ impl State {
     }
 
     fn check_open(&self, name: &Name, spec: &Spec) -> Result<(), Refusal> {
-        self.admin_reason(spec).map_or(Ok(()), |reason| {
+        self.admin_reason(name, spec).map_or(Ok(()), |reason| {
             let text = format!("{} {name} needs the scope admin: {reason}", spec.kind());
             Err(Refusal::new(Code::PermissionDenied, text))
         })
     }
 
     /// Returns why only admins may change an object with this spec, and what to do.
-    fn admin_reason(&self, spec: &Spec) -> Option<String> {
+    fn admin_reason(&self, name: &Name, spec: &Spec) -> Option<String> {
+        let project = self.project_of(name.as_str());
         match spec {
-            Spec::Ingress(ingress) => self.ingress_reason(ingress),
+            _ if self.shared_with(spec.kind(), name).is_some() => {
+                Some("other projects use it; ask an admin".to_owned())
+            }
+            Spec::Schedule(schedule)
+                if schedule.project.is_none() && project == DEFAULT && self.count(Kind::Project) > 0 =>
+            {
+                Some("it selects the systems of all projects; add --project default, or ask an admin".to_owned())
+            }
+            Spec::Ingress(ingress) => self.ingress_reason(project, ingress),
             Spec::Share(share) => share
                 .path
                 .as_ref()
@@ -122,9 +132,15 @@ impl State {
                     .or_else(|| self.joined_reason(system))
                     .or_else(|| system.shares.0.keys().find_map(volume))
             }
-            Spec::Manifest(manifest) => self.manifest_reason(manifest),
+            Spec::Manifest(manifest) => self.manifest_reason(project, manifest),
             _ => None,
         }
+    }
+
+    /// Returns why only admins may change an object, or get at its guest and its data.
+    pub fn closed_reason(&self, record: &Record) -> Option<String> {
+        let field = closed_field(&record.spec).map(|field| format!("it has {field}; ask an admin"));
+        self.admin_reason(&record.name, &record.spec).or(field)
     }
 
     fn named(&self, kind: Kind, name: &Name) -> Option<&Spec> {
@@ -245,13 +261,21 @@ impl State {
     }
 
     /// The nodes resolve the host of an ingress to themselves. So an admin has to introduce each host.
-    fn ingress_reason(&self, ingress: &IngressSpec) -> Option<String> {
+    fn ingress_reason(&self, project: &str, ingress: &IngressSpec) -> Option<String> {
         let host = &ingress.host;
         if ingress.tls.is_some() && !ingress.uses_acme() {
             return Some("tls is a directory of the nodes; ask an admin, or use --tls acme".to_owned());
         }
-        if !self.objects(Kind::Ingress).any(|other| matches!(&other.spec, Spec::Ingress(other) if other.host == *host))
-        {
+        let same = self
+            .objects(Kind::Ingress)
+            .filter(|other| matches!(&other.spec, Spec::Ingress(other) if other.host == *host));
+        let owners: Vec<&str> = same.map(|other| self.project_of(other.name.as_str())).collect();
+        if project != DEFAULT && !self.project(project).is_some_and(|own| own.has_host(host.as_str())) {
+            // The log refuses a new host, with the command that adds it.
+            return None;
+        } else if project != DEFAULT && owners.iter().any(|owner| *owner != project) {
+            return Some(format!("the host {host} is also used outside of project {project}; ask an admin"));
+        } else if project == DEFAULT && !owners.contains(&DEFAULT) {
             return Some(format!(
                 "the host {host} has no ingress yet; ask an admin to create the first one: acpctl ingress create NAME \
                  --host {host} --systems SYSTEM"
@@ -259,19 +283,26 @@ impl State {
         }
         let mut others = KINDS_WITH_SERVERS.into_iter().flat_map(|kind| self.objects(kind));
         let user = others.find(|other| server(&other.spec).is_some_and(|address| is_at(address, host)))?;
-        Some(format!("{host} is the server of {}; ask an admin", self.describe(user.uid)))
+        let user = if project == DEFAULT { self.describe(user.uid) } else { "an object of the admins".to_owned() };
+        Some(format!("{host} is the server of {user}; ask an admin"))
     }
 
     /// The next `apply --prune` of an admin deletes the objects of a manifest, whatever kind their entries claim.
-    fn manifest_reason(&self, manifest: &ManifestSpec) -> Option<String> {
+    fn manifest_reason(&self, project: &str, manifest: &ManifestSpec) -> Option<String> {
         // Manifests could list each other without an end.
         let is_closed = |kind: Kind| kind.is_admins() || kind == Kind::Manifest;
         let closed =
             |(uid, entry): (&Name, &ManifestEntry)| match uid.as_str().parse().ok().and_then(|uid| self.get(uid)) {
                 Some(found)
+                    if self.project_of(found.known_name().as_str()) != project
+                        || (project != DEFAULT && !found.kind.is_in_project()) =>
+                {
+                    Some("an object of another project".to_owned())
+                }
+                Some(found)
                     if is_closed(found.kind)
                         || is_physical(&found.spec)
-                        || self.admin_reason(&found.spec).is_some() =>
+                        || self.admin_reason(&found.name, &found.spec).is_some() =>
                 {
                     Some(self.describe(found.uid))
                 }

@@ -20,7 +20,7 @@ fn a_system_gets_a_network_and_sizes_that_suit_its_image() {
     }
     let mut created = |name: &str, mut spec: Value| {
         spec["node"] = json!("n1");
-        world.state().add_system_defaults(&mut spec);
+        world.state().add_system_defaults(&"new".parse().expect("a name"), &mut spec);
         world.create(Kind::System, name, spec).expect(name);
         world.spec_of(Kind::System, name)
     };
@@ -42,10 +42,13 @@ fn a_network_gets_a_subnet_that_no_network_and_no_route_uses() {
     let routes = ["10.0.0.1/8", "172.16.0.1/12"].map(|route| route.parse().expect("a subnet"));
     for name in ["one", "two"] {
         let mut spec = json!({});
-        world.state().add_network_defaults(&mut spec, &routes).expect("one is free");
+        world.state().add_network_defaults(&"new".parse().expect("a name"), &mut spec, &routes).expect("one is free");
         assert!(spec["address"].as_str().is_some_and(|address| address.starts_with("192.168.")), "{spec}");
         world.create(Kind::Network, name, spec).expect("it overlaps no other");
     }
     let all = [&routes[..], &["192.168.0.1/16".parse().expect("a subnet")]].concat();
-    world.state().add_network_defaults(&mut json!({}), &all).expect_err("none is free");
+    world
+        .state()
+        .add_network_defaults(&"new".parse().expect("a name"), &mut json!({}), &all)
+        .expect_err("none is free");
 }

@@ -16,6 +16,7 @@ mod machines;
 mod moves;
 mod notes;
 mod own;
+mod projects;
 mod random;
 mod random_cluster;
 mod replace;

@@ -16,6 +16,8 @@ fn one_user_cannot_use_up_the_keys_of_the_others() {
         let (name, digest) = (format!("k{number}").parse().expect("a name"), Digest::of(&number.to_be_bytes()));
         let [uid, owner] = [Some(number), owner].map(|number| number.map(|number| Uid::from_u128(number.into())));
         let key = NewKey {
+            projects: Vec::new(),
+            mode: None,
             uid: uid.expect("given"),
             name,
             digest,
@@ -215,7 +217,17 @@ fn keys_are_unique_and_can_expire_or_be_revoked() {
     assert_eq!(refused(&mut state, key("other", "t")), Rejection::SecretTaken);
     let new = |scope, lifetime_ms| {
         let (name, digest) = (name("short"), digest("short"));
-        Command::CreateKey(NewKey { session: None, uid: uid(0x55), name, digest, scope, lifetime_ms, owner: None })
+        Command::CreateKey(NewKey {
+            projects: Vec::new(),
+            mode: None,
+            session: None,
+            uid: uid(0x55),
+            name,
+            digest,
+            scope,
+            lifetime_ms,
+            owner: None,
+        })
     };
     assert_eq!(refused(&mut state, new(Scope::Internal, None)), Rejection::ScopeInternal);
     assert!(matches!(refused(&mut state, new(Scope::Read, Some(0))), Rejection::Range { what: "lifetime_ms", .. }));

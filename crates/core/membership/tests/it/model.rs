@@ -63,6 +63,8 @@ pub(crate) fn token(secret: &str, lifetime_ms: u64, uses: u32) -> Command {
 
 pub(crate) fn key(text: &str, secret: &str) -> Command {
     Command::CreateKey(NewKey {
+        projects: Vec::new(),
+        mode: None,
         session: None,
         owner: None,
         uid: uid(number(text)),

@@ -51,6 +51,8 @@ fn command() -> impl Strategy<Value = Command> {
             let name = name(&format!("k{named}"));
             let lifetime_ms = hours.map(|hours| hours * HOUR);
             Command::CreateKey(NewKey {
+                projects: Vec::new(),
+                mode: None,
                 session: None,
                 owner: None,
                 uid: uid(300 + u128::from(number)),

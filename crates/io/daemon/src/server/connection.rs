@@ -15,7 +15,7 @@ use acp_base::{Code, Failure};
 use acp_io_varlink::{
     Account, IncomingCall, OutgoingReply, Peer, Purpose, ReadError, Reader, Trace, Writer, for_request,
 };
-use acp_wire_api::{Empty, Flavor, Method as _, Scope, daemon::ActFor, error};
+use acp_wire_api::{Empty, Flavor, Method as _, Scope, daemon::ActFor, error, is_question, jobs};
 use serde_json::Value;
 use tokio::{
     sync::mpsc,
@@ -175,22 +175,56 @@ impl Connection {
         let (span, id) =
             (tracing::info_span!("request", id = call.context.id), Arc::<str>::from(call.context.id.as_str()));
         let (parameters, is_plan) = if route.has_plan { take_plan(call.parameters) } else { (call.parameters, false) };
-        let changes =
-            !is_plan && matches!(route.access.scope, Scope::Operate | Scope::Exec | Scope::Write | Scope::Admin);
+        let changes = !is_plan
+            && (Scope::Operate..=Scope::Admin).contains(&route.access.scope)
+            && !is_question(&method, route.access);
         let asks = if by.is_empty() { self.caller.person() } else { Some(by.clone()) };
         if let Some(by) = asks.filter(|_| changes) {
             span.in_scope(|| tracing::info!(method, by, "called"));
         }
         let context = CallContext { id: call.context.id, deadline, by, is_plan };
         let request = RawRequest { parameters, fds, caller: self.caller.clone(), context };
+        self.run(&method, route, request, (span, id), (oneway, more, asked)).await
+    }
+
+    /// Checks the caller's rights on the objects of a call, and runs its handler.
+    async fn run(
+        &mut self,
+        method: &str,
+        route: Route,
+        request: RawRequest,
+        (span, id): (tracing::Span, Arc<str>),
+        (oneway, more, asked): (bool, bool, Duration),
+    ) -> Result<Option<Upgrade>, ConnectionClosed> {
+        let (shared, deadline) = (Arc::clone(&self.shared), request.context.deadline);
+        let question = match shared.authorize(method, &route, &request).await {
+            Ok(question) => question,
+            Err(_failure) if oneway => return Ok(None),
+            Err(failure) => return self.fail(&failure).await.map(|()| None),
+        };
         match route.handler {
             Handler::Once(handler) => {
-                let answer = Box::pin(for_request(id, handler(request)).instrument(span));
-                self.answer_once(&method, answer, deadline, oneway).await.map(|()| None)
+                let rights = self.caller.principal().and_then(|principal| principal.rights.as_ref());
+                let is_filtered = method == jobs::List::NAME && rights.is_some_and(|rights| !rights.reads_cluster());
+                let tenant = is_filtered.then(|| (request.caller.clone(), request.context.clone()));
+                let answer = for_request(id, handler(request)).instrument(span);
+                let answer = Box::pin(async move {
+                    match (answer.await?, tenant) {
+                        (reply, Some((caller, context))) => shared.filter_jobs(&caller, &context, reply).await,
+                        (reply, None) => Ok(reply),
+                    }
+                });
+                self.answer_once(method, answer, deadline, oneway).await.map(|()| None)
             }
             Handler::Stream(handler) => {
                 let (outgoing, incoming) = mpsc::channel(1);
-                let answer = Box::pin(for_request(id, handler(request, outgoing)).instrument(span));
+                let answer = for_request(id, handler(request, outgoing)).instrument(span);
+                let answer = Box::pin(async move {
+                    tokio::select! {
+                        last = answer => last,
+                        failure = shared.revoked(question) => Err(failure),
+                    }
+                });
                 self.answer_many(answer, incoming, more).await.map(|()| None)
             }
             Handler::Upgrade(handler) => {
@@ -204,10 +238,10 @@ impl Connection {
                 match answered {
                     Ok(Ok((reply, continuation))) => {
                         self.reply(reply, false).await?;
-                        Ok(Some(Upgrade(continuation)))
+                        Ok(Some(Upgrade(continuation, question)))
                     }
                     Ok(Err(failure)) => self.fail(&failure).await.map(|()| None),
-                    Err(_elapsed) => self.fail(&closing_errors::too_late(&method)).await.map(|()| None),
+                    Err(_elapsed) => self.fail(&closing_errors::too_late(method)).await.map(|()| None),
                 }
             }
         }
@@ -365,17 +399,21 @@ impl Connection {
         }
     }
 
-    async fn hand_over(self, Upgrade(continuation): Upgrade) {
+    async fn hand_over(self, Upgrade(continuation, question): Upgrade) {
         let upgraded = self.reader.into_upgraded(self.writer);
         tokio::select! {
             () = continuation(upgraded) => {}
+            _reason = self.shared.revoked(question) => {}
             () = self.shared.context.drain.cancelled() => {}
         }
     }
 }
 
 /// Continuation that takes over the raw connection.
-struct Upgrade(Box<dyn FnOnce(acp_io_varlink::UpgradedStream) -> router::BoxFuture<()> + Send>);
+struct Upgrade(
+    Box<dyn FnOnce(acp_io_varlink::UpgradedStream) -> router::BoxFuture<()> + Send>,
+    Option<super::authorization::Question>,
+);
 
 /// Removes the parameter that asks for a plan, and returns its value. The handler rejects parameters that are not valid.
 fn take_plan(parameters: Option<Box<RawValue>>) -> (Option<Box<RawValue>>, bool) {

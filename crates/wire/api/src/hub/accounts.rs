@@ -36,18 +36,24 @@ pub struct UserAccess {
     /// For a user of a provider: the end of the grace period, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmed_until_ms: Option<u64>,
-    /// The user's scopes on the cluster. The highest one counts.
+    /// The user's scopes. For each object, the highest one counts.
     pub permissions: Vec<Permission>,
 }
 
-/// A scope of a user on the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+/// A scope of a user. Without projects and systems, it applies to the project `default`, and includes reading the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 pub struct Permission {
     /// The scope.
     pub scope: Scope,
     /// End in milliseconds since 1970; absent: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
+    /// Projects in which it applies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub projects: Vec<Name>,
+    /// Systems to which it applies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub systems: Vec<Name>,
 }
 
 /// See [`GetAccessList`](super::GetAccessList).

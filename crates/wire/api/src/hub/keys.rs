@@ -4,7 +4,7 @@ use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::Scope;
+use crate::{Scope, principal::KeyMode};
 
 /// An API key without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
@@ -27,6 +27,12 @@ pub struct Key {
     /// it depends on no user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Uid>,
+    /// The only projects in which it is valid.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub projects: Vec<Name>,
+    /// Limit on its changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<KeyMode>,
     /// Its owner and its last use. Only lists have this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<KeyDetails>,
@@ -76,6 +82,19 @@ pub struct CreateKeyRequest {
     /// The service account that owns it; this needs the scope admin. Default: the caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<Name>,
+    /// The only projects in which it is valid. Default: those of its owner; for an admin's key, `default`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub projects: Vec<Name>,
+    /// With `undoable`, it makes only changes that `acpctl undo` can reverse. With `propose`, a person approves each change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<KeyMode>,
+}
+
+impl CreateKeyRequest {
+    /// Requests a key of the caller with the defaults.
+    pub const fn new(name: Name, scope: Scope) -> Self {
+        Self { name, scope, lifetime_ms: None, user: None, projects: Vec::new(), mode: None }
+    }
 }
 
 /// See [`CreateKey`](super::CreateKey).

@@ -8,7 +8,9 @@ use super::{value_name, visible};
 const WRITTEN: &str = include_str!("examples.txt");
 
 /// Usual names of objects, by the group of their commands.
-const NAMES: [(&str, &str); 24] = [
+const NAMES: [(&str, &str); 26] = [
+    ("project", "shop"),
+    ("proposal", "p3f9a1.shop"),
     ("node", "n2"),
     ("ha", "n2"),
     ("hub", "n2"),

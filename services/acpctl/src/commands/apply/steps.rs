@@ -123,7 +123,19 @@ fn step_for(action: PlanAction, object: &Object) -> Result<PlanStep, Failure> {
 /// Sorts steps so that each object comes after those that it refers to, like a VLAN after its trunk. Objects that refer
 /// to each other keep their order.
 fn in_order(mut steps: Vec<Step>) -> Vec<Step> {
-    steps.sort_by_key(|step| step.change.kind);
+    // A project comes after what it uses, and before its own objects. Users and grants can name all of them.
+    let projects: Vec<Name> =
+        steps.iter().filter(|step| step.change.kind == Kind::Project).map(|step| step.change.name.clone()).collect();
+    steps.sort_by_key(|Step { change, .. }| {
+        let is_in_one = projects
+            .iter()
+            .any(|project| acp_wire_model::project::suffix(change.name.as_str()) == Some(project.as_str()));
+        (
+            if change.kind.is_in_project() && is_in_one { Kind::Project.max(change.kind) } else { change.kind },
+            change.kind != Kind::Project,
+            change.kind,
+        )
+    });
     let needs =
         |step: Step| (step.change.spec.as_ref().map(|spec| peers(step.change.kind, spec)).unwrap_or_default(), step);
     let mut waiting: Vec<(BTreeSet<Name>, Step)> = steps.into_iter().map(needs).collect();

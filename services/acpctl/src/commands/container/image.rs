@@ -41,7 +41,8 @@ pub(crate) async fn resolve(session: &Session, spec: &mut Value) -> Result<bool,
         return Ok(false);
     };
     let reference = Reference::parse(image.as_str().unwrap_or_default())?;
-    let images = session.list(Kind::Image, Vec::new()).await?;
+    let project = session.acp().objects().project_of(&session.qualify("any").await?).await?;
+    let images = session.acp().objects().list_for(Kind::Image, &project).await?;
     *image = json!(match reference.find(&images, pool.as_ref()) {
         Some(found) => found.name.clone(),
         None if session.is_plan() => {
@@ -49,7 +50,7 @@ pub(crate) async fn resolve(session: &Session, spec: &mut Value) -> Result<bool,
             return Err(plan.without_checking("the image, and the spec that depends on it").into_interruption());
         }
         None => {
-            let name = reference.free_name(|name| images.iter().any(|image| image.name == name))?;
+            let name = reference.free_name(&project.name, |name| images.iter().any(|image| image.name == name))?;
             fetch(session, &NewImage { reference, name: name.clone(), pool }).await.map(|()| name.to_string())?
         }
     });

@@ -184,6 +184,12 @@ impl LocalProject {
         for _round in 0..ROUNDS_MAX {
             let request = CheckStackRequest { name: self.name.clone(), source: self.source.clone() };
             let report = session.call_patiently::<CheckStack>(ORCHESTRATOR, request).await?;
+            if let Some(short) = report.name.as_ref().filter(|_| self.name.is_none())
+                && let Some(project) = session.project().await?
+            {
+                self.name = Some(project.qualify(short.as_str())?);
+                continue;
+            }
             let new: Vec<_> =
                 report.needs.contexts.iter().filter(|(key, _place)| !self.source.contexts.contains_key(*key)).collect();
             if report.needs.files.is_empty() && new.is_empty() {

@@ -278,6 +278,8 @@ fn hub_router(heard: &RequestLog) -> Router {
     });
     let key = |name: &str, scope| hub::Key {
         details: None,
+        projects: Vec::new(),
+        mode: None,
         owner: None,
         uid: Uid::from_u128(6),
         name: name.to_owned(),

@@ -319,6 +319,8 @@ fn serve_others(without_jobs: &[Context], framework: &Context, hub: &Context, st
         let hub::CreateKeyRequest { name, scope, .. } = call.request;
         let key = hub::Key {
             details: None,
+            projects: Vec::new(),
+            mode: None,
             owner: None,
             uid: JOB,
             name: name.to_string(),

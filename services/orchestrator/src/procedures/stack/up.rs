@@ -174,12 +174,14 @@ async fn examine(acp: &Connection, uploads: &Uploads, request: &CheckStackReques
         request.name.clone().unwrap_or_else(|| stack_name(project.document["name"].as_str().unwrap_or_default()));
     // This read waits until the node has all confirmed changes.
     let mut objects = Vec::from_iter(optional(acp.objects().get_consistent(Kind::Stack, name.as_str()).await)?);
-    for kind in [Kind::System, Kind::Network, Kind::Share, Kind::Mapping, Kind::Image, Kind::Pool] {
-        objects.extend(acp.objects().list(kind, Vec::new()).await?);
+    let own = acp.objects().project_of(name.as_str()).await?;
+    for kind in [Kind::System, Kind::Network, Kind::Share, Kind::Mapping, Kind::Image] {
+        objects.extend(acp.objects().list_for(kind, &own).await?);
     }
+    objects.extend(acp.objects().list(Kind::Pool, Vec::new()).await?);
     objects.extend(acp.objects().list_everywhere(Kind::Volume, Vec::new()).await?);
     let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
-    let cluster = Cluster { node: uploads.context.node(), architecture, objects };
+    let cluster = Cluster { node: uploads.context.node(), architecture, objects, project: own.name, limits: own.spec };
     let translation = translate(&name, &project, &request.source, &cluster);
     let mut checked = CheckedProject { translation, objects: cluster.objects, plans: Vec::new() };
     let report = &mut checked.translation.report;
@@ -265,7 +267,10 @@ async fn image_steps(acp: &Connection, uploads: &Uploads, translation: &Translat
 
 pub(crate) async fn prepare(acp: Connection, uploads: Uploads, request: UpStackRequest) -> Result<Procedure, Failure> {
     let UpStackRequest { name, source, is_default_name, timeout_ms } = &request;
-    let check = CheckStackRequest { name: (!is_default_name).then(|| name.clone()), source: source.clone() };
+    // The name that Docker Compose chooses lacks the project.
+    let has_project = acp.objects().project_of(name.as_str()).await?.is_full(name.as_str());
+    let check =
+        CheckStackRequest { name: (!is_default_name || has_project).then(|| name.clone()), source: source.clone() };
     let checked = examine(&acp, &uploads, &check).await?;
     let Translation { report, objects, stack, .. } = &checked.translation;
     if report.name.as_ref().is_some_and(|chosen| chosen != name) {

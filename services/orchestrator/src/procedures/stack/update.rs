@@ -26,6 +26,7 @@ use crate::{
 pub(crate) async fn prepare(acp: Connection, request: UpdateStackRequest) -> Result<Procedure, Failure> {
     let UpdateStackRequest { name, rollback, timeout_ms } = request;
     let (stack, images) = (Stack::with_members(&acp, &name).await?, acp.objects().list(Kind::Image, Vec::new()).await?);
+    let project = acp.objects().project_of(name.as_str()).await?;
     let (mut fetched, mut updates, mut steps, mut plan) =
         (BTreeMap::<Reference, Name>::new(), Vec::new(), Vec::new(), Plan::default());
     for member in &stack.members {
@@ -36,7 +37,7 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateStackRequest) -> Res
             let is_taken = |name: &str| {
                 images.iter().any(|image| image.name == name) || fetched.values().any(|other| other.as_str() == name)
             };
-            let name = reference.free_name(is_taken)?;
+            let name = reference.free_name(&project.name, is_taken)?;
             steps.push(Step::FetchImage(Fetch::named(&reference, name.clone(), image_pool(&member.spec))));
             plan.effects.push(format!("{reference} is fetched"));
             fetched.insert(reference, name);
