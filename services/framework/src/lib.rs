@@ -14,6 +14,7 @@ mod catalog;
 mod commands;
 pub mod config;
 mod devices;
+mod disk_traffic;
 mod effects;
 mod error;
 mod exit_reasons;

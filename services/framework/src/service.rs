@@ -29,6 +29,7 @@ use crate::{
     catalog::UnitName,
     commands::Command,
     devices::Devices,
+    disk_traffic::DiskTraffic,
     effects::{Event, EventKind, Job, listen},
     exit_reasons::ExitReasons,
     logs, metrics,
@@ -409,6 +410,7 @@ impl Service {
         let usage = unit.group.usage();
         unit.stats.cpu_ms = u64::try_from(usage.cpu.as_millis()).unwrap_or(u64::MAX);
         unit.stats.memory_bytes = usage.memory_bytes;
+        unit.disk_traffic.advance(DiskTraffic::of(&unit.group.processes()), &mut unit.stats);
         unit.stats.oom_kills = unit.group.oom_kills();
         unit.stats.exhausted_task_limit = unit.group.exhausted_task_limit();
         unit.stats.log_bytes = logs::size(&self.site.log(&unit.name.to_string()), self.site.log_files);

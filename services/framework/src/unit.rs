@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use crate::{
     account::Account,
     catalog::UnitName,
+    disk_traffic::DiskTraffic,
     persist::{Parameters, UnitRecord},
     template::{Restart, Template},
 };
@@ -82,6 +83,7 @@ pub(crate) struct Unit {
     /// Problem that its process reports, or an empty text.
     lacks: String,
     pub(crate) stats: UnitStats,
+    pub(crate) disk_traffic: DiskTraffic,
     pub(crate) waiters: Vec<Waiter>,
     /// Whether there is a change to publish.
     pub(crate) is_changed: bool,
@@ -117,6 +119,7 @@ impl Unit {
             last_words: None,
             lacks: String::new(),
             stats: UnitStats::default(),
+            disk_traffic: DiskTraffic::default(),
             waiters: Vec::new(),
             is_changed: true,
             since_ms: wall_now().0,

@@ -58,6 +58,11 @@ impl HostSample {
         }
     }
 
+    /// Returns the busy time of all processors since boot. `/proc/stat` counts 100 ticks per second (`USER_HZ`).
+    pub(crate) const fn cpu_ms(&self) -> u64 {
+        self.ticks.0 * 10
+    }
+
     /// Returns the CPU usage since an earlier measurement, 0 to 100.
     pub(crate) fn cpu_percent_since(&self, earlier: &Self) -> f64 {
         let busy = self.ticks.0.saturating_sub(earlier.ticks.0);

@@ -22,6 +22,9 @@ const AGE_MAX_MS: u64 = 30_000;
 /// Kinds of objects for which history is stored. The nodes are first, so that [`Counters`] knows their IDs.
 pub(crate) const KEPT: [Kind; 5] = [Kind::Node, Kind::Network, Kind::Pool, Kind::System, Kind::Source];
 
+/// Counters that only `/metrics` exports.
+const ONLY_EXPORTED: [&str; 3] = ["cpu_ms", "disk_read_bytes", "disk_written_bytes"];
+
 /// Last value of each counter, with its time.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -106,7 +109,8 @@ impl Counters {
 /// Returns the numbers at the top level, and the sums over all links. For a network, only the first link counts: it is
 /// the bridge, through which all traffic passes.
 fn numbers(kind: Kind, data: &Value) -> Vec<(String, f64)> {
-    let fields = data.as_object().into_iter().flatten();
+    let is_kept = |name: &str| kind == Kind::Source || !ONLY_EXPORTED.contains(&name);
+    let fields = data.as_object().into_iter().flatten().filter(|(name, _)| is_kept(name));
     let mut numbers: Vec<(String, f64)> =
         fields.filter_map(|(name, value)| Some((name.clone(), value.as_f64()?))).collect();
     if let Some(links) = data["links"].as_array() {

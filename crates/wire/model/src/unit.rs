@@ -125,6 +125,12 @@ pub struct UnitStats {
     pub memory_bytes: u64,
     /// Size of its log files in bytes.
     pub log_bytes: u64,
+    /// Bytes that its processes have read from storage, without those from the cache of the host.
+    #[serde(default)]
+    pub disk_read_bytes: u64,
+    /// Bytes that its processes have written to storage.
+    #[serde(default)]
+    pub disk_written_bytes: u64,
     /// Processes of it that the kernel has killed because its memory limit was reached.
     #[serde(default)]
     pub oom_kills: u64,

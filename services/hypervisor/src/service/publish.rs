@@ -8,6 +8,7 @@ use acp_wire_model::{
     Kind,
     object::Facet,
     system::{ExitReason, Phase, PowerIntent, SystemState, SystemStats, SystemStatus},
+    unit::UnitStats,
 };
 
 use super::{Owner, full_pools, pool_servers};
@@ -227,7 +228,15 @@ impl Owner {
         entry.guest.measured = Some(busy);
         // The cgroup usually does not count huge pages.
         let memory_bytes = entry.guest.used.max(entry.run().huge_memory()).0;
-        let stats = SystemStats { cpu_percent: busy.percent, memory_bytes, addresses: Vec::new() };
+        let UnitStats { cpu_ms, disk_read_bytes, disk_written_bytes, .. } = unit.stats;
+        let stats = SystemStats {
+            cpu_percent: busy.percent,
+            memory_bytes,
+            cpu_ms,
+            disk_read_bytes,
+            disk_written_bytes,
+            addresses: Vec::new(),
+        };
         self.reporter.put(Kind::System, entry.uid, None, Facet::Stats, &stats);
         let before = std::mem::replace(&mut entry.guest.oom_kills, unit.stats.oom_kills);
         if before < entry.guest.oom_kills {
@@ -256,6 +265,7 @@ impl Owner {
         let huge = Some(self.huge_pages(None)).filter(|huge| huge.total.0 > 0);
         self.node_stats = acp_wire_model::node::NodeStats {
             cpu_percent: look.cpu_percent_since(&self.last_look),
+            cpu_ms: look.cpu_ms(),
             memory_available_bytes: look.memory_available.0,
             memory_committed_bytes: committed + huge.map_or(0, |huge| huge.committed.0),
             memory_systems_bytes: (memory.available.0 + used).saturating_sub(memory.reserve.0),

@@ -191,6 +191,15 @@ pub struct SystemStats {
     pub cpu_percent: f64,
     /// Memory of QEMU's cgroup in bytes, without the file cache.
     pub memory_bytes: u64,
+    /// Processor time used since its start on this node, in milliseconds.
+    #[serde(default)]
+    pub cpu_ms: u64,
+    /// Bytes read from storage since then, without those from the cache of the host.
+    #[serde(default)]
+    pub disk_read_bytes: u64,
+    /// Bytes written to storage since then.
+    #[serde(default)]
+    pub disk_written_bytes: u64,
     /// Addresses that the guest was seen to use on interfaces without an assigned one. A guest can use any address there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
