@@ -73,7 +73,8 @@ pub async fn start(config: &Config, context: &Context) -> Result<SocketAddr, Fat
     let bound = serve::start(config.listen, certificate.server, &app).await?;
     let (links, port, fingerprint) = (Arc::clone(&app), bound.port(), certificate.fingerprint);
     let mut router = Router::new();
-    let endpoint = Endpoint { port, fingerprint: fingerprint.clone() };
+    let endpoint =
+        Endpoint { port, fingerprint: fingerprint.clone(), chain: certificate.chain, names: certificate.names };
     router.once::<GetEndpoint, _, _>(move |_call| std::future::ready(Ok(endpoint.clone())));
     router.once::<CreateLink, _, _>(move |call: Call<CreateLink>| {
         let link = links.sessions.link(call.request.key);

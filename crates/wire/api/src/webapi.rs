@@ -22,6 +22,12 @@ pub struct Endpoint {
     pub port: u16,
     /// The SHA-256 of the server's certificate, in hexadecimal digits.
     pub fingerprint: String,
+    /// The server's certificate, followed by the intermediate ones, in PEM format.
+    #[serde(default)]
+    pub chain: String,
+    /// Host names and IP addresses for which the certificate is valid.
+    #[serde(default)]
+    pub names: Vec<String>,
 }
 
 /// First frame of the WebSocket `/v1/open`. The reply is a text frame with `Result<OpenReply, Failure>`. After it,
