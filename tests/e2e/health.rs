@@ -61,7 +61,8 @@ fn measured(world: &World) -> Result<()> {
     let header = format!("Authorization: Bearer {}\r\n", secret.trim());
     let text = world.node.layout().namespace().run(|| http::fetch(API, "/metrics", &header))?;
     world.node.run(&["--yes", "key", "revoke", "scraper"])?;
-    ensure!(text.contains("acp_node_cpu_percent{name=\"n1\",node=\"n1\"} "), "{text}");
-    ensure!(text.contains("\nacp_score ") || text.starts_with("acp_score "), "{text}");
+    let is_of_node = |line: &str| line.starts_with("acp_node_cpu_seconds_total{") && line.contains(",node=\"n1\"} ");
+    ensure!(text.lines().any(is_of_node), "{text}");
+    ensure!(text.contains("\nacp_score{"), "{text}");
     Ok(())
 }

@@ -49,7 +49,10 @@ pub mod parts {
         resources::{
             health::moment,
             messages::read as read_messages,
-            scrape::{AGE_MAX_MS, Lines, SCORE},
+            scrape::{
+                rows::{AGE_MAX_MS, copies, system_state, system_usage},
+                table::{Lines, METRICS, Metric},
+            },
         },
         serve::{
             Connection, OpenConnections,

@@ -91,6 +91,8 @@ impl Data {
 pub(crate) struct System {
     /// Floating systems and containers have no replicas.
     pub(crate) can_replicate: bool,
+    /// Its node.
+    pub(crate) home: String,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -143,7 +145,7 @@ impl Backups {
         match object.kind {
             Kind::System if object.spec["disks"].as_object().is_some_and(|disks| disks.values().any(has_volume)) => {
                 let can_replicate = object.spec["floating"] != true && object.spec["type"] != "container";
-                self.systems.insert(object.uid, System { can_replicate });
+                self.systems.insert(object.uid, System { can_replicate, home: text(&object.spec["node"]) });
             }
             Kind::Schedule if object.spec["backup"].is_string() || object.spec["replicate"].is_array() => {
                 let schedule = Schedule {
@@ -194,6 +196,18 @@ impl Backups {
 }
 
 impl Backups {
+    /// Returns the nodes on which a schedule should keep a replica of a system, or `None` if the system can have none.
+    pub(crate) fn replica_nodes<'a>(&'a self, schedule: &'a Schedule, system: Uid, name: &str) -> Option<Vec<&'a str>> {
+        let home = &self.systems.get(&system).filter(|about| about.can_replicate)?.home;
+        let is_other = |node: &&str| node != home;
+        let mut nodes: Vec<&str> = schedule.nodes.iter().map(String::as_str).filter(is_other).collect();
+        if nodes.is_empty() {
+            let suffix = format!("/{name}");
+            nodes.extend(self.replicas.keys().filter_map(|name| name.strip_suffix(&suffix)).filter(is_other));
+        }
+        Some(nodes)
+    }
+
     /// Adds what one node reports about some backups.
     fn take_series(&mut self, uid: Uid, slot: &acp_wire_model::object::Slot) {
         let (data, text) = (&slot.data, |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned());

@@ -42,7 +42,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) kind: Option<BackupKind>,
     pub(crate) name: &'a str,
     pub(crate) schedule: Option<&'a Schedule>,
-    newest: Option<&'a Newest>,
+    pub(crate) newest: Option<&'a Newest>,
     pub(crate) problem: Option<Problem>,
     pub(crate) reason: String,
 }

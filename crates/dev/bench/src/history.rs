@@ -129,7 +129,7 @@ async fn look(client: &Client, systems: &[Uid], scrape: &HttpRequest) -> Result<
         scrapes.extend(futures_util::future::try_join_all(each).await?);
     }
     let text = scrape.ask().await?;
-    let lines = text.lines().filter(|line| line.starts_with("acp_system_cpu_percent")).count();
+    let lines = text.lines().filter(|line| line.starts_with("acp_system_memory_used_bytes")).count();
     ensure!(lines == systems.len(), "the scrape contains {lines} systems");
     Ok([charts, scrapes])
 }

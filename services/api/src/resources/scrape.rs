@@ -1,25 +1,32 @@
-//! Metrics of the whole cluster in the Prometheus text format, read from this node's replica. No other node is
-//! contacted.
+//! Metrics in the Prometheus text format. [`table`] lists them.
+//!
+//! Each node exports itself and its guests. All rows are read with the rights of the caller.
+//!
+//! **Invariant**: only a voter with a quorum exports the state of the cluster. A node that is cut off would report itself as
+//! up, and so hide its own alert.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write as _,
-    time::Duration,
-};
+pub(crate) mod rows;
+pub(crate) mod table;
 
-use acp_base::Failure;
+use std::time::Duration;
+
+use acp_base::{Code, Failure, Name};
+use acp_client::conditions;
+use acp_core_health::Measurements;
+use acp_io_daemon::wall_now;
 use acp_wire_api::{
-    Empty,
-    cluster::{List, ListRequest},
+    Empty, agent,
+    cluster::{self, List, ListRequest, Selector},
     daemon::GetMetrics,
     daemons::NOUNS,
+    hub::{GetQuorum, ListKeys, ListNodes, NodeFilter},
     monitor::{GetScore, ScoreRequest},
 };
-use acp_wire_model::{Kind, Object, object::Facet};
+use acp_wire_model::{Kind, Object};
 use axum::http::StatusCode;
-use serde_json::Value;
 use utoipa::{PartialSchema, openapi::schema::Schema};
 
+use self::table::{Lines, seconds};
 use crate::{
     call::Call,
     operation::{METRICS_PATH, Operation},
@@ -30,17 +37,14 @@ use crate::{
 /// Media type of the Prometheus text format.
 const TEXT: &str = "text/plain; version=0.0.4";
 
-/// Maximum age of a measurement in milliseconds. Older ones are left out.
-pub const AGE_MAX_MS: u64 = 60_000;
+/// Timeout for the hub and the monitor. Without their answers, the other metrics still arrive within Prometheus' 10 s.
+const CONTROLLER_LIMIT: Duration = Duration::from_secs(2);
 
-/// Description of the health score.
-pub const SCORE: &str = "Health score of the cluster, from 0 to 100.";
-
-/// Timeout for the monitor. If no controller is reachable, the metrics have no score.
-const SCORE_LIMIT: Duration = Duration::from_secs(1);
+/// Lifetime up to which a key is meant to expire, like that of a link to the web interface. `health` has the same limit.
+const SHORT_KEY_MS: u64 = 14 * 24 * 3_600_000;
 
 pub(super) fn operations() -> Vec<Operation> {
-    let about = "Returns the metrics of the cluster in the Prometheus text format.";
+    let about = "Returns the metrics of this node and its guests, and on a voter those of the cluster, for Prometheus.";
     vec![Operation::get(METRICS_PATH, "getMetrics", about, scrape).takes(&[&parameter::SCOPE]).calls::<List>()]
 }
 
@@ -68,31 +72,136 @@ impl ApiResponse for MetricsText {
 
 async fn scrape(call: Call) -> Result<MetricsText, Failure> {
     match call.query::<String>("scope")?.as_deref() {
-        None | Some("cluster") => of_cluster(&call).await,
-        Some("node") => Ok(of_node(&call).await),
+        None | Some("cluster") => of_objects(&call).await,
+        Some("node") => Ok(of_daemons(&call).await),
         Some(other) => Err(Failure::invalid(format!("scope: {other:?} must be `cluster` or `node`"))),
     }
 }
 
-async fn of_cluster(call: &Call) -> Result<MetricsText, Failure> {
-    let mut lines = Lines::default();
-    for kind in Kind::ALL.iter().copied().filter(|kind| *kind != Kind::Job) {
-        let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, local: Some(false) };
-        let mut replies = call.service("cluster").stream::<List>(request).await?.bounded();
-        while let Some(reply) = replies.next().await {
-            reply?.objects.iter().for_each(|object| lines.take(object));
+async fn of_objects(call: &Call) -> Result<MetricsText, Failure> {
+    let agent = call.app.client.own("agent").call::<agent::GetStatus>(Empty {}).await?;
+    let here = &agent.name;
+    let mut lines = Lines::new(agent.cluster.as_ref().map_or(here, |cluster| &cluster.name).as_str());
+    let is_voter = is_voter_with_quorum(call, agent.node).await;
+    let nodes = list(call, Kind::Node, Vec::new(), false).await?;
+    let filter = if is_voter { String::new() } else { format!("spec.node={here}") };
+    let systems = list(call, Kind::System, conditions(Kind::System, &filter)?, false).await?;
+    this_node(call, here, &mut lines).await?;
+    nodes.iter().filter(|node| node.uid == agent.node).for_each(|node| rows::node_usage(&mut lines, node));
+    systems.iter().for_each(|system| rows::system_usage(&mut lines, system, here.as_str()));
+    if is_voter {
+        systems.iter().for_each(|system| rows::system_state(&mut lines, system));
+        match agent.cluster {
+            Some(_) => members(call, &nodes, &mut lines).await,
+            None => nodes.iter().for_each(|node| rows::node_state(&mut lines, node, true, false)),
         }
-    }
-    let monitor = call.service("monitor").deadline(SCORE_LIMIT);
-    match monitor.call::<GetScore>(ScoreRequest::default()).await {
-        Ok(score) => lines.put("acp_score", SCORE, "", &score.score.to_string()),
-        Err(failure) => tracing::debug!(%failure, "the metrics do not contain the health score"),
+        copies(call, &systems, &mut lines).await?;
+        cluster_state(call, &mut lines).await?;
     }
     Ok(MetricsText(lines.text()))
 }
 
+/// Asks with the rights of this daemon, because the answer also decides about the rows of a caller who may not ask.
+async fn is_voter_with_quorum(call: &Call, node: acp_base::Uid) -> bool {
+    let own = |noun| call.app.client.own(noun).deadline(CONTROLLER_LIMIT);
+    // Only controllers have a hub, and a call to a missing one would wait until its deadline.
+    let members = own("agent").call::<agent::ListMembers>(Empty {}).await;
+    if members.is_ok_and(|all| !all.epoch.is_empty() && !all.nodes.iter().any(|one| one.uid == node && one.controller))
+    {
+        return false;
+    }
+    own("hub").call::<GetQuorum>(Empty {}).await.is_ok_and(|quorum| {
+        quorum.degraded.is_empty() && quorum.voters.iter().any(|voter| voter.uid == node && voter.role != "learner")
+    })
+}
+
+/// Turns a refusal into `None`, so that a caller gets the metrics that it may see.
+fn if_allowed<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match result {
+        Err(failure) if failure.code == Code::PermissionDenied => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Lists the objects that the caller may see, with the reports of this node or of all.
+async fn list(call: &Call, kind: Kind, selectors: Vec<Selector>, is_local: bool) -> Result<Vec<Object>, Failure> {
+    let request = ListRequest { kind: Some(kind), selectors, min_index: None, local: Some(is_local) };
+    let all = async {
+        let (mut replies, mut objects) = (call.service("cluster").stream::<List>(request).await?.bounded(), Vec::new());
+        while let Some(reply) = replies.next().await {
+            objects.extend(reply?.objects);
+        }
+        Ok(objects)
+    };
+    if_allowed(all.await).map(Option::unwrap_or_default)
+}
+
+async fn this_node(call: &Call, here: &Name, lines: &mut Lines) -> Result<(), Failure> {
+    let node = ("node", here.as_str());
+    if let Some(status) = if_allowed(call.ask::<cluster::GetStatus>(Empty {}).await)? {
+        lines.put(&table::QUORUM, &[node], u8::from(status.degraded.is_empty()));
+        lines.put(&table::BUILD_INFO, &[node, ("version", env!("CARGO_PKG_VERSION"))], 1);
+    }
+    // Instances of templates come and go with systems and jobs.
+    for daemon in list(call, Kind::Service, conditions(Kind::Service, "name!=*@*")?, true).await? {
+        let restarts = daemon.status().and_then(|status| status.data["restarts"].as_u64());
+        lines.put_known(&table::DAEMON_RESTARTS, &[node, ("daemon", &daemon.name)], restarts);
+    }
+    Ok(())
+}
+
+async fn members(call: &Call, nodes: &[Object], lines: &mut Lines) {
+    let members = call.service("hub").deadline(CONTROLLER_LIMIT).call::<ListNodes>(NodeFilter::default()).await;
+    for member in members.into_iter().filter(|reply| reply.degraded.is_empty()).flat_map(|reply| reply.nodes) {
+        if let Some(node) = nodes.iter().find(|node| node.uid == member.node.uid) {
+            rows::node_state(lines, node, member.online, member.node.parked);
+        }
+    }
+}
+
+/// Adds backups and replicas. `health` expects the same ones.
+async fn copies(call: &Call, systems: &[Object], lines: &mut Lines) -> Result<(), Failure> {
+    let mut known = Measurements::default();
+    list(call, Kind::Schedule, Vec::new(), false).await?.iter().for_each(|schedule| known.take(schedule));
+    let schedules = known.backed_up();
+    if schedules.is_empty() {
+        return Ok(());
+    }
+    systems.iter().for_each(|system| known.take(system));
+    for kind in [Kind::Backup, Kind::Replica] {
+        list(call, kind, Vec::new(), false).await?.iter().for_each(|copy| known.take(copy));
+    }
+    for (schedule, filter) in schedules {
+        // The status of the schedule contains the error.
+        let Ok(filter) = conditions(Kind::System, &filter) else { continue };
+        known.take_backed_up(schedule, list(call, Kind::System, filter, true).await?.iter().map(|system| system.uid));
+    }
+    rows::copies(lines, &known, systems, wall_now());
+    Ok(())
+}
+
+async fn cluster_state(call: &Call, lines: &mut Lines) -> Result<(), Failure> {
+    let all = |kind| list(call, kind, Vec::new(), false);
+    let ask = |noun| call.service(noun).deadline(CONTROLLER_LIMIT);
+    let (hub, monitor) = (ask("hub"), ask("monitor"));
+    let (keys, score) = tokio::join!(hub.call::<ListKeys>(Empty {}), monitor.call::<GetScore>(ScoreRequest::default()));
+    for key in keys.into_iter().flat_map(|reply| reply.keys) {
+        // The old secret of a rotated key is listed with `~` in its name.
+        let expiry = key.expires_ms.filter(|end_ms| *end_ms > key.created_ms + SHORT_KEY_MS && !key.name.contains('~'));
+        lines.put_known(&table::KEY_EXPIRY, &[("key", &key.name)], expiry.map(seconds));
+    }
+    lines.put_known(&table::SCORE, &[], score.ok().map(|score| score.score));
+    all(Kind::Pool).await?.iter().for_each(|pool| rows::pool(lines, pool));
+    for certificate in all(Kind::Certificate).await? {
+        let expiry = certificate.spec["expires_ms"].as_u64().map(seconds);
+        lines.put_known(&table::CERTIFICATE_EXPIRY, &[("certificate", &certificate.name)], expiry);
+    }
+    rows::alarms(lines, &all(Kind::Alarm).await?, &all(Kind::Mute).await?, wall_now());
+    Ok(())
+}
+
 /// Returns the metrics of this node's daemons. Daemons that are not running are left out.
-async fn of_node(call: &Call) -> MetricsText {
+async fn of_daemons(call: &Call) -> MetricsText {
     let mut text = String::new();
     for noun in NOUNS {
         match call
@@ -108,83 +217,4 @@ async fn of_node(call: &Call) -> MetricsText {
         }
     }
     MetricsText(text)
-}
-
-/// Metrics by name, because the format requires all values of a metric in one group.
-#[derive(Debug, Default)]
-pub struct Lines(BTreeMap<String, Metric>);
-
-/// All values of one metric.
-#[derive(Debug, Default)]
-struct Metric {
-    about: String,
-    values: BTreeSet<String>,
-}
-
-/// Numbers of a link that are not counters.
-const LINK_GAUGES: [&str; 1] = ["speed_mbit"];
-
-/// Returns the metric name for a field of an object. Most numbers of a link are exported as counters. For systems, the
-/// directions are swapped: the host receives on a tap what the guest sends, and the metric describes the guest's side.
-fn metric(object: &str, field: &str, is_link: bool) -> String {
-    let field = field.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-    if !is_link {
-        return format!("acp_{object}_{field}");
-    }
-    let field = match (object, field.split_at_checked(3)) {
-        ("system", Some(("rx_", rest))) => format!("tx_{rest}"),
-        ("system", Some(("tx_", rest))) => format!("rx_{rest}"),
-        _ => field,
-    };
-    let ending = if LINK_GAUGES.contains(&field.as_str()) { "" } else { "_total" };
-    format!("acp_{object}_link_{field}{ending}")
-}
-
-impl Lines {
-    pub fn take(&mut self, object: &Object) {
-        let kind = object.kind.name();
-        for slot in object.slots.iter().filter(|slot| slot.age_ms < AGE_MAX_MS) {
-            let Some((_service, node)) = slot.reporter.split_once('@') else { continue };
-            let labels = format!("name={:?},node={node:?}", object.name);
-            if slot.facet == Facet::Status {
-                if let Some(state) = slot.data["state"].as_str() {
-                    let about = format!("State of the {kind}: 1 for the current state.");
-                    self.put(&format!("acp_{kind}_state"), &about, &format!("{labels},state={state:?}"), "1");
-                }
-                continue;
-            }
-            self.numbers(kind, false, &labels, &slot.data);
-            for link in slot.data["links"].as_array().into_iter().flatten() {
-                let named = format!("{labels},link={:?}", link["link"].as_str().unwrap_or_default());
-                self.numbers(kind, true, &named, link);
-            }
-        }
-    }
-
-    /// Adds all numeric fields of an object. Messages have arbitrary field names, and a single invalid name would make
-    /// the whole scrape fail.
-    fn numbers(&mut self, kind: &str, is_link: bool, labels: &str, data: &Value) {
-        for (field, value) in data.as_object().into_iter().flatten().filter(|(_, value)| value.is_number()) {
-            let name = metric(kind, field, is_link);
-            let words = name.trim_start_matches("acp_").trim_end_matches("_total").replace('_', " ");
-            self.put(&name, &format!("Measured by its node: {words}."), labels, &value.to_string());
-        }
-    }
-
-    pub fn put(&mut self, name: &str, about: &str, labels: &str, value: &str) {
-        let labels = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
-        let metric = self.0.entry(name.to_owned()).or_default();
-        about.clone_into(&mut metric.about);
-        metric.values.insert(format!("{labels} {value}"));
-    }
-
-    pub fn text(self) -> String {
-        let mut text = String::new();
-        for (name, Metric { about, values }) in self.0 {
-            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-            writeln!(text, "# HELP {name} {about}\n# TYPE {name} {kind}").expect("a string takes everything");
-            values.iter().for_each(|line| writeln!(text, "{name}{line}").expect("a string takes everything"));
-        }
-        text
-    }
 }

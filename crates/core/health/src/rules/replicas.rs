@@ -30,15 +30,7 @@ fn of_system(
     system: &Subject,
 ) -> Vec<Finding> {
     let backups = &known.measured.backups;
-    if backups.systems.get(&system.uid).is_none_or(|about| !about.can_replicate) {
-        return Vec::new();
-    }
-    let is_other = |node: &&str| system.home.as_ref().is_none_or(|home| home.as_str() != *node);
-    let mut nodes: Vec<&str> = schedule.nodes.iter().map(String::as_str).filter(is_other).collect();
-    if nodes.is_empty() {
-        let suffix = format!("/{}", system.name);
-        nodes.extend(backups.replicas.keys().filter_map(|name| name.strip_suffix(&suffix)).filter(is_other));
-    }
+    let Some(nodes) = backups.replica_nodes(schedule, system.uid, &system.name) else { return Vec::new() };
     // The first replica is expected from the time at which both exist.
     let due = |taken: Option<u64>| {
         let from = taken.unwrap_or_else(|| created_ms(system.uid).max(created_ms(uid)));
