@@ -51,7 +51,7 @@ pub use self::{
     domain::{DomainVerb, TopArgs},
     duration::Span,
     event::{EventVerb, StartArg},
-    health::{HealthArgs, HistoryArgs},
+    health::{HealthArgs, HistoryArgs, MetricsVerb},
     hub::HubVerb,
     import::ImportArgs,
     logs::{LogArgs, LogOptions},
@@ -207,6 +207,9 @@ pub struct ListFilter {
 pub enum Command {
     /// Show the cluster's problems, their consequences, and the commands that fix them
     Health(HealthArgs),
+    /// Connect Prometheus and Grafana
+    #[command(subcommand)]
+    Metrics(MetricsVerb),
     /// List, acknowledge and mute alarms
     #[command(subcommand)]
     Alarm(AlarmVerb),

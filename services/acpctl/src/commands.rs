@@ -23,6 +23,7 @@ mod job;
 pub(crate) mod login;
 mod logs;
 mod method;
+mod metrics;
 mod node;
 mod object;
 mod password;
@@ -116,6 +117,7 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::User(UserVerb::Reset { name, second_factor }) => user::reset(session, name, second_factor).await,
         Command::Access(AccessVerb::Why { user, object }) => user::reason(session, user, object).await,
         Command::Whoami => user::whoami(session).await,
+        Command::Metrics(verb) => metrics::run(session, verb).await,
         Command::Web => web::run(session).await,
         Command::Kind(command) => declare::run(session, command).await,
         Command::Method(calls) => method::run(session, calls).await,

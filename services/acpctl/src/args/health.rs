@@ -1,8 +1,10 @@
-//! Options of `acpctl health` and `acpctl history`.
+//! Options of `acpctl health`, `acpctl history` and `acpctl metrics`.
+
+use std::path::PathBuf;
 
 use acp_base::Name;
 use acp_wire_model::Kind;
-use clap::Args;
+use clap::{Args, Subcommand};
 
 use super::Span;
 
@@ -33,4 +35,18 @@ pub struct HistoryArgs {
     /// The node on which a network or pool was measured [default: the first one]
     #[arg(long, value_name = "NODE")]
     pub on: Option<Name>,
+}
+
+/// Commands of `acpctl metrics`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum MetricsVerb {
+    /// Write a configuration for Prometheus, with alerts, a Grafana dashboard and a key; repeat it after nodes have changed
+    Setup {
+        /// Directory for the files
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// Name of the service account and of its key
+        #[arg(long, default_value = "prometheus")]
+        name: Name,
+    },
 }
