@@ -37,6 +37,9 @@ use crate::{
 /// Default timeout for one daemon. It is short, because somebody is waiting at the terminal.
 const PATIENCE: Duration = Duration::from_secs(3);
 
+/// The same from another machine, where each daemon needs its own connection with TLS.
+const REMOTE_PATIENCE: Duration = Duration::from_secs(15);
+
 /// Maximum number of objects with problems in the output.
 const OBJECTS_MAX: usize = 10;
 
@@ -106,7 +109,7 @@ async fn ask(session: &Session) -> Result<Node, Failure> {
     if let Some(reason) = cause::of_silence(&healths, session.is_elsewhere()) {
         return Err(reason);
     }
-    let cause = cause::find(&units, &agent, &healths);
+    let cause = cause::find(&units, &agent, &healths, session.is_elsewhere());
     let units = units.unwrap_or_default();
     // If the cluster service did not answer, its health check has failed too, which is already reported.
     let own = cluster.as_ref().ok().map(|status| &status.node);
@@ -162,15 +165,19 @@ async fn call<M: Method<Request = Empty>>(session: &Session, noun: &str) -> Resu
     patient(session, noun)?.call::<M>(Empty {}).await
 }
 
+fn time_limit(session: &Session) -> Duration {
+    session.timeout().unwrap_or(if session.acp().is_remote() { REMOTE_PATIENCE } else { PATIENCE })
+}
+
 fn patient(session: &Session, noun: &str) -> Result<ServiceClient, Failure> {
-    Ok(session.daemon(noun)?.deadline(session.timeout().unwrap_or(PATIENCE)))
+    Ok(session.daemon(noun)?.deadline(time_limit(session)))
 }
 
 type Objects = Vec<(&'static str, Vec<Object>)>;
 
 /// Returns the objects that the summary counts.
 async fn count(session: &Session) -> Result<Objects, Failure> {
-    let limit = session.timeout().unwrap_or(PATIENCE);
+    let limit = time_limit(session);
     let late = || Failure::new(Code::DeadlineExceeded, "cluster did not list its objects in time");
     let mut lists = Vec::new();
     for (plural, kind) in [("pools", Kind::Pool), ("networks", Kind::Network), ("systems", Kind::System)] {

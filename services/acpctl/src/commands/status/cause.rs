@@ -54,6 +54,7 @@ pub(super) fn find(
     units: &Result<Vec<Unit>, Failure>,
     agent: &Result<AgentStatus, Failure>,
     healths: &[Result<Health, Failure>],
+    is_elsewhere: bool,
 ) -> Option<Cause> {
     if let Err(copy) = agent
         && copy.code == Code::FailedPrecondition
@@ -63,7 +64,11 @@ pub(super) fn find(
     let units = match units {
         Ok(units) => units,
         Err(_silent) => {
-            let text = format!("the framework, which starts all others, does not answer; if it does not run: {START}");
+            let help = match is_elsewhere {
+                true => "if the node is only slow: acpctl status --timeout 1m".to_owned(),
+                false => format!("if it does not run: {START}"),
+            };
+            let text = format!("the framework, which starts all others, does not answer; {help}");
             return Some(Cause { text, said: SILENT.to_owned() });
         }
     };
@@ -173,13 +178,20 @@ mod tests {
             ),
         ];
         for (units, agent, healths, expected) in table {
-            let found = find(&units, &Err(agent), &healths);
+            let found = find(&units, &Err(agent), &healths, false);
             let is_so = match (&found, expected) {
                 (Some(cause), Some(expected)) => cause.text.starts_with(expected),
                 (found, expected) => found.is_none() && expected.is_none(),
             };
             assert!(is_so, "{found:?} instead of {expected:?}");
         }
+    }
+
+    #[test]
+    fn a_user_on_another_machine_is_not_told_to_start_the_node() {
+        let silent = Failure::unavailable("no answer");
+        let cause = find(&Err(silent.clone()), &Err(silent), &[], true).expect("a cause");
+        assert!(cause.text.contains("--timeout") && !cause.text.contains("systemctl"), "{cause:?}");
     }
 
     #[test]
