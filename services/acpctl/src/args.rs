@@ -46,7 +46,7 @@ pub use self::{
     cluster::ClusterVerb,
     daily::{
         ExportArgs, ProtectArgs, SnapshotCreateArgs, SnapshotName, SnapshotRestoreArgs, SnapshotVerb, SshArgs,
-        StopArgs, TrashVerb, UndeleteArgs,
+        StopArgs, TrashVerb, TunnelArgs, UndeleteArgs,
     },
     domain::{DomainVerb, TopArgs},
     duration::Span,

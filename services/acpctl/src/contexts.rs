@@ -105,18 +105,24 @@ fn path() -> Option<PathBuf> {
     Some(directory()?.join("contexts.toml"))
 }
 
+/// Returns the name of the selected context, unless `ACP_URL` or a run directory selects the cluster.
+pub(crate) fn name(global: &Global) -> Result<Option<String>, Failure> {
+    Ok(match &global.context {
+        None if env::var_os("ACP_URL").is_some_and(|url| !url.is_empty()) => None,
+        None if global.run_dir == Path::new(RUN_DIR) => {
+            Some(Contexts::read()?.current.unwrap_or_else(|| LOCAL.to_owned()))
+        }
+        given => given.clone(),
+    })
+}
+
 /// Returns the options that select the same cluster, also after the current context has changed.
 pub(crate) fn options(global: &Global) -> Result<Vec<String>, Failure> {
     let absolute =
         |path: &Path| std::path::absolute(path).unwrap_or_else(|_error| path.to_owned()).display().to_string();
     let is_usual = global.run_dir == Path::new(RUN_DIR);
-    let context = match &global.context {
-        None if env::var_os("ACP_URL").is_some_and(|url| !url.is_empty()) => None,
-        None if is_usual => Some(Contexts::read()?.current.unwrap_or_else(|| LOCAL.to_owned())),
-        given => given.clone(),
-    };
     let all = [
-        ("--context", context),
+        ("--context", name(global)?),
         ("--run-dir", (!is_usual).then(|| absolute(&global.run_dir))),
         ("--key-file", global.key_file.as_deref().map(absolute)),
     ];

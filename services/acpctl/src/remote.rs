@@ -226,7 +226,8 @@ impl Servers {
         self.chosen.lock().as_ref().or(self.all.first()).map(|server| server.address.clone())
     }
 
-    async fn connect(&self) -> Result<Socket, Failure> {
+    /// Connects to the node in use, or chooses one.
+    pub(crate) async fn connect(&self) -> Result<Socket, Failure> {
         const PATH: &str = "/v1/open";
         let choosing = self.choosing.lock().await;
         let chosen = self.chosen.lock().clone();

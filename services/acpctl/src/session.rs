@@ -44,6 +44,8 @@ pub(crate) struct Session {
     /// Whether `show` and `list` print the secrets that the caller may read.
     pub(crate) shows_secrets: bool,
     project: tokio::sync::OnceCell<Option<Project>>,
+    /// The global options, with the context that was current at the start.
+    global: Global,
     pub(crate) out: Output,
 }
 
@@ -79,6 +81,7 @@ impl Session {
             is_plan: global.is_plan,
             timeout,
             options: contexts::options(global)?,
+            global: Global { context: contexts::name(global)?, ..global.clone() },
             out,
         };
         if let Some(node) = &global.node {
@@ -131,6 +134,11 @@ impl Session {
     pub(crate) async fn qualify(&self, name: &str) -> Result<String, Failure> {
         let project = self.project().await?.filter(|project| !project.is_full(name));
         Ok(qualify(name, project.map_or(DEFAULT, |project| &project.name)))
+    }
+
+    /// Opens another session with the same cluster, through the first node that answers now.
+    pub(crate) async fn reopen(&self) -> Result<Self, Failure> {
+        Self::open(&self.global).await
     }
 
     /// Switches to the node of a system, unless `--node` is given. If that node cannot be determined, the session stays

@@ -49,6 +49,7 @@ impl Tunnels {
 
     pub(crate) async fn open(
         self,
+        by: String,
         OpenTunnelRequest { name, port }: OpenTunnelRequest,
     ) -> Result<(Empty, impl FnOnce(UpgradedStream) -> Exchange + Send), Failure> {
         let full =
@@ -56,6 +57,7 @@ impl Tunnels {
         let place = Arc::clone(&self.places).try_acquire_owned().map_err(full)?;
         let system = self.get(Kind::System, name.as_str()).await?;
         let name = &system.name;
+        tracing::info!(system = name, port, by, "tunnel requested");
         if system.status_as::<SystemStatus>().is_none_or(|status| status.state != SystemState::Running) {
             return Err(Failure::precondition(format!(
                 "system {name} is not running on this node; to start it: acpctl start {name}"
@@ -99,6 +101,7 @@ impl Tunnels {
                 return Ok((acp_core_network::bridge_link(network.uid), address));
             }
         }
+        // `acpctl` recognizes this text, and then connects to the guest itself.
         Err(Failure::precondition(format!(
             "system {0} has no address in a network of ACP; connect to it directly, or add one: acpctl set {0} --nic default",
             system.name

@@ -61,6 +61,22 @@ pub struct SshArgs {
     pub command: Vec<String>,
 }
 
+/// Arguments of `tunnel`.
+#[derive(Clone, Debug, Args)]
+pub struct TunnelArgs {
+    /// The system
+    pub name: Name,
+    /// The port
+    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+    pub port: u16,
+    /// Accept connections on this port of 127.0.0.1; 0 chooses a free one
+    #[arg(long, value_name = "PORT")]
+    pub listen: Option<u16>,
+    /// Only test whether the port accepts a connection
+    #[arg(long, conflicts_with = "listen")]
+    pub check: bool,
+}
+
 /// Arguments of `export`.
 #[derive(Clone, Debug, Args)]
 pub struct ExportArgs {

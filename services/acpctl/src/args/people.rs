@@ -29,6 +29,8 @@ pub enum ContextVerb {
         /// The context, or local for the node on which acpctl runs
         name: String,
     },
+    /// Print the nodes and the secret of the context as JSON, for Terraform, Ansible and your own programs
+    Credentials,
 }
 
 /// Commands for users.

@@ -5,7 +5,10 @@ use std::path::PathBuf;
 use acp_base::Name;
 use clap::{Args, Subcommand};
 
-use super::{ExportArgs, ImportArgs, NamesArg, SnapshotCreateArgs, SnapshotRestoreArgs, Span, SshArgs, StopArgs, Wait};
+use super::{
+    ExportArgs, ImportArgs, NamesArg, SnapshotCreateArgs, SnapshotRestoreArgs, Span, SshArgs, StopArgs, TunnelArgs,
+    Wait,
+};
 
 /// Arguments of `system update`.
 #[derive(Clone, Debug, Args)]
@@ -39,14 +42,8 @@ pub enum SystemVerb {
     },
     /// Log in to a system with OpenSSH, through its node
     Ssh(SshArgs),
-    /// Connect standard input and output to a TCP port of a system
-    Tunnel {
-        /// The system
-        name: Name,
-        /// The port
-        #[arg(value_parser = clap::value_parser!(u16).range(1..))]
-        port: u16,
-    },
+    /// Connect standard input and output, or a local port, to a TCP port of a system
+    Tunnel(TunnelArgs),
     /// Write a system with its disks to a file; it can run meanwhile
     Export(ExportArgs),
     /// Same as `acpctl snapshot create`

@@ -1,21 +1,17 @@
-//! Commands that work inside a system: `shell`, `exec` and `tunnel`.
+//! Commands that work inside a system: `shell` and `exec`.
 
-use std::{io, os::unix::net::UnixStream, time::Duration};
+use std::{io, time::Duration};
 
 use acp_base::{Code, Failure, Name};
-use acp_io_rpc::UpgradedStream;
-use acp_wire_api::{
-    network::{OpenTunnel, OpenTunnelRequest},
-    vmm::NO_AGENT,
-};
+use acp_wire_api::vmm::NO_AGENT;
 use acp_wire_model::{Kind, Object, program::Program, system::SystemSpec};
 use serde_json::json;
-use tokio::io::{AsyncWriteExt, BufReader};
 
 use crate::{console, error, session::Session};
 
 pub(super) mod copy;
 pub(super) mod ssh;
+pub(super) mod tunnel;
 
 /// Default timeout for programs in a guest.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(3600);
@@ -116,14 +112,6 @@ pub(super) async fn execute(
     Ok(u8::try_from(ended.status).unwrap_or(u8::MAX))
 }
 
-async fn connect(session: &Session, name: &Name, port: u16) -> Result<UpgradedStream, Failure> {
-    let request = OpenTunnelRequest { name: name.clone(), port };
-    let open = async |acp: &acp_client::Connection| {
-        acp.service("network")?.bulk().upgrade::<OpenTunnel>(request.clone()).await
-    };
-    session.at_home(name, open).await.map(|(_acp, (_empty, stream))| stream)
-}
-
 /// Copies a stream with plain reads and writes. `io::copy` would use splice(2), which locks a pipe while it waits for a socket,
 /// so that the program at the other end of the pipe hangs.
 pub(super) fn pump(mut from: impl io::Read, mut to: impl io::Write) -> io::Result<()> {
@@ -135,42 +123,5 @@ pub(super) fn pump(mut from: impl io::Read, mut to: impl io::Write) -> io::Resul
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
-    }
-}
-
-/// Connects standard input and output to a port. Ends when the guest closes the connection.
-pub(super) async fn tunnel(session: &Session, name: &Name, port: u16) -> Result<u8, Failure> {
-    let (from_guest, mut to_guest) = tokio::io::split(connect(session, name, port).await?);
-    let broken = |error: io::Error| Failure::unavailable(format!("the tunnel has ended: {error}"));
-    // Standard input and output may be files, which only threads can wait for.
-    let (near, far) = UnixStream::pair().map_err(broken)?;
-    let (mut input, mut output) = (far.try_clone().map_err(broken)?, far);
-    let mut near = near.set_nonblocking(true).and_then(|()| tokio::net::UnixStream::from_std(near)).map_err(broken)?;
-    std::thread::spawn(move || {
-        drop(pump(io::stdin().lock(), &mut input));
-        drop(input.shutdown(std::net::Shutdown::Write));
-    });
-    let mut stdout = std::fs::File::from(std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned().map_err(broken)?);
-    let printing = tokio::task::spawn_blocking(move || {
-        let copied = pump(&mut output, &mut stdout);
-        drop(output.shutdown(std::net::Shutdown::Read));
-        copied
-    });
-    let (from_input, mut to_output) = near.split();
-    let sending = async {
-        // The guest may still answer after the end of the input, or after it has stopped reading.
-        drop(tokio::io::copy_buf(&mut BufReader::with_capacity(BUFFER_BYTES, from_input), &mut to_guest).await);
-        drop(to_guest.shutdown().await);
-        std::future::pending().await
-    };
-    let mut from_guest = BufReader::with_capacity(BUFFER_BYTES, from_guest);
-    let received: io::Result<u64> = tokio::select! {
-        received = tokio::io::copy_buf(&mut from_guest, &mut to_output) => received,
-        never = sending => never,
-    };
-    drop(to_output.shutdown().await);
-    match printing.await.unwrap_or_else(|error| Err(io::Error::other(error))).and(received) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(broken(error)),
-        Ok(_) | Err(_) => Ok(crate::DONE),
     }
 }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::{
     args::{Command, ContextVerb, Global, LoginArgs},
     columns, confirm,
-    contexts::{Context, Contexts, LOCAL},
+    contexts::{self, Context, Contexts, LOCAL},
     error,
     output::Output,
     remote::{self, Server, Servers},
@@ -41,6 +41,7 @@ pub(crate) async fn run(global: &Global, command: &Command) -> Option<Result<u8,
         Command::Logout => logout(global, &mut out).await,
         Command::Context(ContextVerb::List) => list(&mut out),
         Command::Context(ContextVerb::Use { name }) => select(name, &mut out),
+        Command::Context(ContextVerb::Credentials) => credentials(global, &mut out).await,
         _ => return None,
     };
     Some(done.map(|()| crate::DONE))
@@ -219,4 +220,17 @@ fn select(name: &str, out: &mut Output) -> Result<(), Failure> {
     all.current = (name != LOCAL).then(|| all.get(name).map(|_context| name.to_owned())).transpose()?;
     all.write()?;
     out.done(&format!("the current context is {name}"), &json!({ "context": name }))
+}
+
+/// Prints what another program needs to use the REST API. The node that has answered comes first, so that the program does
+/// not wait for one that is down.
+async fn credentials(global: &Global, out: &mut Output) -> Result<(), Failure> {
+    let missing = || Failure::precondition("you are not logged in to a cluster: acpctl login https://NODE:9943");
+    let context = contexts::selected(global)?.ok_or_else(missing)?;
+    let (secret, mut servers) = (context.secret()?, context.servers);
+    let first = Servers::new(servers.clone());
+    drop(first.connect().await?);
+    servers.sort_by_key(|server| Some(&server.address) != first.address().as_ref());
+    let all = json!({ "context": contexts::name(global)?, "servers": servers, "secret": secret });
+    out.writer().text(&format!("{all}\n"))
 }

@@ -106,7 +106,7 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
         SystemVerb::Revert(args) => super::snapshot::restore(session, args).await,
         SystemVerb::Shell { name } => guest::shell(session, &name).await,
         SystemVerb::Ssh(args) => guest::ssh::run(session, args).await,
-        SystemVerb::Tunnel { name, port } => guest::tunnel(session, &name, port).await,
+        SystemVerb::Tunnel(args) => guest::tunnel::run(session, args).await,
         SystemVerb::Export(args) => archive::export::run(session, args).await,
         SystemVerb::Import(args) if archive::is_one(&args.file) => archive::import::run(session, *args).await,
         SystemVerb::Import(args) if args.trust => Err(Failure::invalid("--trust is only for an exported system")),

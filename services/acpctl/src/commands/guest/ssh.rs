@@ -1,6 +1,5 @@
 //! Runs OpenSSH with `acpctl tunnel` as its proxy, so that it reaches a guest behind NAT from any machine.
 
-use acp_wire_model::network::NetworkSpec;
 use std::{
     fs, io,
     os::unix::{
@@ -123,7 +122,7 @@ impl Login {
         let of_image = image.as_ref().and_then(|image| image.spec["template"]["login"].as_str());
         let known = fs::read_to_string(memo(system)?).unwrap_or_default();
         let chosen = user.or(of_image).or_else(|| known.split_whitespace().next());
-        let (user, options) = (chosen.unwrap_or("root").to_owned(), options(session, system, &spec).await?);
+        let (user, options) = (chosen.unwrap_or("root").to_owned(), options(session, system, &spec)?);
         Ok(Self { host: system.name.clone(), user, is_chosen: chosen.is_some(), options })
     }
 
@@ -134,14 +133,13 @@ impl Login {
             .status_as::<SystemStatus>()
             .filter(|status| matches!(status.state, SystemState::Running | SystemState::Starting));
         let off = || Failure::precondition(format!("system {name} is not running; to start it: acpctl start {name}"));
-        let since_ms = status.ok_or_else(off)?.since_ms;
+        let SystemStatus { since_ms, accelerator, .. } = status.ok_or_else(off)?;
         let mut login = Self::find(session, system, user).await?;
         if fs::read_to_string(memo(system)?).is_ok_and(|known| known.ends_with(&format!(" {since_ms}\n"))) {
             return Ok(login);
         }
-        let node = session.get(Kind::Node, spec.node.as_str()).await?;
-        let is_emulated = node.status().is_some_and(|status| status.data["accelerator"] == "tcg");
-        let booting = if is_emulated { EMULATED_BOOT_TIME } else { BOOT_TIME };
+        // A system that is still starting has no accelerator yet.
+        let booting = if accelerator.as_deref() == Some("kvm") { BOOT_TIME } else { EMULATED_BOOT_TIME };
         let left = booting.saturating_sub(Duration::from_millis(now_ms().saturating_sub(since_ms)));
         let until =
             Instant::now() + if super::has_ssh_key(&spec) { session.timeout().unwrap_or(left) } else { Duration::ZERO };
@@ -215,11 +213,7 @@ impl Login {
     }
 }
 
-async fn options(
-    session: &Session,
-    system: &Object,
-    spec: &SystemSpec,
-) -> Result<Vec<(&'static str, String)>, Failure> {
+fn options(session: &Session, system: &Object, spec: &SystemSpec) -> Result<Vec<(&'static str, String)>, Failure> {
     let (name, directory) = (&system.name, directory()?);
     let file = |path: PathBuf| format!("\"{}\"", path.display().to_string().replace('%', "%%"));
     // A rebuilt system has another boot volume, and new host keys.
@@ -233,28 +227,15 @@ async fn options(
     let keys =
         guest_login::key_files().into_iter().map(|public| public.with_extension("")).chain([directory.join(KEY_FILE)]);
     options.extend(keys.filter(|key| key.exists()).map(|key| ("IdentityFile", file(key))));
-    let mut direct = None;
-    for (nic, network) in spec.nics.0.values().filter_map(|nic| Some((nic, nic.network.as_ref()?))) {
-        let network = session.get(Kind::Network, network.as_str()).await?.spec_as::<NetworkSpec>();
-        if network.is_ok_and(|network| nic.routed_address(&network).is_some()) {
-            let program = std::env::current_exe()
-                .map_err(|error| Failure::internal(format!("cannot find this program: {error}")))?;
-            let tunnel = ["tunnel".to_owned(), system.uid.to_string(), "22".to_owned()];
-            let words =
-                [program.display().to_string()].into_iter().chain(session.options().iter().cloned()).chain(tunnel);
-            options.push((
-                "ProxyCommand",
-                words.map(|word| quoted(&word).replace('%', "%%")).collect::<Vec<_>>().join(" "),
-            ));
-            return Ok(options);
-        }
-        direct = direct.or(nic.assigned_address().and_then(|address| address.parse::<std::net::Ipv4Addr>().ok()));
+    if spec.nics.is_empty() {
+        return Err(Failure::precondition(format!(
+            "{name} has no network; to give it one: acpctl set {name} --nic default"
+        )));
     }
-    let unknown = || {
-        Failure::precondition(format!(
-            "ACP knows no address of {name}; to give it one: acpctl set {name} --nic default"
-        ))
-    };
-    options.push(("HostName", direct.ok_or_else(unknown)?.to_string()));
+    let program =
+        std::env::current_exe().map_err(|error| Failure::internal(format!("cannot find this program: {error}")))?;
+    let tunnel = ["tunnel".to_owned(), system.uid.to_string(), "22".to_owned()];
+    let words = [program.display().to_string()].into_iter().chain(session.options().iter().cloned()).chain(tunnel);
+    options.push(("ProxyCommand", words.map(|word| quoted(&word).replace('%', "%%")).collect::<Vec<_>>().join(" ")));
     Ok(options)
 }
