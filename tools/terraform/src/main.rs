@@ -1,14 +1,19 @@
 #![doc = include_str!("../README.md")]
 
+mod acpctl;
 mod api;
 mod object;
 mod plugin;
 mod protocol;
 mod provider;
 mod schema;
+mod settings;
 mod state;
 mod tls;
+mod undeclared;
 mod value;
+mod wait;
+mod warnings;
 
 use std::process::ExitCode;
 

@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 
 use crate::{
     api::Api,
-    schema::{ID, NAME, OWN_PREFIX, PROTECTED, RUNNING, VERSION, own_field},
+    schema::{ADDRESSES, CHECKSUM, FROM, ID, NAME, OWN_PREFIX, PROTECTED, RUNNING, VERSION, own_field},
     state::overwritten,
+    wait::addresses,
 };
 
 /// The objects of one kind in a cluster.
@@ -33,6 +34,7 @@ fn fields(object: &Value) -> Value {
     fields[own_field(VERSION)] = object["version"].clone();
     fields[own_field(PROTECTED)] = json!(object["runtime"]["protected"] == true);
     fields[own_field(RUNNING)] = json!(object["status"]["intent"].as_str().map(|intent| intent == "on"));
+    fields[own_field(ADDRESSES)] = json!(addresses(object));
     fields
 }
 
@@ -71,7 +73,36 @@ impl Objects<'_> {
 
     /// Creates an object without waiting for its nodes, so that its uid is known even if they fail.
     pub(crate) async fn create(self, given: &Value) -> Result<Value, Failure> {
+        if self.about.kind == Kind::Image {
+            return self.import_image(given).await;
+        }
         self.post("wait=false", given).await.map(|object| fields(&object))
+    }
+
+    /// Imports an image, and then sets the fields that are given.
+    async fn import_image(self, given: &Value) -> Result<Value, Failure> {
+        let (name, from) = (given[own_field(NAME)].as_str().unwrap_or_default(), given[own_field(FROM)].as_str());
+        let mut words = vec!["image", "import"];
+        for (option, value) in [("--pool", &given["pool"]), ("--checksum", &given[own_field(CHECKSUM)])] {
+            words.extend(value.as_str().into_iter().flat_map(|value| [option, value]));
+        }
+        // A URL can contain a password, which must not be in the list of processes.
+        let url = from.filter(|from| from.contains("://"));
+        words.extend(["--", name].into_iter().chain(url.map(|_url| "-").or(from)));
+        self.api.acpctl.run(&words, url.unwrap_or_default()).await?;
+        let uid = self.find(name).await?[own_field(ID)].take();
+        let uid = uid.as_str().unwrap_or_default();
+        match self.api.send(Method::PATCH, &self.path(uid, "?wait=false")?, Some(&spec(given))).await {
+            Ok(image) => Ok(fields(&image)),
+            Err(failure) => self.delete(uid, false).await.and(Err(failure)),
+        }
+    }
+
+    /// Returns an object that must exist.
+    pub(crate) async fn find(self, name_or_uid: &str) -> Result<Value, Failure> {
+        let kind = self.about.kind;
+        let missing = || Failure::not_found(format!("it does not exist; to list the objects: acpctl {kind} list"));
+        self.read(name_or_uid).await?.ok_or_else(missing)
     }
 
     /// Waits until the nodes have applied an object. An empty patch changes nothing, but waits like any other.

@@ -31,6 +31,12 @@ pub(crate) struct Diagnostic {
     pub(crate) detail: String,
 }
 
+impl Diagnostic {
+    pub(crate) fn new(severity: i32, summary: String, detail: impl ToString) -> Self {
+        Self { severity, summary, detail: detail.to_string() }
+    }
+}
+
 /// Schema of the provider, a resource or a data source.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Schema {
@@ -165,11 +171,39 @@ pub(crate) struct ChangeRequest {
     pub(crate) private: Vec<u8>,
 }
 
-/// Reply to `PlanResourceChange`. The list of attributes that force a replacement is always empty.
+/// The field that all requests about resources have in common.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct TypedRequest {
+    #[prost(string, tag = "1")]
+    pub(crate) type_name: String,
+}
+
+/// Path of an attribute.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct AttributePath {
+    #[prost(message, repeated, tag = "1")]
+    steps: Vec<PathStep>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct PathStep {
+    #[prost(string, tag = "1")]
+    attribute: String,
+}
+
+impl From<&str> for AttributePath {
+    fn from(attribute: &str) -> Self {
+        Self { steps: vec![PathStep { attribute: attribute.to_owned() }] }
+    }
+}
+
+/// Reply to `PlanResourceChange`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PlanReply {
     #[prost(message, optional, tag = "1")]
     pub(crate) planned: Option<DynamicValue>,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) requires_replace: Vec<AttributePath>,
     #[prost(bytes = "vec", tag = "3")]
     pub(crate) private: Vec<u8>,
     #[prost(message, repeated, tag = "4")]

@@ -1,6 +1,9 @@
 //! The calls of Terraform.
 
-use std::{error::Error, sync::OnceLock};
+use std::{
+    error::Error,
+    sync::{OnceLock, atomic::Ordering},
+};
 
 use acp_base::{Code, Failure};
 use acp_wire_model::{
@@ -11,19 +14,24 @@ use prost::Message as _;
 use serde_json::{Value, json};
 
 use crate::{
-    api::{Api, SETTINGS},
+    api::Api,
     object::{Objects, defaults},
     protocol::{
         ApplyReply, Capabilities, ChangeRequest, ConfigureReply, ConfigureRequest, Diagnostic, ERROR, ImportReply,
-        ImportRequest, ImportedResource, PlanReply, ReadReply, ReadRequest, SchemaReply, UpgradeRequest, WARNING,
+        ImportRequest, ImportedResource, PlanReply, ReadReply, ReadRequest, SchemaReply, TypedRequest, UpgradeRequest,
+        WARNING,
     },
-    schema::{Attribute, ID, NAME, Origin, PROTECTED, PURGE, RUNNING, Shape, own_field},
+    schema::{ADDRESSES, Attribute, CHECKSUM, FROM, ID, NAME, Origin, PROTECTED, PURGE, RUNNING, Shape, own_field},
+    settings::{self, SETTINGS},
     state::{self, Baseline},
-    value::{decode, encode, has_unknown},
+    undeclared::UndeclaredKind,
+    value::{decode, encode, has_unknown, unknown},
+    wait::{self, Wait},
+    warnings,
 };
 
 /// Error for a request that does not follow the protocol. Errors for users are diagnostics in replies.
-type ProtocolError = Box<dyn Error + Send + Sync>;
+pub(crate) type ProtocolError = Box<dyn Error + Send + Sync>;
 
 /// A kind as a type of resources and data sources.
 struct ResourceType {
@@ -39,8 +47,8 @@ pub(crate) struct Provider {
     api: OnceLock<Api>,
 }
 
-fn diagnostic(severity: i32, summary: String, detail: impl ToString) -> Diagnostic {
-    Diagnostic { severity, summary, detail: detail.to_string() }
+fn is_resource(kind: Kind) -> bool {
+    kind.is_created_by_tools() || kind == Kind::Image
 }
 
 impl ResourceType {
@@ -56,7 +64,7 @@ impl ResourceType {
             }
             _ => "",
         };
-        vec![diagnostic(ERROR, summary, format!("{failure}{remedy}"))]
+        vec![Diagnostic::new(ERROR, summary, format!("{failure}{remedy}"))]
     }
 
     /// Reports a new object that its nodes could not apply. After an error, Terraform creates it again in the next run.
@@ -65,14 +73,13 @@ impl ResourceType {
         let is_storage = self.about.kind != Kind::System && !self.about.data_loss.is_empty();
         let summary =
             format!("{} {} is created, but not ready", self.about.kind, object[NAME].as_str().unwrap_or_default());
-        vec![diagnostic(if is_storage { WARNING } else { ERROR }, summary, failure)]
+        vec![Diagnostic::new(if is_storage { WARNING } else { ERROR }, summary, failure)]
     }
 }
 
 impl Provider {
     pub(crate) fn new() -> Self {
-        let is_offered = |kind: Kind| kind.is_created_by_tools() || matches!(kind, Kind::Image | Kind::Node);
-        let types = ABOUT.iter().filter(|about| is_offered(about.kind));
+        let types = ABOUT.iter().filter(|about| is_resource(about.kind) || about.kind == Kind::Node);
         let types = types.map(|about| ResourceType {
             name: format!("acp_{}", about.kind),
             about,
@@ -83,13 +90,21 @@ impl Provider {
 
     /// Returns the reply to a call, or `None` for a method that this provider does not have.
     pub(crate) async fn call(&self, method: &str, request: &[u8]) -> Result<Option<Vec<u8>>, ProtocolError> {
+        if matches!(method, "ReadResource" | "ImportResourceState" | "PlanResourceChange" | "ApplyResourceChange")
+            && let Some(ty) = UndeclaredKind::named(&TypedRequest::decode(request)?.type_name)
+        {
+            return ty.call(self.api.get().ok_or("not configured")?, method, request).await.map(Some);
+        }
         Ok(Some(match method {
             "GetProviderSchema" => self.schema().encode_to_vec(),
-            // The cluster validates specs in the plan. Running requests are completed, so that the state has their results.
-            "ValidateProviderConfig" | "ValidateResourceConfig" | "ValidateDataResourceConfig" | "StopProvider" => {
+            // The cluster validates specs in the plan.
+            "ValidateProviderConfig" | "ValidateResourceConfig" | "ValidateDataResourceConfig" => vec![],
+            // Only waiting ends. Running requests are completed, so that the state has their results.
+            "StopProvider" => {
+                self.api.get().inspect(|api| api.is_stopping.store(true, Ordering::Relaxed));
                 vec![]
             }
-            "ConfigureProvider" => self.configure(&ConfigureRequest::decode(request)?)?.encode_to_vec(),
+            "ConfigureProvider" => self.configure(&ConfigureRequest::decode(request)?).await?.encode_to_vec(),
             "UpgradeResourceState" => self.upgrade(UpgradeRequest::decode(request)?)?.encode_to_vec(),
             "ReadResource" => self.refresh(ReadRequest::decode(request)?).await?.encode_to_vec(),
             "ReadDataSource" => self.look_up(ReadRequest::decode(request)?).await?.encode_to_vec(),
@@ -116,25 +131,32 @@ impl Provider {
         };
         let schema =
             |ty: &ResourceType, is_read_only| (ty.name.clone(), ty.shape.schema(ty.about.description, is_read_only));
-        let resources = self.types.iter().filter(|ty| ty.about.kind.is_created_by_tools());
+        let resources = self.types.iter().filter(|ty| is_resource(ty.about.kind));
+        let undeclared =
+            UndeclaredKind::ALL.map(|(ty, name, about)| (name.to_owned(), ty.shape().schema(about, false)));
         SchemaReply {
             provider: Some(Shape::Object(SETTINGS.map(setting).into()).schema("Objects of an ACP cluster.", false)),
-            resources: resources.map(|ty| schema(ty, false)).collect(),
+            resources: resources.map(|ty| schema(ty, false)).chain(undeclared).collect(),
             data_sources: self.types.iter().map(|ty| schema(ty, true)).collect(),
             capabilities: Some(Capabilities { plan_destroy: true }),
         }
     }
 
-    fn configure(&self, request: &ConfigureRequest) -> Result<ConfigureReply, ProtocolError> {
-        let configured = Api::configure(&decode(request.config.as_ref())?).map(|api| drop(self.api.set(api)));
-        let error =
-            configured.err().map(|reason| diagnostic(ERROR, "cannot configure the provider acp".to_owned(), reason));
+    async fn configure(&self, request: &ConfigureRequest) -> Result<ConfigureReply, ProtocolError> {
+        let configured = settings::connect(&decode(request.config.as_ref())?).await.map(|api| drop(self.api.set(api)));
+        let error = configured
+            .err()
+            .map(|reason| Diagnostic::new(ERROR, "cannot configure the provider acp".to_owned(), reason));
         Ok(ConfigureReply { diagnostics: Vec::from_iter(error) })
     }
 
     fn upgrade(&self, request: UpgradeRequest) -> Result<ReadReply, ProtocolError> {
         let state: Value = serde_json::from_slice(&request.state.unwrap_or_default().json)?;
-        Ok(ReadReply { state: encode(&self.resource_type(&request.type_name)?.shape, &state), ..ReadReply::default() })
+        let state = match UndeclaredKind::named(&request.type_name) {
+            Some(ty) => encode(&ty.shape(), &state),
+            None => encode(&self.resource_type(&request.type_name)?.shape, &state),
+        };
+        Ok(ReadReply { state, ..ReadReply::default() })
     }
 
     async fn refresh(&self, request: ReadRequest) -> Result<ReadReply, ProtocolError> {
@@ -161,7 +183,7 @@ impl Provider {
 
     async fn look_up(&self, request: ReadRequest) -> Result<ReadReply, ProtocolError> {
         let ((ty, objects), config) = (self.objects(&request.type_name)?, decode(request.value.as_ref())?);
-        Ok(match find(objects, config[NAME].as_str().unwrap_or_default()).await {
+        Ok(match objects.find(config[NAME].as_str().unwrap_or_default()).await {
             Ok(actual) => {
                 let mut state = state::whole(&ty.shape, &actual);
                 state[NAME] = config[NAME].clone();
@@ -173,7 +195,7 @@ impl Provider {
 
     async fn import(&self, ImportRequest { type_name, id }: ImportRequest) -> Result<ImportReply, ProtocolError> {
         let (ty, objects) = self.objects(&type_name)?;
-        Ok(match find(objects, &id).await {
+        Ok(match objects.find(&id).await {
             Ok(actual) => {
                 let state = encode(&ty.shape, &json!({ ID: actual[own_field(ID)], NAME: actual[own_field(NAME)] }));
                 ImportReply { resources: vec![ImportedResource { type_name, state }], diagnostics: vec![] }
@@ -189,12 +211,24 @@ impl Provider {
         let (config, prior) = (decode(request.config.as_ref())?, decode(request.prior.as_ref())?);
         let baseline: Baseline = serde_json::from_slice(&request.private).unwrap_or_default();
         let planned = Some(state::fields(&ty.shape, &config)).filter(|_| !has_unknown(&config));
+        let replaced =
+            if baseline.given.is_null() || config.is_null() { vec![] } else { sources(ty.about.kind, &prior, &config) };
         let private = serde_json::to_vec(&Baseline { planned, ..baseline })?;
-        let reply = |may_change: &dyn Fn(&str) -> bool, diagnostics| PlanReply {
-            planned: encode(&ty.shape, &state::plan(&ty.shape, "", &config, &prior, may_change)),
-            private: private.clone(),
-            diagnostics,
+        let reply = |may_change: &dyn Fn(&str) -> bool, diagnostics: Vec<Diagnostic>| {
+            let mut planned = state::plan(&ty.shape, "", &config, &prior, may_change);
+            if ty.about.kind == Kind::System && !planned.is_null() && wait::is_affected(&prior, &planned) {
+                planned[ADDRESSES] = unknown();
+            }
+            PlanReply {
+                planned: encode(&ty.shape, &planned),
+                requires_replace: replaced.iter().copied().map(Into::into).collect(),
+                private: private.clone(),
+                diagnostics: diagnostics.into_iter().chain(warnings::of_states(ty.about, &prior, &planned)).collect(),
+            }
         };
+        if let Err(failure) = Wait::of(&config) {
+            return Ok(reply(&|_path| true, ty.error("plan", &config, &failure)));
+        }
         // Terraform plans the second half of a replacement like a new object.
         let affected =
             if config.is_null() { prior[ID].as_str() } else { config[NAME].as_str().filter(|_| prior.is_null()) };
@@ -208,14 +242,18 @@ impl Provider {
             return Ok(reply(&|_path| false, vec![]));
         }
         // Terraform plans again just before the change, when all values are known and other objects are ready.
-        if has_unknown(&config) {
+        // The cluster knows the spec of an image only after its import.
+        if has_unknown(&config) || !replaced.is_empty() || (ty.about.kind == Kind::Image && prior.is_null()) {
             return Ok(reply(&|_path| true, vec![]));
         }
         let object = format!("{} {}", ty.about.kind, config[NAME].as_str().unwrap_or_default());
         let diagnostics = match objects.plan(prior[ID].as_str(), &state::fields(&ty.shape, &config)).await {
             Ok(plan) => {
                 let changes = || plan["changes"].as_array().into_iter().flatten();
-                return Ok(reply(&|path| changes().any(|change| change["path"] == path), warnings(&object, &plan)));
+                return Ok(reply(
+                    &|path| changes().any(|change| change["path"] == path),
+                    warnings::of_plan(&object, &plan),
+                ));
             }
             // An earlier step of the same run may create the missing object, or free a name or an address.
             Err(failure) if failure.code == Code::NotFound => vec![],
@@ -223,7 +261,7 @@ impl Provider {
                 if failure.code == Code::AlreadyExists
                     || (failure.code == Code::FailedPrecondition && prior.is_null()) =>
             {
-                vec![diagnostic(WARNING, format!("{object} fails unless another change comes first"), failure)]
+                vec![Diagnostic::new(WARNING, format!("{object} fails unless another change comes first"), failure)]
             }
             Err(failure) => ty.error("plan", &config, &failure),
         };
@@ -233,19 +271,20 @@ impl Provider {
     async fn apply(&self, request: ChangeRequest) -> Result<ApplyReply, ProtocolError> {
         let (ty, objects) = self.objects(&request.type_name)?;
         let (prior, planned) = (decode(request.prior.as_ref())?, decode(request.planned.as_ref())?);
-        let Baseline { seen, planned: given, .. } = serde_json::from_slice(&request.private).unwrap_or_default();
+        let Baseline { seen, planned: given, given: last } =
+            serde_json::from_slice(&request.private).unwrap_or_default();
         let given = given.unwrap_or(state::fields(&ty.shape, &decode(request.config.as_ref())?));
         // The next refresh finds the parts of a failed change that were made.
         let failed =
             |diagnostics| ApplyReply { state: request.prior.clone(), private: request.private.clone(), diagnostics };
-        let (actual, diagnostics) = match prior[ID].as_str() {
+        let (mut actual, mut diagnostics) = match prior[ID].as_str() {
             Some(uid) if planned.is_null() => {
-                return Ok(match objects.delete(uid, prior[PURGE] == true).await {
-                    Ok(()) => ApplyReply { state: request.planned.clone(), ..ApplyReply::default() },
+                return Ok(match destroy(objects, uid, &prior).await {
+                    Ok(diagnostics) => ApplyReply { state: request.planned.clone(), diagnostics, private: vec![] },
                     Err(failure) => failed(ty.error("delete", &prior, &failure)),
                 });
             }
-            Some(uid) => match change(objects, uid, &prior, &seen, &given).await {
+            Some(uid) => match change(objects, uid, &prior, &seen, &with_template(&given, &last, &seen)).await {
                 Ok(actual) => (actual, vec![]),
                 Err(failure) => return Ok(failed(ty.error("change", &prior, &failure))),
             },
@@ -257,6 +296,13 @@ impl Provider {
                 Err(failure) => return Ok(failed(ty.error("create", &planned, &failure))),
             },
         };
+        if ty.about.kind == Kind::System && diagnostics.is_empty() && wait::is_affected(&prior, &planned) {
+            match wait_for_addresses(objects, &actual, &planned).await {
+                Ok(addresses) => actual[own_field(ADDRESSES)] = addresses,
+                Err(failure) if prior.is_null() => diagnostics = ty.incomplete(&planned, &failure),
+                Err(failure) => return Ok(failed(ty.error("wait for", &planned, &failure))),
+            }
+        }
         let state = encode(&ty.shape, &state::resolve(&planned, &state::whole(&ty.shape, &actual)));
         Ok(ApplyReply {
             state,
@@ -266,11 +312,19 @@ impl Provider {
     }
 }
 
-/// Returns an object that must exist.
-async fn find(objects: Objects<'_>, name_or_uid: &str) -> Result<Value, Failure> {
-    let kind = objects.about.kind;
-    let missing = || Failure::not_found(format!("it does not exist; to list the objects: acpctl {kind} list"));
-    objects.read(name_or_uid).await?.ok_or_else(missing)
+/// Deletes an object. An image that only the recycle bin uses gets another name instead: only admins can empty the bin, and
+/// the next run needs the name.
+async fn destroy(objects: Objects<'_>, uid: &str, prior: &Value) -> Result<Vec<Diagnostic>, Failure> {
+    match objects.delete(uid, prior[PURGE] == true).await {
+        Err(failure) if objects.about.kind == Kind::Image && failure.message.contains("acpctl trash purge") => {
+            let name = prior[NAME].as_str().unwrap_or_default();
+            let kept = format!("deleted-{}.{name}", uid.rsplit('-').next().unwrap_or_default());
+            objects.rename(uid, &json!(kept)).await.or(Err(failure))?;
+            let detail = format!("Systems in the recycle bin use it. When they are gone: acpctl image delete {kept}");
+            Ok(vec![Diagnostic::new(WARNING, format!("image {name} is kept as {kept}"), detail)])
+        }
+        deleted => deleted.map(|()| vec![]),
+    }
 }
 
 /// Waits for a new object, and starts it if it is a system that should run.
@@ -307,12 +361,26 @@ async fn change(objects: Objects<'_>, uid: &str, prior: &Value, seen: &Value, gi
     Ok(actual)
 }
 
-/// Returns warnings for the restarts and the losses in a plan of the cluster.
-fn warnings(object: &str, plan: &Value) -> Vec<Diagnostic> {
-    let topics = [("restart", "gets some changes only with its next start"), ("data_loss", "is detached from data")];
-    let warning = |(key, summary): (&str, &str)| {
-        let items: Vec<&str> = plan[key].as_array()?.iter().filter_map(Value::as_str).collect();
-        (!items.is_empty()).then(|| diagnostic(WARNING, format!("{object} {summary}"), items.join("; ")))
-    };
-    topics.into_iter().filter_map(warning).collect()
+/// Waits for the condition of a system, and returns the addresses that it has then.
+async fn wait_for_addresses(objects: Objects<'_>, actual: &Value, planned: &Value) -> Result<Value, Failure> {
+    let uid = actual[own_field(ID)].as_str().unwrap_or_default();
+    if let Some(wait) = Wait::of(planned)? {
+        wait.until_ready(objects.api, uid).await?;
+    }
+    Ok(objects.find(uid).await?[own_field(ADDRESSES)].take())
+}
+
+/// Returns the changed attributes for which an image must be imported again.
+fn sources(kind: Kind, prior: &Value, config: &Value) -> Vec<&'static str> {
+    [FROM, CHECKSUM].into_iter().filter(|name| kind == Kind::Image && config[name] != prior[name]).collect()
+}
+
+/// Keeps the template that an image has got from its import, unless this configuration or the `last` one gives another.
+fn with_template(given: &Value, last: &Value, seen: &Value) -> Value {
+    const TEMPLATE: &str = "template";
+    let mut given = given.clone();
+    if given[TEMPLATE].is_null() && last[TEMPLATE].is_null() && seen["sha256"].is_string() {
+        given[TEMPLATE] = seen[TEMPLATE].clone();
+    }
+    given
 }

@@ -17,6 +17,11 @@ pub(crate) const NAME: &str = "name";
 pub(crate) const RUNNING: &str = "running";
 pub(crate) const PROTECTED: &str = "protected";
 pub(crate) const PURGE: &str = "purge_on_destroy";
+pub(crate) const ADDRESSES: &str = "addresses";
+pub(crate) const WAIT_FOR: &str = "wait_for";
+pub(crate) const WAIT_TIMEOUT: &str = "wait_timeout_s";
+pub(crate) const FROM: &str = "from";
+pub(crate) const CHECKSUM: &str = "checksum";
 /// Not an attribute, because it would change with every apply.
 pub(crate) const VERSION: &str = "version";
 
@@ -116,6 +121,22 @@ impl Shape {
             let about = "Whether destroying the system also deletes its disks, which needs the scope admin. Default: it is \
                 moved to the recycle bin.";
             all.push(Attribute::new(PURGE, about, Self::Bool, Origin::Optional));
+            let about = "Its assigned addresses, then those that the guest was seen to use; IPv4 before IPv6.";
+            all.push(Attribute::new(ADDRESSES, about, Self::List(Box::new(Self::Text)), Origin::Computed));
+            let about = "What to wait for after a start: `address`, `port:NUMBER`, or `healthy` for a container.";
+            all.push(Attribute::new(WAIT_FOR, about, Self::Text, Origin::Optional));
+            all.push(Attribute::new(
+                WAIT_TIMEOUT,
+                "How long to wait, in seconds. Default: 1200.",
+                Self::Number,
+                Origin::Optional,
+            ));
+        }
+        if about.kind == Kind::Image {
+            let about = "A local file, or a URL with http, https or docker. Default: the entry of the catalogue with this name.";
+            all.push(Attribute::new(FROM, about, Self::Text, Origin::Optional));
+            let about = "Expected SHA-256 or SHA-512 of the uncompressed file. Another one replaces the image.";
+            all.push(Attribute::new(CHECKSUM, about, Self::Text, Origin::Optional));
         }
         let protected = "Whether the object is protected against deletion. Default: its protection is left as it is.";
         all.push(Attribute::new(PROTECTED, protected, Self::Bool, Origin::Optional));

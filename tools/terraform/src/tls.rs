@@ -122,14 +122,18 @@ pub(crate) fn pinned_connector(fingerprint: &str) -> Result<TlsConnector, String
     Ok(Arc::new(config.with_no_client_auth()).into())
 }
 
-/// Returns a connector for servers whose certificates an authority in this file has signed.
-pub(crate) fn verifying_connector(ca_file: &str) -> Result<TlsConnector, String> {
-    let unreadable = |error| format!("ca_file: cannot read {ca_file}: {error}");
-    let certificates = CertificateDer::pem_file_iter(ca_file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+/// Returns a connector for servers whose certificates an authority in this file has signed, or else one that this machine trusts.
+pub(crate) fn verifying_connector(ca_file: Option<&str>) -> Result<TlsConnector, String> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates.map_err(unreadable)?);
-    if roots.is_empty() {
-        return Err(format!("ca_file: {ca_file} contains no certificate in the format PEM"));
+    if let Some(ca_file) = ca_file {
+        let unreadable = |error| format!("ca_file: cannot read {ca_file}: {error}");
+        let certificates = CertificateDer::pem_file_iter(ca_file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        roots.add_parsable_certificates(certificates.map_err(unreadable)?);
+        if roots.is_empty() {
+            return Err(format!("ca_file: {ca_file} contains no certificate in the format PEM"));
+        }
+    } else {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     }
     Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()).into())
 }
