@@ -6,8 +6,10 @@ short_description: Lists the systems of an ACP cluster
 description:
   - The name of the inventory file must end with C(acp.yml) or C(acp.yaml).
   - Each system is in the groups C(node_NODE), C(state_STATE), C(tag_TAG) and C(tag_TAG_VALUE).
-  - Its variables are C(ansible_host), the address of its first interface that has one, and C(acp_uid), C(acp_node),
-    C(acp_state), C(acp_tags) and C(acp_nics). Templates in their values are never evaluated.
+  - Its variables are C(ansible_host), its first assigned address, and C(acp_uid), C(acp_node), C(acp_state), C(acp_tags),
+    C(acp_nics) and C(acp_addresses). Templates in their values are never evaluated.
+  - SSH reaches a virtual machine through C(acpctl tunnel), and a container gets the connection C(acp.cluster.exec). Both need
+    C(acpctl) in E(PATH), a context or O(key_file), and the scope C(exec).
   - A system named C(localhost) is left out.
 extends_documentation_fragment: [acp.cluster.connection, constructed]
 options:
@@ -26,6 +28,7 @@ where: state=running tag=prod
 """
 
 import re
+import shlex
 
 from ansible.constants import LOCALHOST
 from ansible.errors import AnsibleParserError
@@ -36,6 +39,25 @@ from ..module_utils.api import OPTIONS, Api, ApiError
 
 # Systems in one response, the most that the API allows.
 PAGE_MAX = 1000
+
+
+def connection_variables(system, acpctl):
+    """Returns the variables with which Ansible reaches a system from any machine."""
+    uid, disks = system["uid"], system["spec"].get("disks", {}).values()
+    if system["spec"].get("type") == "container":
+        return {"ansible_connection": "acp.cluster.exec", "ansible_ssh_acpctl": acpctl, "ansible_ssh_acp_system": uid}
+    # A rebuilt system has another boot volume, and new host keys.
+    boot_volume = [disk["volume"] for disk in sorted(disks, key=lambda disk: disk["slot"])[:1]]
+    options = {
+        "ProxyCommand": shlex.join([*acpctl, "tunnel", uid]).replace("%", "%%") + " %p",
+        "HostKeyAlias": ".".join([uid, *boot_volume]),
+        "StrictHostKeyChecking": "accept-new",
+    }
+    return {
+        "ansible_ssh_common_args": " ".join(f"-o {shlex.quote(f'{name}={value}')}" for name, value in options.items()),
+        # By default, two systems with the same address would share their connection. The path of a socket must be short.
+        "ansible_control_path": f"%(directory)s/{uid[-12:]}-%%r-%%p",
+    }
 
 
 class InventoryModule(BaseInventoryPlugin, Constructable):
@@ -50,15 +72,17 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
         query = {"where": self.get_option("where") or "*", "limit": PAGE_MAX}
         try:
             api = Api({name: self.get_option(name) for name in OPTIONS})
+            if not api.acpctl:
+                self.display.warning("systems are only reached directly with SSH: tunnels need acpctl, and a context or key_file")
             while query:
                 page = api.send("GET", "systems", **query)
                 for system in page["items"]:
-                    self.add_system(system)
+                    self.add_system(system, api.acpctl)
                 query = dict(query, after=page["next"]) if "next" in page else None
         except ApiError as error:
             raise AnsibleParserError(f"cannot list the systems: {error}") from error
 
-    def add_system(self, system):
+    def add_system(self, system, acpctl):
         # Tasks for the local machine would run in this system, with their keys and passwords.
         if system["name"] in LOCALHOST:
             self.display.warning(f"system {system['name']} is left out, because this name means the local machine")
@@ -72,9 +96,15 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
             "acp_tags": tags,
             "acp_nics": spec["nics"],
         }
-        addresses = sorted((nic["slot"], nic["address"]) for nic in spec["nics"].values() if "address" in nic)
-        if addresses:
-            variables["ansible_host"] = addresses[0][1]
+        nics = sorted(spec["nics"].values(), key=lambda nic: nic["slot"])
+        assigned = [nic[field] for field in ("address", "address6") for nic in nics if nic.get(field, "none") != "none"]
+        observed = [address for address in (system["stats"] or {}).get("addresses", []) if address not in assigned]
+        variables["acp_addresses"] = sorted(assigned + observed, key=lambda address: ":" in address)
+        # A guest chooses its observed addresses, and could claim that of another host.
+        if assigned:
+            variables["ansible_host"] = assigned[0]
+        if acpctl:
+            variables.update(connection_variables(system, acpctl))
         # Other users write these values. Before 2.19, Ansible evaluates templates in all texts that are not marked.
         variables = {name: wrap_var(value) for name, value in variables.items()}
         for name, value in variables.items():
