@@ -1,0 +1,2 @@
+plugin: acp.cluster.systems
+where: tag=role

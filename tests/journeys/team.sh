@@ -1,0 +1,178 @@
+#!/bin/bash
+# A developer whose laptop reaches only port 9943 builds machines and a container with OpenTofu, and configures them with Ansible.
+# packages: ansible-core jq nftables openssh-client socat
+# fixtures: cloud-disk python-image
+# programs: terraform-provider-acp
+. "$(dirname "$0")/lib.sh"
+. "$journeys/team/laptop.sh"
+
+# Every tool has a syntax that this text would trigger.
+motto="@/etc/hostname {{ lookup('pipe', 'touch $work/ran') }} \${path.cwd} %h \$(touch ran) \"ü\""
+address_of() { tofu output -json addresses | jq --exit-status --raw-output ".$1"; }
+field() { laptop acpctl -o json show "$1" | jq --exit-status --raw-output "$2"; }
+# serves SYSTEM ADDRESS: succeeds if the page of that system is at this address.
+serves() { test "$(laptop curl --fail --silent --show-error --max-time 60 "http://$2/" | tee /dev/stderr; echo >&2)" = "$1: $motto"; }
+# configure NAME: writes the resources on standard input to a new directory.
+configure() { mkdir -p "$1" && { sed '/^$/q' home/team/main.tf && cat; } >"$1/main.tf" && tofu -chdir="$work/$1" init >/dev/null; }
+
+step "An empty cluster of three, and a laptop on the LAN"
+start_site
+start_nodes 3
+connect_laptop
+run not laptop curl --silent --max-time 1 --output /dev/null telnet://10.200.1.1:9932
+
+step "The admin's set-up"
+run acpctl network create lan --uplink eth1
+run acpctl user create ci --service --may write
+acpctl key create deploy --user ci --scope write | install -m 600 /dev/stdin home/deploy.key
+link=$(acpctl user create anna --may write | sed -n 's/.*#setup=//p')
+
+step "The tools use the context of acpctl"
+cp -r "$journeys/../../docs/examples/team" home
+jq --null-input --arg motto "$motto" --arg from "$fixtures" \
+    '{$motto, debian: "\($from)/cloud-disk/disk.qcow2", python: "\($from)/python-image/python.tar"}' >home/team/terraform.tfvars.json
+run tofu init >/dev/null
+run refused 'you are not logged in to a cluster: acpctl login' tofu plan
+run laptop acpctl --key-file ../deploy.key login $api --fingerprint "$fingerprint" --name ci
+run prints 'key deploy' laptop acpctl whoami
+
+step "OpenTofu creates images, a volume, two machines and a container, and waits for them"
+run prints '6 added' tofu apply -auto-approve
+run laptop acpctl tunnel web.shop 22 --check
+run test "$(address_of edge)" = "$(awk '$4 ~ /^edge/ { print $3 }' leases)"
+run test "$(address_of web)" = "$(field web.shop .spec.nics.lan.address)"
+run not laptop curl --silent --max-time 1 "telnet://$(address_of web):22"
+run tofu plan -detailed-exitcode
+
+step "Ansible configures all three, and a second run changes nothing"
+run laptop ansible-playbook -i acp.yml site.yml
+run laptop ansible-playbook -i acp.yml site.yml | tee second.log
+run test "$(grep --count 'changed=0 .*unreachable=0 .*failed=0' second.log)" = 3
+run prints '^edge' laptop acpctl ssh debian@edge.shop cat /srv/index.html
+
+step "curl reads the pages: on the LAN, and through tunnels"
+eventually serves edge.shop "$(address_of edge)"
+listen web.shop 80 8001
+listen edge.shop 80 8002
+listen app.shop 8080 8003
+eventually serves web.shop 127.0.0.1:8001
+run serves edge.shop 127.0.0.1:8002
+run laptop curl --fail --no-progress-meter --parallel --parallel-immediate --parallel-max 80 --output 'page-#1' \
+    'http://127.0.0.1:8003/?[1-100]'
+run test "$(cat home/team/page-* | grep --only-matching --fixed-strings "app.shop: $motto" | wc -l)" = 100
+run not laptop curl --silent "http://$client:8003/"
+run prints 'cannot listen on port 8003' laptop acpctl tunnel app.shop 8080 --listen 8003
+run prints 'no program listens there' laptop acpctl tunnel app.shop 81 --check
+run grep --max-count 1 'closed, [0-9]* bytes sent' tunnel-8003.log
+run grep --max-count 1 'tunnel requested.*app.shop.*8080.*deploy' lab/n*/log/network.log
+
+step "On the LAN, the laptop connects, and never a node"
+run laptop nft add rule inet laptop output ip daddr "$(address_of edge)" reject
+run prints 'this machine must reach its network' laptop acpctl tunnel edge.shop 80 --check
+
+step "Hostile texts and facts run nothing, and files arrive unchanged"
+run test "$(laptop acpctl exec app.shop -- printenv MOTTO)" = "$motto"
+laptop acpctl -o yaml show app.shop >home/team/shown.yaml
+version=$(field app.shop .version)
+run laptop acpctl apply -f shown.yaml --yes
+run test "$(field app.shop .version)" = "$version"
+head --bytes 3M /dev/urandom >home/team/random
+cp -r "$journeys"/team/{container.yml,library} home/team
+run laptop ansible-playbook -i acp.yml container.yml
+run cmp home/team/random home/team/fetched
+run not prints . find . -name ran -not -path './lab/*'
+
+step "Plans warn about what has no effect or loses data, and refuse what is impossible"
+run says 'the change of user_data has no effect on system web.shop.*-replace' tofu plan -var 'user_data=#cloud-config'
+run not says 'next start' tofu plan -var 'user_data=#cloud-config'
+run says 'system app.shop is deleted with data.*acpctl undelete app.shop' tofu plan -destroy
+run says 'must be replaced' tofu plan -var python=other.tar
+run refused 'a volume can only grow' tofu plan -var pages_size=32MiB
+
+step "Waiting ends with the reason, a volume grows but never adopts another, and an image is renamed"
+configure trial <<END
+variable "image" { default = "tiny.shop" }
+variable "wait_for" { default = "address" }
+variable "size" { default = "1MiB" }
+variable "volume" { default = "spare.shop" }
+
+resource "acp_image" "tiny" {
+  name  = var.image
+  from  = "$work/tiny.qcow2"
+  notes = { description = "Empty" }
+}
+
+resource "acp_volume" "spare" {
+  name       = var.volume
+  size_bytes = var.size
+}
+
+resource "acp_system" "idle" {
+  name           = "idle.shop"
+  type           = "container"
+  running        = true
+  wait_for       = var.wait_for
+  wait_timeout_s = 3
+  disks          = { root = { image = "python.shop" } }
+  nics           = { lan = { network = "default" } }
+  container      = { command = "sleep 3600", init = true }
+}
+END
+qemu-img create -q -f qcow2 tiny.qcow2 1M
+trial() { tofu -chdir="$work/trial" "$@"; }
+run refused 'or a port like "port:22"' trial plan -var wait_for=port:0
+run refused 'it exists already' trial apply -auto-approve -var volume=pages.shop
+run refused 'cannot connect to port 81 of idle.shop' trial apply -auto-approve -var wait_for=port:81
+run prints '1 changed' trial apply -auto-approve -var size=2MiB
+run prints 'spare.shop .*2MiB' laptop acpctl volume list
+run refused 'name cannot be changed' trial plan -var size=2MiB -var volume=other.shop
+run trial state rm acp_volume.spare
+run trial import acp_volume.spare default/spare.shop >/dev/null
+run trial plan -detailed-exitcode -var size=2048KiB
+run prints '0 added, 1 changed, 0 destroyed' trial apply -auto-approve -var size=2MiB -var image=small.shop
+run prints '3 destroyed' trial destroy -auto-approve -var size=2MiB
+run not prints small.shop laptop acpctl image list
+run refused 'acpctl undelete default/spare.shop' trial apply -auto-approve -target acp_volume.spare
+
+step "A person's session works too, and creates a key that cannot open tunnels"
+password=$(openssl rand -hex 12)
+laptop curl --fail --silent --show-error --insecure --output /dev/null --header "Origin: $api" \
+    --json "{\"link\": \"$link\", \"password\": \"$password\"}" $api/session/setup
+run laptop sh -c "echo $password | acpctl login $api --password anna --name anna"
+run prints SUCCESS laptop ansible -i acp.yml app.shop -m ping
+run tofu -chdir=key init >/dev/null
+run prints '1 added' tofu -chdir=key apply -auto-approve
+run tofu -chdir=key plan -detailed-exitcode
+tofu -chdir=key output -raw secret | install -m 600 /dev/stdin home/reader.key
+run prints 'needs the scope exec' laptop acpctl --key-file ../reader.key tunnel edge.shop 80 --check
+run prints 'needs the scope exec' laptop env ACP_KEY_FILE=../reader.key ansible -i acp.yml app.shop -m ping
+run prints '1 added, 0 changed, 1 destroyed' tofu -chdir=key apply -auto-approve -var scope=operate
+run not laptop acpctl --key-file ../reader.key list
+run laptop acpctl context use ci
+
+step "Without a context, the settings also reach the guest"
+settings=(env XDG_CONFIG_HOME=/nonexistent ACP_URL=$api ACP_FINGERPRINT="$fingerprint" ACP_KEY_FILE=../deploy.key)
+run prints SUCCESS laptop "${settings[@]}" ansible -i acp.yml app.shop -m ping
+run laptop "${settings[@]}" "$program" plan -detailed-exitcode
+
+step "On a slow line, acpctl status waits longer than on a node"
+serve client socat TCP-LISTEN:9943,bind=127.0.0.1,fork,backlog=64 'SYSTEM:sleep 4; exec socat - TCP\:10.200.1.1\:9943'
+eventually prints 'LISTEN' at client ss --listening --tcp sport = 9943
+run prints '^framework +ready' laptop "${settings[@]}" ACP_URL=https://127.0.0.1:9943 acpctl status
+
+step "The first node stops answering: all tools use another, also the open tunnel"
+run laptop nft insert rule inet laptop output ip daddr 10.200.1.1 drop
+run serves web.shop 127.0.0.1:8001
+run tofu plan -detailed-exitcode
+run laptop ansible -i acp.yml app.shop -m ping
+run laptop env ANSIBLE_SSH_EXTRA_ARGS=-Snone ansible -i acp.yml web.shop --user debian -m raw -a true
+run prints '"changed": false' laptop ansible localhost -m acp.cluster.power -a 'name=app.shop state=running'
+
+step "The container is replaced, and its pages stay"
+run prints '1 added, 0 changed, 1 destroyed' tofu apply -auto-approve -replace acp_system.app
+run test "$(laptop acpctl exec app.shop -- cat /srv/index.html)" = "app.shop: $motto"
+
+step "OpenTofu destroys everything. The recycle bin keeps the images that it needs, and their names are free"
+run says 'image debian.shop is kept as deleted-.*6 destroyed' tofu destroy -auto-approve
+run not laptop acpctl image show debian.shop
+run laptop acpctl undelete web.shop
