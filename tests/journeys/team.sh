@@ -23,9 +23,12 @@ run not laptop curl --silent --max-time 1 --output /dev/null telnet://10.200.1.1
 
 step "The admin's set-up"
 run acpctl network create lan --uplink eth1
-run acpctl user create ci --service --may write
+run acpctl project create shop --systems 20 --cpus 32 --memory 64GiB --disk 2TiB --uses network/lan
+run acpctl user create ci --service
+run acpctl grant create ci --users ci --may write --projects shop
 acpctl key create deploy --user ci --scope write | install -m 600 /dev/stdin home/deploy.key
-link=$(acpctl user create anna --may write | sed -n 's/.*#setup=//p')
+link=$(acpctl user create anna --groups developers | sed -n 's/.*#setup=//p')
+run acpctl grant create developers --groups developers --may write --projects shop
 
 step "The tools use the context of acpctl"
 cp -r "$journeys/../../docs/examples/team" home

@@ -105,6 +105,13 @@ done
 wait "${creations[@]}" || :
 run test "$(as tight -o json list | jq length)" = 5
 run test "$(grep --files-with-matches 'it needs 128 \?MiB of memory, and project tight uses 640 \?MiB of 640' creation-*.log | wc --lines)" = 25
+metrics() {
+    echo "Authorization: Bearer $(cat "$1.key")" >header
+    on n1 curl --silent --header "@$work/header" http://127.0.0.1:9933/metrics
+}
+eventually prints '^acp_project_quota_used.*project="tight",resource="systems"} 5$' metrics tight
+run prints '^acp_system_running.*project="shop",system="web.shop"} 1$' metrics shop
+run not grep 'mark-\|tight' <(metrics shop)
 run acpctl project set tight --disk 10MiB
 run as tight volume create default/one --size 8MiB
 run prints 'project tight uses 8' as tight volume create default/two --size 8MiB

@@ -84,12 +84,15 @@ async fn of_objects(call: &Call) -> Result<MetricsText, Failure> {
     let mut lines = Lines::new(agent.cluster.as_ref().map_or(here, |cluster| &cluster.name).as_str());
     let is_voter = is_voter_with_quorum(call, agent.node).await;
     let nodes = list(call, Kind::Node, Vec::new(), false).await?;
+    let projects = list(call, Kind::Project, Vec::new(), false).await?;
+    lines.projects.extend(projects.iter().map(|project| project.name.clone()));
     let filter = if is_voter { String::new() } else { format!("spec.node={here}") };
     let systems = list(call, Kind::System, conditions(Kind::System, &filter)?, false).await?;
     this_node(call, here, &mut lines).await?;
     nodes.iter().filter(|node| node.uid == agent.node).for_each(|node| rows::node_usage(&mut lines, node));
     systems.iter().for_each(|system| rows::system_usage(&mut lines, system, here.as_str()));
     if is_voter {
+        projects.iter().for_each(|project| rows::quotas(&mut lines, project));
         systems.iter().for_each(|system| rows::system_state(&mut lines, system));
         match agent.cluster {
             Some(_) => members(call, &nodes, &mut lines).await,

@@ -16,17 +16,12 @@ use super::table::{self, Lines, seconds};
 /// Age in milliseconds from which a report is outdated.
 pub const AGE_MAX_MS: u64 = 60_000;
 
-/// Returns the value of the label `project`.
-const fn project(_object: &Object) -> &str {
-    "default"
-}
-
 fn home(system: &Object) -> &str {
     system.spec["node"].as_str().unwrap_or_default()
 }
 
-fn labels(system: &Object) -> [(&str, &str); 3] {
-    [("node", home(system)), ("project", project(system)), ("system", &system.name)]
+fn labels<'a>(lines: &Lines, system: &'a Object) -> [(&'a str, &'a str); 3] {
+    [("node", home(system)), ("project", lines.project_of(&system.name)), ("system", &system.name)]
 }
 
 /// Returns a field from the current reports of a node. Several services report about the same object.
@@ -58,7 +53,7 @@ pub(super) fn node_state(lines: &mut Lines, node: &Object, is_online: bool, is_p
 /// Adds the usage of a system if it runs on the node `here`.
 pub fn system_usage(lines: &mut Lines, system: &Object, here: &str) {
     let Some(used) = measured(system, here, "memory_bytes").filter(|_| home(system) == here) else { return };
-    let labels = labels(system);
+    let labels = labels(lines, system);
     let size = field(system, here, Facet::Status, "memory_now_bytes").unwrap_or(&system.spec["memory_bytes"]);
     lines.put(&table::SYSTEM_MEMORY_USED, &labels, used);
     lines.put_known(&table::SYSTEM_MEMORY_SIZE, &labels, size.as_u64());
@@ -76,7 +71,7 @@ pub fn system_usage(lines: &mut Lines, system: &Object, here: &str) {
 
 /// Adds whether a system runs and should run. The last intent that a silent node has reported still counts.
 pub fn system_state(lines: &mut Lines, system: &Object) {
-    let labels = labels(system);
+    let labels = labels(lines, system);
     let slot = system.slots.iter().find(|slot| slot.facet == Facet::Status && slot.node() == Some(home(system)));
     let status = slot.map_or(&Value::Null, |slot| &slot.data);
     let is_running = status["state"] == "running" && slot.is_some_and(|slot| slot.age_ms < AGE_MAX_MS);
@@ -112,7 +107,7 @@ pub fn copies(lines: &mut Lines, known: &Measurements, systems: &[Object], now: 
         (known.scheduled_replicas(now), "node", &table::REPLICA_SUCCESS, &table::REPLICA_INTERVAL),
     ] {
         for (copy, system) in copies.iter().filter_map(|copy| Some((copy, systems.get(&copy.system)?))) {
-            let labels = [("project", project(system)), ("system", &system.name), (target, copy.target)];
+            let labels = [("project", lines.project_of(&system.name)), ("system", &system.name), (target, copy.target)];
             lines.put(success, &labels, seconds(copy.taken_ms.unwrap_or(0)));
             lines.put_known(interval, &labels, copy.every_ms.map(seconds));
         }
@@ -129,5 +124,16 @@ pub(super) fn alarms(lines: &mut Lines, alarms: &[Object], mutes: &[Object], now
     let open: Vec<Severity> = alarms.iter().filter_map(open).collect();
     for (severity, name) in [(Severity::Warning, "warning"), (Severity::Error, "error")] {
         lines.put(&table::ALARMS, &[("severity", name)], open.iter().filter(|one| **one == severity).count());
+    }
+}
+
+/// Adds the quotas that a project has.
+pub(super) fn quotas(lines: &mut Lines, project: &Object) {
+    let usage = project.slots.iter().filter(|slot| slot.facet == Facet::Stats).min_by_key(|slot| slot.age_ms);
+    for field in ["systems", "cpus", "memory_bytes", "disk_bytes"] {
+        let Some(limit) = project.spec[field].as_u64() else { continue };
+        let labels = [("project", project.name.as_str()), ("resource", field.trim_end_matches("_bytes"))];
+        lines.put(&table::QUOTA_LIMIT, &labels, limit);
+        lines.put_known(&table::QUOTA_USED, &labels, usage.and_then(|slot| slot.data[field].as_u64()));
     }
 }

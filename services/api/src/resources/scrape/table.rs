@@ -5,6 +5,8 @@ use std::{
     fmt::{Display, Write as _},
 };
 
+use acp_wire_model::project::{DEFAULT, suffix};
+
 /// A family of metrics. It is a counter if its name ends in `_total`, and otherwise a gauge.
 #[derive(Debug)]
 pub struct Metric {
@@ -51,6 +53,8 @@ table! {
     REPLICA_INTERVAL "acp_replica_interval_seconds" "Interval of the schedule, while a new replica is expected.";
     CERTIFICATE_EXPIRY "acp_certificate_expiry_timestamp_seconds" "Time at which a certificate expires.";
     KEY_EXPIRY "acp_key_expiry_timestamp_seconds" "Time at which an API key expires.";
+    QUOTA_USED "acp_project_quota_used" "What a project uses of a quota: systems, cpus, or bytes of memory or disk.";
+    QUOTA_LIMIT "acp_project_quota_limit" "That quota.";
     ALARMS "acp_alarms" "Number of active alarms that are neither acknowledged nor muted.";
     SCORE "acp_score" "Health score of the cluster, from 0 to 100.";
 }
@@ -64,13 +68,20 @@ pub(super) fn seconds(ms: u64) -> f64 {
 #[derive(Debug)]
 pub struct Lines {
     cluster: String,
+    /// Names of the projects.
+    pub(super) projects: Vec<String>,
     /// Rows by the name of their metric, because the format requires them in one group.
     rows: BTreeMap<&'static str, String>,
 }
 
 impl Lines {
     pub fn new(cluster: &str) -> Self {
-        Self { cluster: cluster.to_owned(), rows: BTreeMap::new() }
+        Self { cluster: cluster.to_owned(), projects: Vec::new(), rows: BTreeMap::new() }
+    }
+
+    /// Returns the value of the label `project` for an object with this name.
+    pub(super) fn project_of<'a>(&self, name: &'a str) -> &'a str {
+        suffix(name).filter(|suffix| self.projects.iter().any(|project| project == suffix)).unwrap_or(DEFAULT)
     }
 
     /// Adds a row. The values of labels are names, for which Rust's quoting equals that of Prometheus.

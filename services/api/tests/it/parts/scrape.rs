@@ -107,10 +107,8 @@ fn alerts_and_dashboard_use_only_exported_metrics() {
     let alerts = include_str!("../../../../acpctl/src/commands/metrics/alerts.yml");
     let dashboard = include_str!("../../../../acpctl/src/commands/metrics/dashboard.json");
     let words = [alerts, dashboard].into_iter().flat_map(|text| text.split(|c: char| c != '_' && !c.is_alphanumeric()));
-    // `acp_` alone begins a pattern. There are no projects with quotas yet.
-    for name in
-        words.filter(|word| word.starts_with("acp_") && *word != "acp_" && !word.starts_with("acp_project_quota_"))
-    {
+    // `acp_` alone begins a pattern.
+    for name in words.filter(|word| word.starts_with("acp_") && *word != "acp_") {
         assert!(METRICS.iter().any(|metric| metric.name == name), "{name}");
     }
 }
