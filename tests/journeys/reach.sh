@@ -45,6 +45,7 @@ needs exec operate exec db -- id
 needs exec operate cp db:/etc/passwd "$work/stolen"
 needs exec operate tunnel db 80
 run prints '^uid=0' as exec exec db -- id
+run test "$(as exec exec db -- wc -c /proc/keys)" = "0 /proc/keys"
 needs write exec set db --memory 64MiB
 
 step "Writers set only open fields"

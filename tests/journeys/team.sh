@@ -116,7 +116,7 @@ resource "acp_system" "idle" {
   running        = true
   wait_for       = var.wait_for
   wait_timeout_s = 3
-  disks          = { root = { image = "python.shop" } }
+  disks          = { root = { image = "python.shop" }, own = { size_bytes = "64MiB", mount = "/" } }
   nics           = { lan = { network = "default" } }
   container      = { command = "sleep 3600", init = true }
 }

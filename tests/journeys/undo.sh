@@ -36,12 +36,18 @@ done
 for system in vm colleagues; do run as colleague system create $system --node n1 --disk root,size=1MiB; done
 run as colleague firewall create wall --rule web,protocol=tcp,port=80
 run as colleague network create back
-run as colleague schedule create nightly --systems db --at 02:00
-specs >specs.before && running >running.before && checksums >checksums.before
+running >running.before
+checksums >checksums.before
+run as colleague schedule create nightly --systems vm --at 02:00
+specs >specs.before
 
 step "The key is refused what cannot be undone"
 run as colleague snapshot create db precious
 run prints 'cannot be undone' as agent --yes snapshot delete db precious
+run prints 'cannot be undone' as agent snapshot create db undo-early --keep 1s
+run as colleague volume create default/pages --size 1MiB
+run prints 'cannot be undone' as agent system create thief --disk root,volume=pages
+run prints 'no key or user named agnet' as colleague undo --by agnet --since 1h
 run prints 'cannot be undone' as agent schedule set nightly --keep 1
 
 step "It overwrites data, stops and deletes containers, and makes 1,000 random calls, while the leader dies"
@@ -106,5 +112,23 @@ run acpctl --yes proposal approve "$proposal"
 run not grep db.shop <(running)
 printf 'firewall:\n  edge: {}\nsystem:\n  api: {memory_bytes: 128MiB}\n' >more.yaml
 propose apply --file "$work/more.yaml"
-run acpctl --yes proposal approve "$proposal"
+link=$(acpctl user create anna | sed -n 's/.*#setup=//p')
+run acpctl grant set team --users team,anna
+password=$(openssl rand -hex 12) api=https://127.0.0.1:9943
+on n1 curl --fail --silent --show-error --insecure --output /dev/null --header "Origin: $api" \
+    --json "{\"link\": \"$link\", \"password\": \"$password\"}" $api/session/setup
+anna() { on n1 env XDG_CONFIG_HOME="$work/anna" sh -c "echo $password | acpctl --yes $*"; }
+run anna login $api --password anna --fingerprint "$(acpctl -o json web | jq --raw-output .fingerprint)"
+run anna proposal approve "$proposal"
 run as colleague system show api
+propose stop web
+run anna proposal delete "$proposal"
+run prints 'created firewall edge.shop|objects' anna event list
+
+step "An undo never pushes an older entry out of the recycle bin"
+run acpctl project create small --disk 10MiB
+run acpctl grant set team --projects shop,small
+run as colleague system create precious.small --disk root,size=10MiB
+run as colleague --yes system delete precious.small
+run as agent system create junk.small --disk root,size=10MiB
+run prints 'do not fit into the recycle bin' as colleague --yes undo --by agent --since 1h --partial

@@ -110,7 +110,7 @@ impl<'a> Events<'a> {
         let mut replies = self.connection.service(CLUSTER)?.stream::<ReadLog>(request).await?.bounded();
         let mut events = Vec::new();
         while let Some(reply) = replies.next().await {
-            events.extend(reader.take(reply?)?);
+            events.extend(reader.take_from(self.connection, reply?).await?);
             if events.len() >= limit {
                 break;
             }
@@ -122,15 +122,22 @@ impl<'a> Events<'a> {
     /// Reads the newest events, up to `limit`.
     pub async fn newest(self, limit: usize) -> Result<Vec<Event>, Failure> {
         let status = self.connection.call::<GetStatus>(CLUSTER, Empty {}).await?;
-        let count = u64::try_from(limit).unwrap_or(u64::MAX);
-        // The log has no entries before the anchor: after a restore or a rejoin, only the resulting state exists.
-        let from = (status.index + 1).saturating_sub(count).max(status.anchor + 1);
-        self.read(Reader { is_exact: false, ..Reader::new(EventStart::Index(from)) }, limit).await
+        let read = async |count: usize| {
+            // The log has no entries before the anchor: after a restore or a rejoin, only the resulting state exists.
+            let from = (status.index + 1).saturating_sub(count.try_into().unwrap_or(u64::MAX)).max(status.anchor + 1);
+            self.read(Reader { is_exact: false, ..Reader::new(EventStart::Index(from)) }, count).await
+        };
+        let mut events = read(limit).await?;
+        if events.len() < limit && status.index > limit as u64 && sees_only_projects(self.connection).await {
+            events = read(limit.max(SEARCHED_MAX)).await?;
+        }
+        Ok(events.split_off(events.len().saturating_sub(limit)))
     }
 
     /// Reads one event.
     pub async fn get(self, index: u64) -> Result<Event, Failure> {
         let found = self.list(EventStart::Index(index.max(1)), 1).await?.pop();
+        let found = found.filter(|event| event.index == index.max(1));
         found.ok_or_else(|| Failure::not_found(format!("there is no event {index}: the log ends before it")))
     }
 
@@ -188,8 +195,16 @@ impl EventsWatch {
         };
         let reply =
             replies.next().await.unwrap_or_else(|| Err(Failure::unavailable("the stream of log entries ended")))?;
-        self.reader.take(reply)
+        self.reader.take_from(&self.connection, reply).await
     }
+}
+
+/// Number of entries among which the newest events of a project are searched.
+const SEARCHED_MAX: usize = 2_000;
+
+async fn sees_only_projects(connection: &Connection) -> bool {
+    let caller = connection.call::<acp_wire_api::auth::GetCaller>(acp_wire_model::user::AUTH, Empty {}).await;
+    caller.is_ok_and(|caller| caller.rights.is_some_and(|rights| !rights.reads_cluster()))
 }
 
 /// Accepts entries in order and checks that none is missing.
@@ -201,31 +216,41 @@ struct Reader {
     /// Whether the first entry must have exactly the requested index. Otherwise, the oldest entry after it is accepted
     /// too.
     is_exact: bool,
+    /// Whether the node leaves out the entries of other projects.
+    is_filtered: bool,
 }
 
 impl Reader {
     const fn new(start: EventStart) -> Self {
-        Self { start, last: None, is_exact: true }
+        Self { start, last: None, is_exact: true, is_filtered: false }
+    }
+
+    async fn take_from(&mut self, connection: &Connection, reply: ReadLogReply) -> Result<Vec<Event>, Failure> {
+        let mut last = self.last;
+        let mut indexes = reply.entries.iter().filter_map(|one| one.entry["index"].as_u64());
+        let has_gap = indexes.any(|index| self.check(last.replace(index), index).is_err());
+        self.is_filtered |= has_gap && sees_only_projects(connection).await;
+        self.take(reply)
     }
 
     fn take(&mut self, reply: ReadLogReply) -> Result<Vec<Event>, Failure> {
         let events: Vec<_> = reply.entries.into_iter().map(Event::from).collect();
         for event in &events {
-            self.check(event.index)?;
+            self.check(self.last, event.index)?;
             self.last = Some(event.index);
             self.start = EventStart::After(event.cursor.clone());
         }
         Ok(events)
     }
 
-    fn check(&self, index: u64) -> Result<(), Failure> {
-        let wanted = match (&self.start, self.last) {
+    fn check(&self, last: Option<u64>, index: u64) -> Result<(), Failure> {
+        let wanted = match (&self.start, last) {
             (_, Some(last)) => last + 1,
             (EventStart::Index(first), None) if self.is_exact => *first,
             // The node validates the cursor.
             (EventStart::After(_) | EventStart::Index(_), None) => index,
         };
-        if index == wanted {
+        if index == wanted || self.is_filtered {
             return Ok(());
         }
         Err(Failure::precondition(format!(

@@ -63,7 +63,12 @@ pub(crate) fn slots(root: &Command, matches: &ArgMatches) -> Vec<Slot> {
             (_, None) if shown.starts_with("POOL/") || shown.ends_with("/SYSTEM") => Part::End,
             _ => return None,
         };
-        Some(Slot { id: arg.get_id().to_string(), values: values(own, arg.get_id().as_str()), part, kind })
+        let mut values = values(own, arg.get_id().as_str());
+        // A system can be followed by the names of its snapshots.
+        if shown == "SYSTEM/NAME" && values.first().is_some_and(|first| !first.as_encoded_bytes().contains(&b'/')) {
+            values.truncate(1);
+        }
+        Some(Slot { id: arg.get_id().to_string(), values, part, kind })
     };
     command.get_arguments().filter_map(slot).filter(|slot| !slot.values.is_empty()).collect()
 }

@@ -135,8 +135,9 @@ impl<'a> Tenant<'a> {
         }
         let is_granted =
             |owner: &&Record| self.rights.systems.get(owner.name.as_str()).is_some_and(|own| *own >= scope);
-        let owner =
-            place.owner.filter(|owner| scope >= Scope::Exec && !(owner.kind == Kind::System && is_granted(owner)));
+        let owner = place.owner.filter(|owner| {
+            scope >= Scope::Exec && owner.kind != Kind::Proposal && !(owner.kind == Kind::System && is_granted(owner))
+        });
         match owner.and_then(|owner| Some((owner, self.state.closed_reason(owner)?))) {
             Some((owner, reason)) => {
                 Err(denied(format!("{} {} needs the scope admin: {reason}", owner.kind, owner.known_name())))

@@ -69,6 +69,7 @@ fn due(state: &State, views: &[View], now_ms: u64) -> Vec<Action> {
         .iter_mut()
         .filter(|((_project, key), _bytes)| !key.contains('/'))
         .for_each(|(_key, bytes)| *bytes -= *bytes % STEP_BYTES);
+    let bin = state.trash();
     for project in state.objects(Kind::Project) {
         let (name, quota): (&Name, _) = (&project.name, project.value["disk_bytes"].as_u64());
         let own = measured.iter().filter(|((project, _key), _bytes)| quota.is_some() && project == name.as_str());
@@ -82,6 +83,7 @@ fn due(state: &State, views: &[View], now_ms: u64) -> Vec<Action> {
                     volumes.remove(*key)
                 }
                 Some(_bytes) => None,
+                None if bin.iter().any(|entry| entry.name == **key) => None,
                 None => volumes.insert((*key).clone(), 0),
             };
         }
@@ -94,10 +96,10 @@ fn due(state: &State, views: &[View], now_ms: u64) -> Vec<Action> {
             is_measured: true,
         }));
         if quota.is_some_and(|quota| state.usage(name.as_str()).deleted_bytes > quota) {
-            let mut own = state
-                .trash()
-                .into_iter()
-                .filter(|entry| entry.volume.is_none() && state.project_of(&entry.name) == name.as_str());
+            let mut own = bin.iter().filter(|entry| match entry.volume {
+                Some(_) => known.contains_key(&entry.name),
+                None => state.project_of(&entry.name) == name.as_str(),
+            });
             due.extend(own.next().filter(|oldest| !oldest.deletion.is_purging).map(|oldest| oldest.purge(None)));
         }
     }

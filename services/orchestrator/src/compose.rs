@@ -151,7 +151,10 @@ fn config(
 ) -> io::Result<Result<(String, Vec<String>), Answer>> {
     let mut command = Command::new(PROGRAM);
     command.env_clear().envs(source.variables.iter().filter(|(name, _value)| !name.starts_with("LD_"))).args(before);
-    command.args(name.iter().map(|name| format!("--project-name={name}")));
+    // Docker Compose allows no dot, so it gets the name without the project.
+    command.args(
+        name.iter().flat_map(|name| name.as_str().split('.').next()).map(|name| format!("--project-name={name}")),
+    );
     for (option, values) in
         [("file", &source.compose_files), ("env-file", &source.env_files), ("profile", &source.profiles)]
     {

@@ -15,42 +15,45 @@ run as shop run box web --memory 64MiB --node n1
 run as shop volume create default/spare --size 1MiB
 run as rival run box mark-db --memory 64MiB --node n1 --env TOKEN=MARK-secret --disk data,size=32MiB,mount=/data \
     --command 'sh -c "echo MARK-log; echo MARK-disk >/data/file; exec httpd -f -h /data"'
-run as rival snapshot create mark-db mark-snapshot
-run as rival system create mark-vm --node n1 --disk root,size=1MiB
-run as rival backup create nas/mark-vm
-run as rival volume create default/mark-volume --size 1MiB
-run as rival share create mark-share
-run as rival firewall create mark-wall
-run as rival network create mark-net
-run as rival schedule create mark-schedule --systems '*' --at 02:00
+# One name for all kinds keeps the number of calls low.
+run as rival system create mark-it --node n1 --disk root,size=1MiB
+run as rival snapshot create mark-it mark-snapshot
+run as rival backup create nas/mark-it
+run as rival volume create default/mark-it --size 1MiB
+for kind in share firewall network; do run as rival $kind create mark-it; done
+run as rival schedule create mark-it --systems mark-it --at 02:00
 run as rival system create mark-old && run as rival --yes system delete mark-old
 run acpctl system create mark-own --disk root,size=1MiB --node n1
-run acpctl pool create mark-pool
+run acpctl pool create mark-own
 run prints '^web.shop ' as shop list
+
+mkdir app && printf 'services:\n  api: {image: box.shop, stop_grace_period: 1s}\n' >app/compose.yaml
+run as shop image import box.shop "$work/box.tar"
+run as shop stack up --file "$work/app"
+run as shop --yes stack down app
+run as shop snapshot create web first && run as shop --yes snapshot delete web first
+run prints 'created system web.shop' as shop event list
 
 step "A project gets only its own ports, hosts and addresses"
 run prints 'acpctl project set shop --ports' as shop set web --port 9000:80
 run prints 'not among the hosts' as shop ingress create id --host id.corp.test --systems web
 run prints 'not among the subnets' as shop network create far --address 172.31.0.1/24
-run prints 'project shop has no pool mark-pool' as shop set web --disk more,pool=mark-pool,size=1MiB,mount=/more
+run prints 'project shop has no pool mark-own' as shop set web --disk more,pool=mark-own,size=1MiB,mount=/more
 run prints 'project shop still has' acpctl --yes project delete shop
 run prints 'needed by system "web.shop"' acpctl project set shop --uses repository/nas
 
 step "No call with a foreign name or ID is answered differently from one with an unknown name, and nothing foreign changes"
-uid_of() { acpctl -o json "$1" show "$2" | jq --raw-output .uid; }
 foreign() {
     local kind
-    for kind in system share firewall network schedule pool project grant user volume snapshot backup trash; do
+    for kind in system share firewall network schedule pool project grant user volume backup trash; do
         acpctl --secrets -o json $kind list | jq --compact-output '.[] | select(.name | test("shop|^new|^own") | not) | [.name, .uid, .spec]'
     done
+    acpctl snapshot list | grep --only-matching mark-snapshot
     acpctl exec mark-db.rival -- cat /data/file /proc/sys/kernel/hostname
 }
-{
-    for name in mark-{db,vm,volume,share,wall,net,old}.rival mark-db.rival-data{,@mark-snapshot} mark-{own,own-root,pool}; do
-        echo "$name ${name//mark/miss}"
-    done
-    for id in "$(uid_of system mark-db.rival)" "$(uid_of network mark-net.rival)"; do echo "$id 0${id:1:27}00000000"; done
-} >pairs
+id=$(acpctl -o json system show mark-db.rival | jq --raw-output .uid)
+for name in mark-{it.rival,old.rival,it.rival-root@mark-snapshot,own}; do echo "$name ${name//mark/miss}"; done >pairs
+echo "$id ${id:0:28}00000000" >>pairs
 foreign >foreign.before
 for scope in read operate exec; do acpctl key create shop-$scope --user shop --scope $scope | keep shop-$scope; done
 for mode in undoable propose; do acpctl key create shop-$mode --user shop --scope write --mode $mode | keep shop-$mode; done
@@ -105,13 +108,20 @@ done
 wait "${creations[@]}" || :
 run test "$(as tight -o json list | jq length)" = 5
 run test "$(grep --files-with-matches 'it needs 128 \?MiB of memory, and project tight uses 640 \?MiB of 640' creation-*.log | wc --lines)" = 25
-metrics() {
+# ask KEY PATH [BODY]
+ask() {
     echo "Authorization: Bearer $(cat "$1.key")" >header
-    on n1 curl --silent --header "@$work/header" http://127.0.0.1:9933/metrics
+    on n1 curl --silent --header "@$work/header" ${3:+--json "$3"} "http://127.0.0.1:9933/$2"
 }
-eventually prints '^acp_project_quota_used.*project="tight",resource="systems"} 5$' metrics tight
-run prints '^acp_system_running.*project="shop",system="web.shop"} 1$' metrics shop
-run not grep 'mark-\|tight' <(metrics shop)
+eventually prints '^acp_project_quota_used.*project="tight",resource="systems"} 5$' ask tight metrics
+run prints '^acp_system_running.*project="shop",system="web.shop"} 1$' ask shop metrics
+run not grep 'mark-\|tight' <(ask shop metrics)
 run acpctl project set tight --disk 10MiB
+run acpctl project set tight --uses image/box --memory 1GiB
+run prints 'a container needs one for its own files' \
+    ask tight v1/systems '{"name": "wild.tight", "spec": {"type": "container", "disks": {"root": {"image": "box"}}}}'
 run as tight volume create default/one --size 8MiB
 run prints 'project tight uses 8' as tight volume create default/two --size 8MiB
+run as tight --yes volume delete default/one
+run as tight volume create default/two --size 8MiB
+run prints 'project tight uses 8' as tight undelete default/one

@@ -182,8 +182,7 @@ async fn ensure_key(session: &Session, name: &Name, file: &Path) -> Result<(), F
         }
         Err(failure) => return Err(failure),
     }
-    let request =
-        CreateKeyRequest { name: name.clone(), scope: Scope::Read, lifetime_ms: None, user: Some(name.clone()) };
+    let request = CreateKeyRequest { user: Some(name.clone()), ..CreateKeyRequest::new(name.clone(), Scope::Read) };
     let secret = session.call::<CreateKey>(HUB, request).await?.secret;
     private_file::write(file, format!("{secret}\n").as_bytes(), IfExists::Replace)
         .map_err(|error| unwritable(file, &error))

@@ -1,13 +1,17 @@
 //! `acpctl system exec`: runs a program in a system, connected to this terminal or to the standard streams.
 
-use std::io::{IsTerminal as _, stdin, stdout};
+use std::{
+    io::{IsTerminal as _, stdin, stdout},
+    time::Duration,
+};
 
-use acp_base::{Failure, Name};
+use acp_base::{Code, Failure, Name};
 use acp_client::UpgradedStream;
-use acp_wire_api::vmm::AttachProgram;
+use acp_wire_api::{Empty, Scope, auth::GetCaller, vmm::AttachProgram};
 use acp_wire_model::{
-    Kind,
+    Kind, Object,
     program::{Frame, Program, TerminalSize},
+    user::AUTH,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -22,6 +26,9 @@ use crate::{
     terminal::{self, RawMode},
 };
 
+/// Time limit for finding out why a connection has ended.
+const REASON_LIMIT: Duration = Duration::from_secs(2);
+
 /// Runs a program on the node of the system and returns its exit status.
 pub(crate) async fn run(session: &mut Session, name: &Name, program: Program) -> Result<u8, Failure> {
     let system = session.get(Kind::System, name.as_str()).await?;
@@ -33,7 +40,26 @@ pub(crate) async fn run(session: &mut Session, name: &Name, program: Program) ->
     let raw = raw.map_err(|error| Failure::internal(format!("the terminal cannot be put into raw mode: {error}")))?;
     let status = converse(session, io).await;
     drop(raw);
-    status
+    match status {
+        Err(failure) if failure == lost() => Err(end_of_access(session, &system).await.unwrap_or(failure)),
+        status => status,
+    }
+}
+
+/// Returns the reason if the caller can no longer get into a system. A node then closes the connection without one.
+async fn end_of_access(session: &Session, system: &Object) -> Option<Failure> {
+    let acp = session.acp().timeout(REASON_LIMIT);
+    let failure = match acp.objects().get(Kind::System, &system.uid.to_string()).await {
+        Err(failure) if failure.code == Code::PermissionDenied => failure.message,
+        Err(failure) if failure.code == Code::NotFound => format!("system {} is no longer one of yours", system.name),
+        Err(_other) => return None,
+        Ok(_visible) => {
+            let caller =
+                acp.call::<GetCaller>(AUTH, Empty {}).await.ok().filter(|caller| caller.scope < Scope::Exec)?;
+            format!("{} now has the scope {}", caller.actor, caller.scope)
+        }
+    };
+    Some(Failure::new(Code::PermissionDenied, format!("your access has ended: {failure}")))
 }
 
 fn size() -> TerminalSize {

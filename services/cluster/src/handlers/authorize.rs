@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::App;
 use crate::tenancy::{
     Tenant,
-    calls::{Request, Reversible},
+    calls::{Request, Reversible, UNDO_SNAPSHOT},
 };
 
 /// Time for which one snapshot covers the changes of an undoable key, in milliseconds.
@@ -83,7 +83,9 @@ pub(super) async fn authorize(app: Arc<App>, call: Call<Authorize>) -> Result<Au
         let reversible = request.reversible(place.as_ref());
         let (project, owner) = place.map_or((DEFAULT.to_owned(), None), |place| (place.project, place.owner.cloned()));
         let is_deletion = ["Delete", "DeleteSystem", "DeleteVolume"].contains(&method.short_name());
-        let is_lost = is_deletion && !has_room_in_bin(tenant.state, &project, owner.as_ref());
+        let volume = format!("{}/{}", request.text("pool"), request.text("volume"));
+        let is_lost = is_deletion
+            && (parameters["purge"] == true || !has_room_in_bin(tenant.state, &project, owner.as_ref(), &volume));
         Ok(Permit { reversible: if is_lost { Reversible::No } else { reversible }, project, owner })
     };
     let permit = app.as_tenant(rights, actor, look).await?;
@@ -147,13 +149,13 @@ fn permitted_jobs(tenant: Tenant<'_>, method: &MethodDescription, jobs: &[Value]
 }
 
 /// Whether the recycle bin would keep a deleted object. It holds the disk quota of a project once more.
-fn has_room_in_bin(state: &State, project: &str, owner: Option<&Record>) -> bool {
+fn has_room_in_bin(state: &State, project: &str, owner: Option<&Record>, volume: &str) -> bool {
     let bytes: u64 = match owner.map(|owner| &owner.spec) {
         Some(Spec::System(system)) => {
             system.disks.0.values().filter_map(|disk| disk.size_bytes).map(|size| size.0).sum()
         }
         Some(_without_data) => return true,
-        None => 0,
+        None => state.reserved_bytes(project, volume),
     };
     let quota = state.project(project).and_then(|spec| spec.disk_bytes);
     state.trash_keep_ms() > 0
@@ -164,11 +166,18 @@ impl App {
     /// Gives a system a snapshot, unless it has one for this key and this hour, and records that the key may change its data.
     async fn snapshot_for_undo(&self, call: &Call<Authorize>, system: &Record) -> Result<(), Failure> {
         let Spec::System(spec) = &system.spec else { return Ok(()) };
-        if !spec.has_volumes() {
+        if let Some((share, _mount)) = spec.shares.0.iter().find(|(_name, mount)| !mount.read_only) {
+            let text = format!(
+                "this cannot be undone: {} writes to the share {share}, which has no snapshots; use another key",
+                system.name
+            );
+            return Err(Failure::new(Code::PermissionDenied, text));
+        } else if !spec.has_volumes() {
             return Ok(());
         }
         let key = call.request.principal.uid.unwrap_or(Uid::from_u128(0)).tail(6);
-        let snapshot: Name = format!("undo-{key}-{}", wall_now().0 / SNAPSHOT_PERIOD_MS).parse().expect("it is a name");
+        let snapshot: Name =
+            format!("{UNDO_SNAPSHOT}{key}-{}", wall_now().0 / SNAPSHOT_PERIOD_MS).parse().expect("it is a name");
         if self.database.get(Kind::Snapshot, Key::Name(format!("{}/{snapshot}", system.name))).await.is_err() {
             let keep_ms =
                 Some(self.database.look(State::trash_keep_ms).await?).filter(|ms| *ms > 0).or(Some(KEEP_DEFAULT_MS));

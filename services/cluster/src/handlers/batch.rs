@@ -172,7 +172,7 @@ impl App {
         let (rights, actor) = (caller.principal().and_then(|principal| principal.rights.clone()), caller.actor());
         let (until, limits, mut batch) =
             (request.until.unwrap_or(u64::MAX), self.writer_limits.clone(), Batch::new(state));
-        let own = rights.clone();
+        let (own, name) = (rights.clone(), by.to_owned());
         let (mut batch, reversal): (Batch, Reversal) = crate::history::aside(move || {
             let tenant = own.as_ref().map(|rights| Tenant { state: &batch.before, rights, actor: &actor });
             let is_own = |change: &PastChange| {
@@ -180,6 +180,11 @@ impl App {
                     .is_some_and(|(kind, name)| callers.contains(&(kind.to_owned(), name.to_owned())));
                 is_by && change.index <= until && tenant.is_none_or(|tenant| is_visible(tenant, change))
             };
+            if !changes.iter().any(is_own) {
+                return Err(Failure::not_found(format!(
+                    "no key or user named {name} has changed anything in this time; see: acpctl event list"
+                )));
+            }
             let check = |state: &State, action: &Action| {
                 tenant.iter().try_for_each(|tenant| check_tenant(Tenant { state, ..*tenant }, &limits, action))?;
                 check_for_all(state, action)
@@ -199,6 +204,7 @@ impl App {
                 format!("cannot undo all changes of {by}; to undo the others, add --partial:\n  {all}"),
             ));
         }
+        keeps_bin(&batch)?;
         let gives_access = |uid: &Uid| {
             batch.before.get(*uid).is_some_and(|one| [Kind::User, Kind::Grant, Kind::Provider].contains(&one.kind))
         };
@@ -237,9 +243,13 @@ impl App {
             let taken = found
                 .and_then(|found| found.view.status()?.data.to_value()["taken_ms"].as_u64())
                 .map(acp_base::WallTime);
-            let since = taken.map_or_else(|| "it".to_owned(), |taken| taken.to_string());
+            let Some(since) = taken else {
+                plan.irreversible.push(format!("the data of system {name}: its snapshot {snapshot} is gone"));
+                continue;
+            };
             if !has_data {
-                plan.irreversible.push(format!("the data of system {name}: to return to its snapshot {snapshot}, add --data"));
+                plan.irreversible
+                    .push(format!("the data of system {name}: to return to its snapshot {snapshot}, add --data"));
                 continue;
             }
             plan.effects.push(format!("the disks of system {name} return to snapshot {snapshot}: all writes since {since} are lost, also those of others"));
@@ -258,6 +268,20 @@ impl App {
         }
         Ok(())
     }
+}
+
+/// Refuses changes that overfill the recycle bin of a project, which would purge its oldest entry.
+fn keeps_bin(Batch { before, state, .. }: &Batch) -> Result<(), Failure> {
+    let is_full = |project: &&str| {
+        let quota = state.project(project).and_then(|spec| spec.disk_bytes);
+        quota.is_some_and(|quota| state.usage(project).deleted_bytes > quota.0.max(before.usage(project).deleted_bytes))
+    };
+    state.project_names().find(is_full).map_or(Ok(()), |project| {
+        let remedy = "undelete something, or ask an admin to purge an entry or to raise the quota";
+        Err(Failure::precondition(format!(
+            "the new systems do not fit into the recycle bin of project {project}: {remedy}"
+        )))
+    })
 }
 
 fn check_tenant(tenant: Tenant<'_>, limits: &acp_core_cdb::WriterLimits, action: &Action) -> Result<(), Refusal> {

@@ -3,7 +3,7 @@
 //! **Invariant**: a method or a text field that is not listed here needs the scope `admin`.
 
 use acp_base::{Code, Name};
-use acp_core_cdb::{Refusal, Spec};
+use acp_core_cdb::{Record, Refusal, Spec};
 use acp_wire_api::{MethodDescription, Scope, Target, cluster::PlanStep};
 use acp_wire_model::{Kind, registry::RegistrySpec, snapshot::FrozenVolume};
 use serde_json::Value;
@@ -26,6 +26,9 @@ const UNDOABLE: &str = "CheckStack CloneSystem Create CreateBackup CreateVolume 
 
 /// Methods before which the system gets a snapshot. So do its `vmm` and changes of a container.
 const AFTER_SNAPSHOT: &str = "OpenTunnel RevertSystem UpdateSystem";
+
+/// Beginning of the names of these snapshots.
+pub(crate) const UNDO_SNAPSHOT: &str = "undo-";
 
 fn has(list: &str, word: &str) -> bool {
     list.split_whitespace().any(|one| one == word)
@@ -60,14 +63,31 @@ impl Request<'_> {
         serde_json::from_value(self.parameters["steps"].clone()).unwrap_or_default()
     }
 
+    /// Whether it lets a system write to a volume or a share that no snapshot from before contains.
+    fn attaches_data(&self, system: Option<&Record>) -> bool {
+        let old = system.map_or(&Value::Null, |system| &*system.value);
+        ["spec", "patch"].into_iter().map(|field| &self.parameters[field]).any(|new| {
+            let parts =
+                |field: &str| new[field].as_object().into_iter().flatten().filter(|(_name, part)| !part.is_null());
+            let is_new = |name: &str, disk: &Value, field: &str| {
+                !disk[field].is_null() && disk[field] != old["disks"][name][field]
+            };
+            parts("disks").any(|(name, disk)| {
+                is_new(name, disk, "volume") || (!old["disks"][name].is_null() && is_new(name, disk, "pool"))
+            }) || parts("shares").any(|(_name, share)| share["read_only"] != true)
+        })
+    }
+
     /// Returns how its effect on this object can be reversed.
     pub(crate) fn reversible(&self, place: Option<&Place<'_>>) -> Reversible {
         let (name, owner) = (self.method.short_name(), place.and_then(|place| place.owner));
         let is_container = owner.is_some_and(|owner| matches!(&owner.spec, Spec::System(spec) if spec.is_container()));
         match (name, self.kind()) {
-            // A schedule deletes the snapshots and backups that it no longer keeps.
-            ("Update" | "Replace", Some(Kind::Schedule)) => Reversible::No,
+            // A schedule deletes the snapshots and backups that it no longer keeps, also those of an earlier one with its name.
+            ("Create" | "Rename" | "Update" | "Replace", Some(Kind::Schedule)) => Reversible::No,
             ("Delete", Some(Kind::Share | Kind::Image | Kind::Stack | Kind::Proposal)) => Reversible::No,
+            _ if self.attaches_data(owner) => Reversible::No,
+            ("TakeSnapshot", _) if self.text("snapshot").starts_with(UNDO_SNAPSHOT) => Reversible::No,
             ("Update" | "Replace", _) if is_container => Reversible::BySnapshot,
             _ if has(AFTER_SNAPSHOT, name) => Reversible::BySnapshot,
             _ if has(UNDOABLE, name) || acp_wire_api::is_question(self.method.name, self.method.access) => {
@@ -224,6 +244,7 @@ impl<'a> Tenant<'a> {
                 let found = self
                     .require(Scope::Write, kind, &name)
                     .map_err(|refusal| if refusal.code == Code::NotFound { absent() } else { refusal })?;
+                self.state.check_space(&found.project, self.state.reserved_bytes(&found.project, &name))?;
                 Some(text("as"))
                     .filter(|name| !name.is_empty())
                     .map_or(Ok(found), |name| self.require_new(Kind::System, name))?

@@ -180,7 +180,11 @@ impl StepContext {
             Step::SpawnQemu => self.spawn_qemu().await,
             Step::SpawnVmm => self.spawn_vmm().await,
             Step::Resume => self.resume().await,
-            Step::Powerdown => self.press::<vmm::Powerdown>("hypervisor.shutdown.pressed").await,
+            Step::Powerdown => match self.press::<vmm::Powerdown>("hypervisor.shutdown.pressed").await {
+                // A container can end before its monitor has answered.
+                Err(failure) if failure.message.ends_with(vmm::GUEST_ENDED) => Ok(Outcome::Nothing),
+                result => result,
+            },
             Step::Quit => self.press::<vmm::Quit>("hypervisor.stop.quit").await,
             Step::RemoveUnits => self.remove_units().await,
             Step::DeleteVolumes => self.delete_volumes().await,

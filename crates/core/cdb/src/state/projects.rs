@@ -232,6 +232,14 @@ impl State {
                 Some(user) => format!("{} needs it", self.describe(user.uid)),
                 None => {
                     let Spec::System(spec) = &old.spec else { return Ok(()) };
+                    let mut nics = spec.nics.0.iter();
+                    if let Some((nic, _spec)) = nics.find(|(_name, nic)| {
+                        nic.network.as_ref().is_some_and(|one| !self.may_use(project, Kind::Network, one.as_str()))
+                    }) {
+                        return Err(Refusal::precondition(format!(
+                            "cannot move {kind} {name} to project {project}, which lacks its network; first: acpctl set {name} --unset nic.{nic}"
+                        )));
+                    }
                     let mut attached =
                         spec.disks.0.iter().filter(|(_name, disk)| disk.volume.is_some() && !disk.is_own());
                     let Some((disk, _spec)) = attached.next() else { return Ok(()) };

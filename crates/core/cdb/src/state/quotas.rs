@@ -8,6 +8,7 @@ use acp_base::{ByteSize, Name};
 use acp_wire_model::{
     Kind,
     project::{ProjectSpec, ProjectUsage},
+    system::SystemSpec,
 };
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +48,11 @@ pub(super) fn totals_of(record: &Record) -> Totals {
     }
 }
 
+/// Whether a container cannot write to the state directory of its node.
+fn has_limited_files(system: &SystemSpec) -> bool {
+    system.container.read_only || system.disks.0.values().any(|disk| disk.mount.as_deref() == Some("/"))
+}
+
 /// Returns a setting that lets an object use more than its spec says, and what to do.
 fn unlimited(quota: &ProjectSpec, spec: &Spec) -> Option<&'static str> {
     match spec {
@@ -55,6 +61,9 @@ fn unlimited(quota: &ProjectSpec, spec: &Spec) -> Option<&'static str> {
         }
         Spec::System(system) if quota.cpus.is_some() && system.container.burst_cpus => {
             Some("processors, so a container needs a fixed number: set --burst-cpus=no, or cpus in a compose file")
+        }
+        Spec::System(system) if quota.disk_bytes.is_some() && system.is_container() && !has_limited_files(system) => {
+            Some("disks, so a container needs one for its own files: add --disk own,size=1GiB,mount=/")
         }
         Spec::Share(share)
             if quota.disk_bytes.is_some()
@@ -71,14 +80,24 @@ fn unlimited(quota: &ProjectSpec, spec: &Spec) -> Option<&'static str> {
 impl State {
     /// Returns what a project uses.
     pub fn usage(&self, project: &str) -> ProjectUsage {
-        let [objects, systems, cpus, memory_bytes, declared, deleted_bytes] = self.objects.totals(project);
-        let disk_bytes = self.reservations(project).fold(declared, |sum, (_name, one)| sum.saturating_add(one.bytes));
+        let [objects, systems, cpus, memory_bytes, mut disk_bytes, mut deleted_bytes] = self.objects.totals(project);
+        let in_bin: Vec<_> = self.objects(Kind::Pool).flat_map(|pool| self.trash_of(pool)).collect();
+        for (name, one) in self.reservations(project) {
+            let total =
+                if in_bin.iter().any(|entry| entry.name == *name) { &mut deleted_bytes } else { &mut disk_bytes };
+            *total = total.saturating_add(one.bytes);
+        }
         ProjectUsage { objects, systems, cpus, memory_bytes, disk_bytes, deleted_bytes }
     }
 
     /// Returns the space of a project beyond its specs.
     pub fn reservations(&self, project: &str) -> impl Iterator<Item = (&String, &Reservation)> {
         self.header.projects.get(project).into_iter().flat_map(|record| &record.volumes)
+    }
+
+    /// Returns the space that a project has for the volume `POOL/VOLUME`, also while it is in the recycle bin.
+    pub fn reserved_bytes(&self, project: &str, volume: &str) -> u64 {
+        self.reservations(project).find(|(name, _one)| *name == volume).map_or(0, |(_name, one)| one.bytes)
     }
 
     /// Refuses a new or changed object that its project has no room for.
@@ -129,7 +148,10 @@ impl State {
                     size(limit)
                 ),
             };
-            return Err(Refusal::exhausted(format!("{reason}; delete something, or ask an admin for a higher quota")));
+            let smaller = if at == 4 { "choose a smaller --size, " } else { "" };
+            return Err(Refusal::exhausted(format!(
+                "{reason}; {smaller}delete something, or ask an admin for a higher quota"
+            )));
         }
         Ok(())
     }

@@ -179,14 +179,48 @@ impl State {
         match self.opposite(change, other, &mut result.kept)? {
             Opposite::Action(action) => {
                 check(self, &action)?;
-                result.objects.extend(self.apply_part(action.clone(), "")?);
-                result.actions.push(action);
+                match self.apply_part(action.clone(), "") {
+                    Ok(objects) => {
+                        result.objects.extend(objects);
+                        result.actions.push(action);
+                    }
+                    Err(refusal) => {
+                        let (uid, actions) = self.return_as_before(change, check).ok_or(refusal)?;
+                        result.objects.insert(uid);
+                        result.actions.extend(actions);
+                    }
+                }
                 result.undoes.insert(change.index);
             }
             Opposite::Kept(reason) => result.kept.push(format!("{}: {reason}", change.text)),
             Opposite::Nothing => {}
         }
         Ok(())
+    }
+
+    /// Takes a system out of the recycle bin, and gives it its old spec. In the bin, its references can have followed other objects.
+    fn return_as_before(
+        &mut self,
+        change: &PastChange,
+        check: &impl Fn(&Self, &Action) -> Result<(), Refusal>,
+    ) -> Option<(Uid, [Action; 2])> {
+        let Action::Deletion { kind, uid, volume: None, change: DeletionChange::Trash } = change.action else {
+            return None;
+        };
+        let first = Action::Deletion {
+            kind,
+            uid,
+            volume: None,
+            change: DeletionChange::Untrash { name: None, reassign: true },
+        };
+        let mut next = self.clone();
+        next.apply_part(first.clone(), "").ok()?;
+        let [before, now] = [change.before.as_ref()?, next.get(uid)?].map(|record| with_notes(&record.value));
+        let patch = undo::reversal(&before, &now, &now, "spec").ok()??;
+        let second = Action::Update { kind, uid, patch, runtime: None, if_version: None };
+        check(&next, &second).and_then(|()| next.apply_part(second.clone(), "")).ok()?;
+        *self = next;
+        Some((uid, [first, second]))
     }
 
     /// `other` is a caller who has changed the same object later.

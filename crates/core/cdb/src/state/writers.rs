@@ -41,6 +41,7 @@ impl State {
     /// `PermissionDenied` with the reason, or the refusal of an action that cannot be checked.
     pub fn check_writer(&self, action: &Action) -> Result<(), Refusal> {
         match action {
+            Action::Delete { kind: Kind::Proposal, .. } => Ok(()),
             Action::Create { kind, name, spec, .. } => self.check_open(name, &self.read_for(*kind, name, spec, None)?),
             Action::Update { kind, uid, patch, .. } => {
                 let record = self.living(*kind, *uid)?;
