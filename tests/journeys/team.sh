@@ -60,8 +60,15 @@ listen edge.shop 80 8002
 listen app.shop 8080 8003
 eventually serves web.shop 127.0.0.1:8001
 run serves edge.shop 127.0.0.1:8002
+run serves app.shop 127.0.0.1:8003
+# The server of the example queues only five connections.
+serve client "${environment[@]}" acpctl exec app.shop -- env --chdir /srv python3 -c 'from http.server import *
+ThreadingHTTPServer.request_queue_size = 128
+ThreadingHTTPServer(("", 8081), SimpleHTTPRequestHandler).serve_forever()' </dev/null
+eventually laptop acpctl tunnel app.shop 8081 --check
+listen app.shop 8081 8004
 run laptop curl --fail --no-progress-meter --parallel --parallel-immediate --parallel-max 80 --output 'page-#1' \
-    'http://127.0.0.1:8003/?[1-100]'
+    'http://127.0.0.1:8004/?[1-100]'
 run test "$(cat home/team/page-* | grep --only-matching --fixed-strings "app.shop: $motto" | wc -l)" = 100
 run not laptop curl --silent "http://$client:8003/"
 run prints 'cannot listen on port 8003' laptop acpctl tunnel app.shop 8080 --listen 8003
