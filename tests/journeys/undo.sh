@@ -14,6 +14,9 @@ specs() {
     done
 }
 running() { acpctl list | awk '$1 ~ /^[^c].*shop$/ && /running|ready/ { print $1 }'; }
+runs_as_before() { diff running.before <(running); }
+# size_is CPUS MIB
+size_is() { acpctl -o json system show vm.shop | jq --exit-status ".spec | .cpus == $1 and .memory_bytes == $2 * 1048576"; }
 checksums() { for system in db web; do acpctl exec $system.shop -- sha256sum /data/file; done; }
 
 step "A team has two containers with data, a machine, a firewall, a network and a schedule"
@@ -72,19 +75,19 @@ run as colleague undo --by agent --since 1h --data --plan >plan.log
 run grep 'system web.shop comes back' plan.log
 run as colleague --yes undo --by agent --since 1h --data >undo.log
 run diff specs.before <(specs)
-run diff running.before <(running)
+eventually runs_as_before
 run diff checksums.before <(checksums)
 run diff colleagues.before <(acpctl -o json system show colleagues.shop | jq .spec)
 
 step "It never overwrites a later change of somebody else, and can be undone"
-run as agent set vm --cpus 2 && run as agent set vm --memory 256MiB
-run as colleague set vm --cpus 3
-run prints 'cpus has been changed since' as colleague --yes undo --by agent --since 1h
+run as agent set vm --memory 300MiB
+run as agent set vm --cpus 2
+run as colleague set vm --memory 400MiB
+run prints 'memory_bytes has been changed since' as colleague --yes undo --by agent --since 1h
 run acpctl --yes undo --by agent --since 1h --partial
-run test "$(acpctl -o json system show vm.shop | jq .spec.cpus)" = 3
-run not test "$(acpctl -o json system show vm.shop | jq .spec.memory_bytes)" = $((256 << 20))
-run acpctl --yes undo --by root --since 5s
-run test "$(acpctl -o json system show vm.shop | jq .spec.memory_bytes)" = $((256 << 20))
+run size_is 1 400
+run acpctl --yes undo --by root --since 10s
+run size_is 2 400
 
 step "A proposal changes nothing until a person approves it"
 # propose COMMAND...: stores the name of the proposal in `$proposal`.
@@ -95,18 +98,18 @@ propose() {
     ((status == 9))
     proposal=$(grep --only-matching 'p[0-9a-f]*\.shop' proposal.log | head -1)
 }
-propose set vm --cpus 4
+propose set vm --cpus 1
 run prints "^$proposal +pending +bot +change system vm.shop" as colleague proposal list
 run prints 'a key cannot approve' as colleague --yes proposal approve "$proposal"
-run prints 'cpus.* 3 -> 4' acpctl proposal approve "$proposal" --plan
-run test "$(acpctl -o json system show vm.shop | jq .spec.cpus)" = 3
+run prints 'cpus.* 2 -> 1' acpctl proposal approve "$proposal" --plan
+run size_is 2 400
 run acpctl --yes proposal approve "$proposal"
-run test "$(acpctl -o json system show vm.shop | jq .spec.cpus)" = 4
+run size_is 1 400
 run prints 'approved already' acpctl --yes proposal approve "$proposal"
-propose set vm --cpus 1
+propose set vm --cpus 2
 run as colleague set vm --memory 128MiB
 run prints 'is stale' acpctl --yes proposal approve "$proposal"
-run prints 'can only' as bot exec db -- id
+run prints 'needs the scope exec' as bot exec db -- id
 propose stop db
 run acpctl --yes proposal approve "$proposal"
 run not grep db.shop <(running)

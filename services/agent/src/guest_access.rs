@@ -50,8 +50,9 @@ impl GuestAccess {
     /// Waits until the caller has a lower scope. While the cluster service is down, the last answer applies.
     pub(crate) async fn revoked(access: Option<&Self>) {
         let Some(access) = access else { return std::future::pending().await };
+        let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + RECHECK, RECHECK);
         loop {
-            tokio::time::sleep(RECHECK).await;
+            ticks.tick().await;
             if access
                 .ask(RECHECK)
                 .await

@@ -131,9 +131,9 @@ impl Rights {
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
 pub enum KeyMode {
-    /// It makes only changes that `acpctl undo` can reverse.
+    /// The key makes only changes that `acpctl undo` can reverse.
     Undoable,
-    /// It changes nothing. Its requests become proposals, which a person approves.
+    /// The key changes nothing. Its requests become proposals, which a person approves.
     Propose,
 }
 

@@ -43,7 +43,7 @@ pub struct ProposalSpec {
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
 pub enum ProposalState {
-    /// It waits for a person.
+    /// Waits for a person.
     #[default]
     Pending,
     /// One of its objects has changed since, so it cannot be approved.

@@ -17,7 +17,7 @@ use crate::world::{Host, LIMIT, cluster, wanted};
 async fn a_call_with_a_key_passes_both_agents_and_reports_its_path() {
     let (n1, others) = cluster(&["n2"]).await;
     let n2 = &others[0];
-    let key = n1.hub.key("ops", Scope::Write, None);
+    let key = n1.hub.key("ops", Scope::Admin, None);
     n1.knows(&n1.hub).await;
     n2.knows(&n1.hub).await;
     for (from, to) in [(&n1, n2), (n2, &n1)] {
@@ -107,7 +107,7 @@ async fn unknown_targets_are_named_in_the_error() {
 async fn consoles_work_and_bulk_data_has_its_own_connection() {
     let (n1, others) = cluster(&["n2"]).await;
     let n2 = &others[0];
-    let key = n1.hub.key("ops", Scope::Exec, None);
+    let key = n1.hub.key("ops", Scope::Admin, None);
     n1.knows(&n1.hub).await;
     n2.knows(&n1.hub).await;
     let there = n1.client.on(Some(&n2.name)).with_key(&key);

@@ -243,10 +243,12 @@ impl App {
             let taken = found
                 .and_then(|found| found.view.status()?.data.to_value()["taken_ms"].as_u64())
                 .map(acp_base::WallTime);
-            let Some(since) = taken else {
+            // Snapshots of a system in the recycle bin are not listed.
+            if taken.is_none() && before.get(system).is_some_and(|found| !found.is_deleted()) {
                 plan.irreversible.push(format!("the data of system {name}: its snapshot {snapshot} is gone"));
                 continue;
-            };
+            }
+            let since = taken.map_or_else(|| "it".to_owned(), |taken| taken.to_string());
             if !has_data {
                 plan.irreversible
                     .push(format!("the data of system {name}: to return to its snapshot {snapshot}, add --data"));

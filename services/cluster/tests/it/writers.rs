@@ -44,6 +44,10 @@ async fn only_the_listed_kinds_are_open_to_writers() {
         let failure = writer.call::<api::Delete>(api::DeleteRequest { kind, uid: Uid::from_u128(9) }).await;
         open.extend((failure.expect_err("no such object").code != Code::PermissionDenied).then_some(kind.name()));
     }
+    // A writer can delete a proposal, but not write one.
+    assert_eq!(open.pop(), Some("proposal"));
+    let forged = json!({"key": "bot", "summary": "", "changes": "{}", "until_ms": 1});
+    denied(writer.create(Kind::Proposal, "forged", forged).await, "admin");
     assert_eq!(open, ["firewall", "network", "share", "image", "system", "ingress", "schedule", "stack", "manifest"]);
     denied(writer.create(Kind::Pool, "etc", json!({"source": "/etc/acp"})).await, "changing a pool");
     denied(writer.create(Kind::Zone, "corp", json!({"domain": "corp.test"})).await, "changing a zone");

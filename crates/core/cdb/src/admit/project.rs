@@ -160,13 +160,13 @@ pub(super) fn admit_member(state: &State, subject: Subject<'_>, spec: &mut Spec)
     }
     state.check_references(project, spec)?;
     check_volumes(state, subject, project, spec)?;
-    let denied = |what: String, field: &str, has: &[String], more: &str| {
+    let denied = |what: String, list: &str, has: &[String], more: &str| {
         let all = has.iter().map(String::as_str).chain([more]).collect::<Vec<_>>().join(",");
         let has = if has.is_empty() { "none".to_owned() } else { has.join(", ") };
-        let remedy = format!("an admin can add it: acpctl project set {project} --{field} '{all}'");
+        let remedy = format!("an admin can add it: acpctl project set {project} --{list} '{all}'");
         Err(Refusal::new(
             Code::PermissionDenied,
-            format!("{what} is not among the {field} of project {project} ({has}); {remedy}"),
+            format!("{what} is not among the {list} of project {project} ({has}); {remedy}"),
         ))
     };
     let is_new = |field: &str| state.get(subject.uid).is_none_or(|old| old.value[field] != spec.to_value()[field]);

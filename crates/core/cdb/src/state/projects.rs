@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use super::{Effect, EntryEffects, Record, State, quotas::Reservation};
 use crate::{Refusal, Spec, admit};
 
-/// What the log knows about a project beside its spec. It stays after the deletion.
+/// The state of a project beside its spec. It stays after the deletion.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ProjectRecord {
     /// Time of its creation. Earlier events and jobs are those of another project.

@@ -13,8 +13,14 @@ use serde_json::{Value, json};
 
 use crate::world::{EPOCH, World, decided, name, plain_system, system, uid};
 
-fn two_projects(shop: Value) -> World {
+fn furnished() -> World {
     let mut world = World::furnished();
+    decided(world.order(Action::FeatureLevel { level: 1 })).expect("it is higher");
+    world
+}
+
+fn two_projects(shop: Value) -> World {
+    let mut world = furnished();
     for (number, project, spec) in [(0x10, "shop", shop), (0x20, "rival", json!({}))] {
         decided(world.order(Action::Create { kind: Kind::Project, name: name(project), uid: uid(number), spec }))
             .expect("valid");
@@ -49,7 +55,8 @@ fn a_spec_refers_only_to_its_project_and_to_its_uses() {
 #[test]
 fn a_project_has_its_own_hosts_ports_and_subnets() {
     let mut world = two_projects(json!({"hosts": ["*.shop.test"], "ports": ["8000-8099"]}));
-    let forward = |port: u16| system(json!([]), json!([{"network": "default", "forwards": {"web": {"port": port}}}]));
+    let forward =
+        |port: u16| system(json!([]), json!([{"network": "default", "forwards": {"web": format!("{port}:80")}}]));
     world.create(Kind::System, "web.shop", forward(8_000)).expect("its port");
     refused(world.create(Kind::System, "web.rival", forward(8_001)), "not among the ports");
     let ingress = |host: &str| json!({"host": host, "systems": ["web"]});
@@ -95,7 +102,7 @@ fn a_project_neither_takes_nor_leaves_objects() {
 
 #[test]
 fn a_batch_makes_all_its_changes_or_none() {
-    let mut world = World::furnished();
+    let mut world = furnished();
     let create = |number, text: &str| Action::Create {
         kind: Kind::Firewall,
         name: name(text),
@@ -119,7 +126,7 @@ fn replay(state: &mut State, actor: &str, action: Action) -> Vec<PastChange> {
 
 #[test]
 fn a_reversal_leaves_the_later_changes_of_others() {
-    let mut world = World::furnished();
+    let mut world = furnished();
     let [web, db] =
         ["web", "db"].map(|name| world.create(Kind::System, name, plain_system()).expect("valid").record.uid);
     let wall = world.create(Kind::Firewall, "wall", json!({})).expect("valid").record.uid;

@@ -104,6 +104,7 @@ fn examples(kind: Kind) -> Vec<Value> {
         Kind::Grant => {
             json!([{"groups": ["a"], "may": "read"}, {"users": [], "groups": ["a"], "may": "admin", "until_ms": 5}])
         }
+        Kind::Proposal => json!([{"key": "bot", "summary": "", "changes": "{}", "until_ms": 1}]),
         Kind::Primary => json!([{"node": "n1"}]),
         Kind::Mute => json!([{}, {"filter": "severity=warning", "until_ms": 5, "note": "disks"}]),
         Kind::Rule => json!([{"object_kind": "system", "condition": "cpu>=90"},
@@ -135,8 +136,15 @@ fn writing_the_same_spec_again_needs_no_entry() {
             if at > 0 {
                 written["notes"] = json!({"description": "", "tags": {"prod": ""}});
             }
-            let created = world.create(kind, "it", written.clone());
-            let record = created.unwrap_or_else(|refusal| panic!("{kind} {written}: {refusal}")).record;
+            let create = Action::Create {
+                kind,
+                name: crate::world::name("it"),
+                uid: crate::world::uid(0x7000),
+                spec: written.clone(),
+            };
+            let created = crate::world::decided(world.order(create));
+            let (_effect, record) =
+                created.unwrap_or_else(|refusal| panic!("{kind} {written}: {refusal}")).changes.remove(0);
             let (uid, read) = (record.uid, Value::clone(&record.value));
             let mut concealed = read.clone();
             conceal(kind, &mut concealed);

@@ -19,7 +19,8 @@ const PLACES: [&str; 4] = ["README.md", "docs", "crates", "services"];
 const SKIPPED: [&str; 7] = ["target", "node_modules", "dist", "tests", "dev", "golden", "adr"];
 
 /// Values for placeholders in sources and docs. All other placeholders are replaced with a name.
-const VALUES: [(&str, &str); 30] = [
+const VALUES: [(&str, &str); 31] = [
+    ("list", "ports"),
     ("command", "status"),
     ("kind", "network"),
     ("settings", " --nat=no"),
