@@ -7,6 +7,7 @@ import { inWords, isSavedAnyway } from "../api/problem";
 import { fill, hasField } from "../api/request";
 import type { Resource } from "../api/resource";
 import { useResources } from "../api/resources";
+import { fullName } from "../api/rights";
 import type { Kind, SystemSpec } from "../api/schema";
 import { Said, Waiting } from "../components/basics";
 import { listed, upper } from "../lib/format";
@@ -22,7 +23,8 @@ const hasOptions = (kind: Kind, spec: JsonObject): boolean =>
   !WITHOUT_OPTIONS.includes(kind) && !(hasField<SystemSpec>(spec, "vm") && spec.vm?.cloud_init);
 
 /** The command never shows a secret, and a request with one is not part of the script of changes. */
-function creation({ kind }: KindInfo, { path, scope }: Operation, root: Field, body: JsonObject): Action {
+function creation({ kind }: KindInfo, { path, scope }: Operation, root: Field, value: JsonObject): Action {
+  const body: JsonObject = value.name ? { ...value, name: fullName(String(value.name)) } : value;
   const request = { method: "POST", path, body } as const;
   const shown = fieldsIn(concealed(root, body));
   const [spec, isJob] = [fieldsIn(shown.spec), body.start === true];
@@ -76,7 +78,7 @@ export function ObjectForm({ kind, uid, initial, variant = "", featured, done, c
   /** An object that was saved although its nodes could not apply it. From then on the form edits it. */
   const [unapplied, setUnapplied] = useState<{ name: string; reason: string; attempt: number }>();
   const resource = resources.find((one) => (unapplied ? one.name === unapplied.name : one.uid === uid));
-  const nameOf = (value: JsonObject) => resource?.name ?? String(value.name);
+  const nameOf = (value: JsonObject) => resource?.name ?? fullName(String(value.name));
   const common = {
     featured,
     cancel: close,

@@ -6,6 +6,7 @@ import type { ApiResponse } from "../api/connection";
 import { isDeletion, kindInfo, type Operation, titleOf } from "../api/document";
 import { fill, hasField } from "../api/request";
 import type { Resource } from "../api/resource";
+import { fullName } from "../api/rights";
 import type { Accepted } from "../api/schema";
 import { Said } from "../components/basics";
 import { upper } from "../lib/format";
@@ -16,6 +17,9 @@ import { concealed, differ } from "./values";
 
 const isRenaming = ({ path }: Operation): boolean => path.endsWith("/rename");
 
+/** Operations that change other objects than their form names. */
+const REVIEWED = ["approveProposal", "undoChanges"];
+
 /** The parameters that the form asks for. An object gives its name, and the server finds its node. */
 const parametersOf = ({ parameters }: Operation, resource?: Resource) =>
   resource ? parameters.slice(1).filter(({ name }) => name !== "node") : parameters;
@@ -24,7 +28,14 @@ function rootOf(operation: Operation, resource?: Resource): Field {
   const parameters = parametersOf(operation, resource).map(({ name, ...schema }) =>
     toField(name, { ...schema, "x-ref": kindInfo(name)?.kind }, operation.path.includes(`{${name}}`)),
   );
-  const body = operation.body ? fieldsBelow(toField("", operation.body)) : [];
+  let body = operation.body ? fieldsBelow(toField("", operation.body)) : [];
+  // The document calls this duration a time. Sent as one, it would undo the whole log.
+  if (operation.id === "undoChanges")
+    body = body.map((one) =>
+      one.name === "since_ms"
+        ? { ...one, format: "milliseconds", description: "How far to go back, like 30m or 2h." }
+        : one,
+    );
   const fields = [...parameters, ...body].sort((a, b) => Number(b.isRequired) - Number(a.isRequired));
   return { ...toField("", {}), type: "object", fields };
 }
@@ -34,6 +45,8 @@ function commandFor(operation: Operation, parameters: JsonObject, body: JsonObje
   const { node, ...others } = parameters;
   const on = path.includes("{node}") || !node ? undefined : String(node);
   const named = Object.entries(on ? others : parameters).map(([name, value]) => [pathFields?.[name] ?? name, value]);
+  if (operation.id === "approveProposal") return `acpctl --yes proposal approve ${word(String(parameters.name))}`;
+  if (operation.id === "undoChanges") return commandOf({ command: "--yes undo", words: [] }, body);
   if (command) return commandOf(operation, { ...Object.fromEntries(named), ...body }, on);
   const name = word(String(parameters.name));
   if (kind && isRenaming(operation)) return `acpctl ${kind} rename ${name} ${word(String(body.name ?? "NAME"))}`;
@@ -46,7 +59,8 @@ function actionOf(operation: Operation, root: Field, value: JsonObject, resource
   const pick = (all: unknown, isParameter: boolean) =>
     Object.fromEntries(Object.entries(fieldsIn(all)).filter(([name]) => asked.includes(name) === isParameter));
   const parameters = { ...(resource && { [operation.parameters[0]!.name]: resource.name }), ...pick(value, true) };
-  const [body, shown] = [pick(value, false), pick(concealed(root, value), false)];
+  const named = isRenaming(operation) && value.name ? { ...value, name: fullName(String(value.name)) } : value;
+  const [body, shown] = [pick(named, false), pick(concealed(root, named), false)];
   const request = { method: method === "DELETE" ? method : "POST", path: fill(path, parameters) } as const;
   const withBody = (fields: JsonObject) => ({ ...request, body: operation.body && fields });
   return {
@@ -63,10 +77,12 @@ interface Props {
   operation: Operation;
   /** The object that the first parameter names. */
   resource?: Resource;
+  /** Values that the form begins with. */
+  initial?: JsonObject;
   close: () => void;
 }
 
-export function OperationDialog({ operation, resource: current, close }: Props) {
+export function OperationDialog({ operation, resource: current, initial = {}, close }: Props) {
   // The watch can report a new name before the response arrives.
   const [resource] = useState(current);
   const [answer, setAnswer] = useState<ApiResponse>();
@@ -81,12 +97,13 @@ export function OperationDialog({ operation, resource: current, close }: Props) 
         <Result body={answer.body} close={close} />
       ) : (
         <SchemaForm
-          id={`${operation.id} ${resource?.uid}`}
+          id={`${operation.id} ${resource?.uid} ${JSON.stringify(initial)}`}
           root={root}
-          initial={{}}
+          initial={initial}
           action={(value) => actionOf(operation, root, value, resource)}
           label={label}
           hasPlan={operation.hasPlan}
+          needsReview={REVIEWED.includes(operation.id)}
           isDanger={operation.method === "DELETE"}
           about={<Said text={leaves ? `Deletes the ${resource.kind}. ${upper(leaves)}.` : operation.about} />}
           done={(answer) => (isPlain && resource ? close() : setAnswer(answer))}

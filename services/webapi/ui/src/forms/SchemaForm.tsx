@@ -18,6 +18,7 @@ import { Fields } from "./Control";
 import { type FieldError, FormContext, type FormState } from "./context";
 import { type Field, fieldsBelow } from "./fields";
 import { ObjectForm } from "./ObjectForm";
+import { PlanList } from "./PlanList";
 import { useDraft } from "./useDraft";
 import { errorsOf, planAgain, usePlan, type Verdict } from "./usePlan";
 import { conflicts, controlOf, keysOf, missingFields } from "./values";
@@ -36,6 +37,8 @@ export interface SchemaFormProps {
   /** The text of the primary button. */
   label: string;
   hasPlan: boolean;
+  /** The whole plan is shown, and the request cannot be sent before. */
+  needsReview?: boolean;
   /** `initial` is the current state of an object, which others can change meanwhile. */
   isEdit?: boolean;
   isDanger?: boolean;
@@ -155,6 +158,7 @@ export function SchemaForm(props: SchemaFormProps) {
             />
           </FormContext>
         )}
+        {props.needsReview && form.verdict?.plan && <PlanList plan={form.verdict.plan} />}
         <Footer {...props} form={form} />
       </form>
       {nested && (
@@ -179,8 +183,15 @@ function Overlaps({ pointers, keep }: { pointers: string[]; keep: () => void }) 
   );
 }
 
-function Footer({ form, label, isDanger, cancel }: SchemaFormProps & { form: ReturnType<typeof useForm> }) {
-  const { request, running, missing, errors, draft } = form;
+function Footer({
+  form,
+  label,
+  isDanger,
+  needsReview,
+  cancel,
+}: SchemaFormProps & { form: ReturnType<typeof useForm> }) {
+  const { request, running, missing, errors, draft, verdict } = form;
+  const lacksPlan = !!needsReview && (!verdict?.plan || !!verdict.isOutdated);
   const obstacleOf = useObstacle();
   const obstacle = request && obstacleOf(request);
   const discard = () => {
@@ -194,7 +205,9 @@ function Footer({ form, label, isDanger, cancel }: SchemaFormProps & { form: Ret
         {errors.length ? (
           <span className="bad">{errors.length > 1 ? `${errors.length} errors` : "One error"}; see above.</span>
         ) : (
-          <span className="s2">{obstacle || required || <Outcome verdict={form.verdict} />}</span>
+          <span className="s2">
+            {obstacle || required || (needsReview ? verdict?.unavailable : <Outcome verdict={verdict} />)}
+          </span>
         )}
       </div>
       <Remedies remedies={remediesOf(errors)} done={form.recheck} />
@@ -203,7 +216,7 @@ function Footer({ form, label, isDanger, cancel }: SchemaFormProps & { form: Ret
         <button
           type="submit"
           className={isDanger ? "btn danger" : "btn pri"}
-          disabled={!!running || !!obstacle}
+          disabled={!!running || !!obstacle || lacksPlan}
           aria-busy={!!running}
         >
           {running ? stepOf(running.job) : label}

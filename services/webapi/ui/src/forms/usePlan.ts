@@ -17,6 +17,8 @@ export interface Verdict {
   errors: FieldError[];
   /** Why the server could not make a plan. */
   unavailable?: string;
+  /** It belongs to an earlier request. */
+  isOutdated?: boolean;
 }
 
 /** A message can begin with the name of a field, which keeps its spelling. */
@@ -48,7 +50,7 @@ export const planAgain = (): void => void queryClient.invalidateQueries({ queryK
 export function usePlan(request: ApiRequest | undefined): Verdict | undefined {
   const text = request && JSON.stringify({ method: request.method, path: request.path, body: request.body });
   const [settled] = useDebouncedValue(text, PAUSE_MS);
-  const { data } = useQuery({
+  const { data, isPlaceholderData } = useQuery({
     queryKey: ["plan", settled],
     queryFn: () => judge(JSON.parse(settled ?? "")),
     enabled: !!settled,
@@ -56,5 +58,5 @@ export function usePlan(request: ApiRequest | undefined): Verdict | undefined {
     // The key can contain secrets.
     gcTime: 0,
   });
-  return request && data;
+  return request && data && { ...data, isOutdated: isPlaceholderData || text !== settled };
 }

@@ -19,6 +19,7 @@ import { Failed, Head, Said, Time, Waiting } from "../../components/basics";
 import { oneOf } from "../../forms/choices";
 import { ask, type Field, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
 import { listed, some } from "../../lib/format";
+import { UndoChanges } from "../events";
 import { ScopeBars, ScopeHeads } from "./Keys";
 
 /** The provider of users with a password. */
@@ -253,6 +254,7 @@ export function UserPanel({ name, close }: { name: string; close: () => void }) 
       <Link to="/events" search={{ by: name }} className="btn">
         Show events
       </Link>
+      <UndoChanges by={`user/${name}`} look="" />
     </Panel>
   );
 }

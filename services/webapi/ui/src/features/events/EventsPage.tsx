@@ -5,6 +5,7 @@ import { Fragment, useCallback, useEffect, useRef, useState } from "react";
 import { get } from "../../api/client";
 import { readOlder, useLog } from "../../api/live";
 import { inWords } from "../../api/problem";
+import { isTenant } from "../../api/rights";
 import type { Event } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
@@ -16,6 +17,7 @@ import { count, moment } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
 import { EventCells, Undo, useEvents, who } from "./EventLines";
 import { Timeline } from "./Timeline";
+import { UndoChanges } from "./UndoChanges";
 
 /** Entries that are drawn at once; more come when one asks for them. */
 const DRAWN = 200;
@@ -161,7 +163,8 @@ function Filter({ search }: { search: Search }) {
           spellCheck={false}
         />
       </label>
-      <Verify />
+      <UndoChanges by={search.by} label="Undo the changes of…" />
+      {!isTenant() && <Verify />}
     </div>
   );
 }

@@ -3,3 +3,4 @@
 export { Lines, useEvents, who } from "./EventLines";
 export { JobCounts, JobProgress, JobsDrawer, useJobCounts } from "./Jobs";
 export { Timeline, useTravel } from "./Timeline";
+export { UndoChanges } from "./UndoChanges";
