@@ -5,7 +5,9 @@ import { flagsOf, patchBack, switchesOf, withFields, word } from "../lib/spec";
 import { type Action, act } from "./action";
 import { type Exact, type PathWith, post, request } from "./request";
 import { type Resource, splitVolume } from "./resource";
+import { fullName } from "./rights";
 import type {
+  CreateKeyRequest,
   ImportMachineRequest,
   Kind,
   Kinds,
@@ -72,7 +74,7 @@ export const rebalance = (name: string, to: string, reason: string): Action => (
   command: moveTo(name, to).command,
 });
 
-/** The kinds that pages create, each with the path of its list. */
+/** The kinds that pages create or delete, each with the path of its list. */
 const LISTS = {
   system: "/v1/systems",
   network: "/v1/networks",
@@ -92,10 +94,13 @@ const LISTS = {
   user: "/v1/users",
   grant: "/v1/grants",
   provider: "/v1/providers",
+  proposal: "/v1/proposals",
 } as const satisfies Partial<Record<Kind, PathWith<"post">>>;
 type DeclaredKind = keyof typeof LISTS;
 const scopeOf = (kind: Kind) =>
-  ["system", "image", "share", "network", "firewall", "ingress", "schedule", "stack", "manifest"].includes(kind)
+  ["system", "image", "share", "network", "firewall", "ingress", "schedule", "stack", "manifest", "proposal"].includes(
+    kind,
+  )
     ? "write"
     : "admin";
 const creation = (kind: DeclaredKind, name: string, spec: object): Action => ({
@@ -188,8 +193,8 @@ export const revert = (name: string, to: string, isRunning: boolean): Action => 
 /** `from`: a snapshot; absent: the disks as they are now. */
 export const clone = (name: string, to: string, from?: string): Action => ({
   label: "Clone",
-  command: `acpctl system clone ${word(name)} ${word(to)}${from ? ` --snapshot ${word(from)}` : ""}`,
-  ...post("/v1/systems/{name}/clone", { name }, { to, snapshot: from }),
+  command: `acpctl system clone ${word(name)} ${word(fullName(to))}${from ? ` --snapshot ${word(from)}` : ""}`,
+  ...post("/v1/systems/{name}/clone", { name }, { to: fullName(to), snapshot: from }),
   scope: "write",
   isJob: true,
 });
@@ -420,8 +425,18 @@ export const endSession = (uid: string): Action => ({
   scope: "read",
 });
 export const revokeToken = (uid: string): Action => act("revokeToken", "Revoke", { uid });
-export const createKey = (name: string, scope: Scope, lifetimeDays?: number): Action =>
-  act("createKey", "Create key", { name, scope, lifetime_ms: lifetimeDays ? lifetimeDays * 86_400_000 : undefined });
+export const createKey = (
+  name: string,
+  scope: Scope,
+  lifetimeDays?: number,
+  limits?: Pick<CreateKeyRequest, "projects" | "mode">,
+): Action =>
+  act("createKey", "Create key", {
+    name,
+    scope,
+    lifetime_ms: lifetimeDays ? lifetimeDays * 86_400_000 : undefined,
+    ...limits,
+  });
 export const createToken = (): Action => act("createToken", "Create token", {});
 export const deleteImage = (name: string, on: string): Action => ({
   ...act("deleteImage", "Delete", { name }, on),
@@ -433,7 +448,7 @@ export const deleteImage = (name: string, on: string): Action => ({
 /** `name`: with its pool. */
 export const resetTpm = (name: string, on: string): Action => act("resetTpm", "Reset TPM", splitVolume(name), on);
 export const createVolume = (on: string, pool: string, name: string, bytes: number): Action =>
-  act("createVolume", "Create", { pool, volume: name, size_bytes: bytes }, on);
+  act("createVolume", "Create", { pool, volume: fullName(name), size_bytes: bytes }, on);
 export const expandVolume = (on: string, name: string, bytes: number): Action =>
   act("expandVolume", "Expand", { ...splitVolume(name), size_bytes: bytes }, on);
 /** Copies or moves an unused volume to another pool or node. `name` and `target`: with their pools. */

@@ -1,6 +1,6 @@
 //! API keys, and the bars that show a scope.
 
-import { NativeSelect, TextInput } from "@mantine/core";
+import { MultiSelect, NativeSelect, TextInput } from "@mantine/core";
 import { IconKey } from "@tabler/icons-react";
 import { useState } from "react";
 import { type Action, may, rankOf, SCOPES } from "../../api/action";
@@ -9,13 +9,15 @@ import { useApi } from "../../api/client";
 import { useConnection, useLog } from "../../api/live";
 import { hasField } from "../../api/request";
 import { useResources } from "../../api/resources";
-import type { CreateKeyReply, Event, Key, Scope, UserScope } from "../../api/schema";
+import { isTenant } from "../../api/rights";
+import type { CreateKeyReply, Event, Key, KeyMode, Scope, UserScope } from "../../api/schema";
 import { ActionButton, Command } from "../../components/ActionButton";
 import { Failed, Head, Time, Waiting } from "../../components/basics";
 import { Cmd } from "../../components/Cmd";
 import { Dialog } from "../../components/Dialog";
-import { oneOf } from "../../forms/choices";
+import { chosenIn, oneOf } from "../../forms/choices";
 import { browserSince, some } from "../../lib/format";
+import { UndoChanges } from "../events";
 
 export const ScopeHeads = () => SCOPES.map((scope) => <th key={scope}>{scope}</th>);
 export const ScopeBars = ({ scope }: { scope: Scope | null | undefined }) =>
@@ -121,10 +123,16 @@ function KeyTable({ keys, made }: { keys: Key[]; made: string | undefined }) {
         <tbody>
           {keys.map((key) => {
             const owner = users.find((one) => one.uid === key.owner)?.name;
+            const limits = [key.projects?.join(", "), key.mode].filter(Boolean).join(" · ");
             return (
               <tr key={key.uid} data-shown={key.name === made || undefined}>
                 <td className="ell name" title={key.name}>
                   <b>{key.name}</b> {owner && <span className="s3 optional">of {owner}</span>}
+                  {limits && (
+                    <div className="s3 small ell" title={limits}>
+                      {limits}
+                    </div>
+                  )}
                 </td>
                 <ScopeBars scope={key.scope} />
                 <td className={key.expires_ms ? "" : "s3"}>
@@ -138,7 +146,10 @@ function KeyTable({ keys, made }: { keys: Key[]; made: string | undefined }) {
                 </td>
                 <td className="r">
                   {mayManage && !key.name.startsWith("root@") && (
-                    <ActionButton action={forAnyScope(revokeKey(key.name))} look="s" />
+                    <span className="row">
+                      {may(key.scope, "operate") && <UndoChanges by={`key/${key.name}`} label="Undo…" />}
+                      <ActionButton action={forAnyScope(revokeKey(key.name))} look="s" />
+                    </span>
                   )}
                 </td>
               </tr>
@@ -154,8 +165,9 @@ const reveal = (card: HTMLElement | null): void => void card?.scrollIntoView({ b
 
 function Secret({ name, scope, secret, close }: { name: string; scope: Scope; secret: string; close: () => void }) {
   const can = [
-    "Read everything",
-    "Start and stop systems, use consoles",
+    "Read settings, status and events",
+    "Start and stop systems, read their logs",
+    "Use consoles, run commands in guests",
     "Create, change and delete objects",
     "Manage nodes, users and keys",
   ];
@@ -182,6 +194,11 @@ function Secret({ name, scope, secret, close }: { name: string; scope: Scope; se
   );
 }
 
+const MODES: { value: KeyMode; label: string }[] = [
+  { value: "undoable", label: "undoable: only changes that can be undone" },
+  { value: "propose", label: "propose: a person approves each change" },
+];
+
 function NewKey({
   close,
   made,
@@ -193,7 +210,11 @@ function NewKey({
   const [scope, setScope] = useState<UserScope>("read");
   const [days, setDays] = useState("");
   const { identity } = useConnection();
-  const action = forAnyScope(createKey(name, scope, Number(days) || undefined));
+  const [projects, setProjects] = useState<string[]>([]);
+  const [mode, setMode] = useState("");
+  const known = useResources("project").resources.map((one) => one.name);
+  const limits = { projects: projects.length ? projects : undefined, mode: chosenIn(MODES, mode) };
+  const action = forAnyScope(createKey(name, scope, Number(days) || undefined, limits));
   return (
     <Dialog onClose={close} title={<b>Create key</b>} size={460}>
       <div className="stack">
@@ -209,6 +230,21 @@ function NewKey({
           value={scope}
           onChange={(event) => setScope(oneOf(SCOPES, event.target.value) ?? "read")}
           data={SCOPES.filter((one) => may(identity?.scope, one))}
+        />
+        {known.length > 0 && (
+          <MultiSelect
+            label="Projects"
+            placeholder={projects.length ? undefined : identity?.rights ? "all of yours" : "optional"}
+            value={projects}
+            onChange={setProjects}
+            data={[...new Set([...(isTenant(identity) ? [] : ["default"]), ...known])]}
+          />
+        )}
+        <NativeSelect
+          label="Mode"
+          value={mode}
+          onChange={(event) => setMode(event.target.value)}
+          data={[{ value: "", label: "all changes of its scope" }, ...MODES]}
         />
         <NativeSelect
           label="Expires"

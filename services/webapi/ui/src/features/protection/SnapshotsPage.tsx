@@ -8,6 +8,7 @@ import * as actions from "../../api/actions";
 import { useConnection } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
 import { useResources, useResourcesAt } from "../../api/resources";
+import { fullName, shortName } from "../../api/rights";
 import type { Consistency } from "../../api/schema";
 import { Page, Panel } from "../../app/Page";
 import type { Search } from "../../app/router";
@@ -292,8 +293,8 @@ function Plans({
   // The name stays the same while the clone is being created.
   const [to] = useState(() =>
     free(
-      `${system.name}-clone`,
-      systems.map((one) => one.name),
+      `${shortName(system.name)}-clone`,
+      systems.map((one) => shortName(one.name)),
     ),
   );
   const clone = actions.clone(system.name, to, snapshot.name);
@@ -360,7 +361,10 @@ function Plans({
           </ul>
           <Cmd text={clone.command} />
           <div className="row top-aligned">
-            <ActionButton action={clone} done={() => void navigate({ to: "/systems/$name", params: { name: to } })} />
+            <ActionButton
+              action={clone}
+              done={() => void navigate({ to: "/systems/$name", params: { name: fullName(to) } })}
+            />
             <More questions={copies(system, snapshot.name)} />
             <FormButton question={deletion(system.name, snapshot.name)} look="danger end" done={close}>
               Delete snapshot

@@ -8,6 +8,7 @@ import { useConnection, useMembers, useNoQuorum } from "../../api/live";
 import { inWords } from "../../api/problem";
 import { post } from "../../api/request";
 import { useResources } from "../../api/resources";
+import { fullName } from "../../api/rights";
 import { type Progress, sendImage } from "../../api/upload";
 import { ActionButton, followed } from "../../components/ActionButton";
 import { sizeOf, upper } from "../../lib/format";
@@ -106,7 +107,9 @@ export function ImportImage({ done }: { done?: () => void }) {
   const from = isFile ? (file?.name ?? "") : url;
   const name =
     (!isFile && picked) ||
-    (own ?? (from.split(/[?#]/)[0]!.split("/").pop() ?? "").replace(/\.(qcow2|img|raw|iso)$|[:@].*$/, "").slice(0, 32));
+    fullName(
+      own ?? (from.split(/[?#]/)[0]!.split("/").pop() ?? "").replace(/\.(qcow2|img|raw|iso)$|[:@].*$/, "").slice(0, 32),
+    );
   const isThere = images.some((one) => one.name === name && one.places.some((place) => place.node === node));
   const nowhere = isFile
     ? !file && "Choose a file: a disk image (qcow2 or raw) or an ISO image."
@@ -148,7 +151,7 @@ export function ImportImage({ done }: { done?: () => void }) {
         {(!picked || isFile) && (
           <TextInput
             label="Name"
-            value={name}
+            value={own ?? name}
             onChange={(event) => setName(event.target.value)}
             autoComplete="off"
             spellCheck={false}

@@ -17,6 +17,7 @@ import type { Action } from "../../api/action";
 import { useApi } from "../../api/client";
 import { useMembers } from "../../api/live";
 import { useResources } from "../../api/resources";
+import { fullName, shortName } from "../../api/rights";
 import { ActionButton, useRun } from "../../components/ActionButton";
 import { Cmd } from "../../components/Cmd";
 import { Dialog } from "../../components/Dialog";
@@ -55,7 +56,9 @@ export function Create({ close }: { close: () => void }) {
 
   const [own, setName] = useState<string>();
   const [sent, setSent] = useState<string>();
-  const name = own ?? nextName(systems);
+  const suggestion = nextName(systems.map((one) => ({ name: shortName(one.name) })));
+  const typed = own ?? suggestion;
+  const name = fullName(typed);
   const nameField = useRef<HTMLInputElement>(null);
   // The suggestion changes when systems arrive, which clears the selection: the next keystroke would be appended to it.
   // biome-ignore lint/correctness/useExhaustiveDependencies: each new suggested name is selected, so that typing replaces it
@@ -101,7 +104,7 @@ export function Create({ close }: { close: () => void }) {
   const isRemote = catalogue.some((one) => one.name === from);
   const isContainer = specOf(from)?.format === "oci";
   const isWindows = os === "windows" && !isContainer;
-  const defaults = useDefaults(nextName(systems), isRemote ? "" : chosenImage, isWindows);
+  const defaults = useDefaults(fullName(suggestion), isRemote ? "" : chosenImage, isWindows);
   const wanted = picked ?? "default";
   const chosen = wanted === "default" && !chosenImage ? (isWindows ? "M" : "S") : wanted;
   const fixed =
@@ -116,7 +119,7 @@ export function Create({ close }: { close: () => void }) {
     memory: fixed ? fixed.memory : (readSize(memory) ?? 0),
     disk,
     pool: pool || (from ? "" : preferred(pools)),
-    network: network ?? preferred(networks, "default"),
+    network: network ?? preferred(networks, fullName("default")),
     floating,
     firmware,
     isWindows,
@@ -131,7 +134,7 @@ export function Create({ close }: { close: () => void }) {
     // The suggested name changes as soon as the system appears in the list, which may be before the answer arrives.
     run: (action: Action) => {
       localStorage.setItem(KEY, key);
-      setName(name);
+      setName(typed);
       setSent(name);
       return running.run(action);
     },
@@ -246,7 +249,8 @@ export function Create({ close }: { close: () => void }) {
             data-autofocus
             autoFocus
             label="Name"
-            value={name}
+            value={typed}
+            description={name === typed ? undefined : `Full name: ${name}`}
             onChange={(event) => setName(event.target.value)}
             error={faults.name}
             spellCheck={false}

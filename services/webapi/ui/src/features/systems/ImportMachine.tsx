@@ -12,6 +12,7 @@ import { useMembers } from "../../api/live";
 import { inWords, statusOf } from "../../api/problem";
 import { placeOn, type Resource } from "../../api/resource";
 import { useResources } from "../../api/resources";
+import { fullName } from "../../api/rights";
 import type { ImportOptions } from "../../api/schema";
 import { perform, useObstacle } from "../../components/ActionButton";
 import { Said, Waiting } from "../../components/basics";
@@ -88,6 +89,8 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
     cpus: Number(cpus) || undefined,
     memory_bytes: memory ? readSize(memory) : undefined,
   };
+
+  options.as &&= fullName(options.as);
 
   const wanted = JSON.stringify(options);
   const [settled] = useDebouncedValue(wanted, TYPED_MS);
@@ -198,7 +201,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
             <div className="pair import-size">
               <TextInput
                 label="Name"
-                value={options.as ?? ""}
+                value={chosen.as ?? options.as ?? ""}
                 onChange={(event) => change({ as: event.target.value })}
                 error={faults.name}
                 spellCheck={false}

@@ -3,7 +3,6 @@
 import type { Action } from "../../api/action";
 import * as actions from "../../api/actions";
 import { post } from "../../api/request";
-import type { Resource } from "../../api/resource";
 import type { ContainerSpec, NewSystem, NicSpec, SystemSpec, VmSpec } from "../../api/schema";
 import { chosenIn, FIRMWARES } from "../../forms/choices";
 import { usePlan } from "../../forms/usePlan";
@@ -11,7 +10,7 @@ import { flagSize, readSize } from "../../lib/format";
 import { flagsOf, word } from "../../lib/spec";
 
 /** `web-4` after `web-3`, `demo-2` after `demo`; `first` if there is none. */
-export function nextName(systems: Resource<"system">[]): string {
+export function nextName(systems: { name: string }[]): string {
   const taken = new Set(systems.map((one) => one.name));
   const last = [...systems].reverse().find((one) => /\d+$/.test(one.name))?.name;
   if (!last) return systems.length ? `${systems.at(-1)!.name.slice(0, 60)}-2` : "first";

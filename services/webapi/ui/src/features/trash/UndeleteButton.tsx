@@ -1,6 +1,7 @@
 //! Takes an entry out of the recycle bin. If its name or its addresses are taken, a dialog offers new ones.
 
 import { useResources } from "../../api/resources";
+import { fullName, shortName } from "../../api/rights";
 import type { TrashItem } from "../../api/schema";
 import { undelete } from "../../api/trash";
 import { ActionButton, useRun } from "../../components/ActionButton";
@@ -27,7 +28,10 @@ export function UndeleteButton({ entry, isOlder, label, done }: Props) {
     // The fields replace the advice about options of `acpctl`.
     about: `${upper(run.refused.replace(/; to resolve this.*/, ""))}.`,
     fields: {
-      as: { label: "Name", value: nameFault(entry.name, others) ? `${entry.name}-old` : entry.name },
+      as: {
+        label: "Name",
+        value: nameFault(entry.name, others) ? fullName(`${shortName(entry.name)}-old`) : entry.name,
+      },
       reassign: { label: "Use new addresses, and give up ports and devices that are taken", choices: YES_NO },
     },
     make: ({ as, reassign }) =>
