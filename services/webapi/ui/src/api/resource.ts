@@ -41,7 +41,7 @@ export interface Resource<K extends Kind = Kind> {
   node: string;
   /** A network has a status on each of its nodes. A system has that of its node first, then those of earlier nodes. */
   places: NodeStatus<K>[];
-  /** The measurements on its first node. Those of a replica come from the node of its system. */
+  /** The measurements on its first node. Those of a replica come from the node of its system, those of a project from the cluster. */
   stats: Kinds[K]["stats"];
 }
 
@@ -84,7 +84,7 @@ export function toResource<K extends Kind = Kind>(raw: RawObject, now = Date.now
     reason: worst?.reason ?? "",
     node: home ?? places[0]?.node ?? "",
     places,
-    stats: (kind === "replica" ? newestStats(slots) : places[0]?.stats) ?? {},
+    stats: (kind === "replica" ? newestStats(slots) : places[0]?.stats) ?? stats[""] ?? {},
   };
   return resource as Resource<K>;
 }

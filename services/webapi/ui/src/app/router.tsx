@@ -130,6 +130,13 @@ const ResourcePage = later("Objects", () =>
   import("../features/objects/ResourcePage").then((pages) => pages.ResourcePage),
 );
 
+const ProjectsPage = later("Projects", () =>
+  import("../features/objects/ProjectsPage").then((pages) => pages.ProjectsPage),
+);
+const ProposalsPage = later("Proposals", () =>
+  import("../features/objects/ProposalsPage").then((pages) => pages.ProposalsPage),
+);
+
 const routes = root.addChildren([
   page("/", OverviewPage),
   page("/systems", SystemsPage),
@@ -157,6 +164,8 @@ const routes = root.addChildren([
   page("/changes", ChangesPage),
   page("/alarms", AlarmsPage),
   page("/access", AccessPage),
+  page("/projects", ProjectsPage),
+  page("/proposals", ProposalsPage),
   page("/account", AccountPage),
   page("/device", DevicePage),
 ]);

@@ -125,7 +125,7 @@ export function NodesPage() {
       )}
       {members.length > 1 && <Balance />}
       <Upgrades />
-      <LaterSections page="nodes" except={["node", "pipeline", "primary", "upgrade"]} />
+      <LaterSections page="nodes" except={["node", "pipeline", "primary", "project", "proposal", "upgrade"]} />
     </Page>
   );
 }
