@@ -37,13 +37,25 @@ export function refresh(): void {
   refreshTimer = setTimeout(() => void queryClient.invalidateQueries({ queryKey: [READ], predicate }), REFRESH_MS);
 }
 
+/** Paths that the caller may not read. They are not asked for again on this connection, although pages poll them. */
+const refusals = new Map<string, unknown>();
+connection.subscribe(() => refusals.clear());
+
+async function read(path: string): Promise<unknown> {
+  if (refusals.has(path)) throw refusals.get(path);
+  return connection.get(path).catch((error) => {
+    if (statusOf(error) === 403) refusals.set(path, error);
+    throw error;
+  });
+}
+
 /** Sends over the WebSocket. A refusal is thrown as an `ApiError`. */
 const client = createClient<paths>({
   // `Request` needs a host, which is never contacted.
   baseUrl: "https://api.invalid",
   fetch: async (request) => {
     const { pathname, search } = new URL(request.url);
-    return Response.json(await connection.get(pathname + search));
+    return Response.json(await read(pathname + search));
   },
 });
 

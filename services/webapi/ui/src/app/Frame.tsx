@@ -3,7 +3,9 @@
 import { Modal } from "@mantine/core";
 import {
   IconBell,
+  IconChecklist,
   IconDatabase,
+  IconFolders,
   IconHistory,
   IconKey,
   IconLayoutDashboard,
@@ -13,12 +15,13 @@ import {
   IconStack2,
   IconTopologyStar3,
 } from "@tabler/icons-react";
-import { Link, Outlet, useLocation, useNavigate, useSearch } from "@tanstack/react-router";
+import { Link, Navigate, Outlet, useLocation, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useState } from "react";
 import { may } from "../api/action";
 import { useApi } from "../api/client";
 import { useCluster, useConnection, useHeard, useLog, useMembers, useQuorum, useSilence } from "../api/live";
 import { useResources } from "../api/resources";
+import { isTenant, mayOpen } from "../api/rights";
 import type { Node } from "../api/schema";
 import { CommandHint, isInDialog, isTyping } from "../components/ActionButton";
 import { Bar, Waiting } from "../components/basics";
@@ -30,7 +33,7 @@ import { JobCounts, JobsDrawer, Timeline, useJobCounts, useTravel } from "../fea
 import { exposedOf } from "../features/protection";
 import { UndoNotice } from "../features/trash";
 import { useAt } from "../lib/at";
-import { count, span } from "../lib/format";
+import { count, listed, span } from "../lib/format";
 import { hostMemory } from "../lib/memory";
 import { active } from "../lib/problems";
 import type { Glyph as Shape } from "../lib/states";
@@ -47,10 +50,12 @@ const NAV = [
   { to: "/protection", name: "Protection", icon: IconShieldCheck, key: "p" },
   { to: "/events", name: "Events", icon: IconHistory, key: "e" },
   { to: "/alarms", name: "Alarms", icon: IconBell, key: "a" },
+  { to: "/projects", name: "Projects", icon: IconFolders, key: "t" },
+  { to: "/proposals", name: "Proposals", icon: IconChecklist, key: "r" },
   { to: "/access", name: "Access", icon: IconKey, key: "k" },
 ] as const;
 /** Tabs of phones: what an operator on call needs. The search finds the other pages. */
-const ON_PHONES = ["/", "/systems", "/alarms", "/events"].map((to) => NAV.find((one) => one.to === to)!);
+const ON_PHONES = ["/", "/systems", "/alarms", "/events", "/proposals"].map((to) => NAV.find((one) => one.to === to)!);
 /** Nodes that have a row in the sidebar; beyond, each is a glyph. */
 const ROWS_MAX = 12;
 
@@ -59,6 +64,7 @@ const Script = onDemand(() => import("./Script"));
 export function Frame() {
   const { identity } = useConnection();
   const at = useAt();
+  const isAllowed = useLocation({ select: ({ pathname }) => mayOpen(pathname, identity) });
   const { wall } = useSearch({ strict: false }) as Search;
   const [keys, setKeys] = useState(false);
   const [isJobs, setJobs] = useState(false);
@@ -79,7 +85,7 @@ export function Frame() {
             <Side />
           </ErrorBoundary>
         </aside>
-        <Outlet />
+        {isAllowed ? <Outlet /> : <Navigate to="/systems" replace />}
         <ErrorBoundary part="The timeline">
           <Timeline jobs={{ isOpen: isJobs, toggle: toggleJobs }} script={mayChange ? showScript : undefined} />
         </ErrorBoundary>
@@ -136,7 +142,7 @@ function useRing() {
       !isLost,
     );
   }, [shape, isLost]);
-  return { heard, isLost, grey: !!silence || !quorum };
+  return { heard, isLost, grey: !!silence || (!quorum && !isTenant()) };
 }
 
 function Side() {
@@ -147,7 +153,13 @@ function Side() {
   const members = useMembers();
   const { data: asked } = useApi("/v1/requests", {});
   const counts: Record<string, number | undefined> = { Systems: systems.length, Nodes: members.length };
-  const hasAlarms = useResources("alarm").ready;
+  const { identity } = useConnection();
+  const pending = usePending();
+  const isShown: Record<string, boolean | undefined> = {
+    Alarms: useResources("alarm").ready,
+    Projects: useResources("project").resources.length > 0,
+    Proposals: useResources("proposal").resources.length > 0,
+  };
   const wrong = useActive();
   const exposed = exposedOf(useScore());
   const alone = heard.length < 2;
@@ -163,27 +175,38 @@ function Side() {
       <Link to="/" className="brand">
         <Ring heard={heard} grey={grey} />
         <span className="grow">
-          <b className="ell">{cluster?.cluster?.name ?? members[0]?.name ?? "ACP"}</b>
-          <small className={isLost ? "warn" : ""}>{grey ? "no connection" : voters}</small>
+          <b className="ell">{isTenant(identity) ? "ACP" : (cluster?.cluster?.name ?? members[0]?.name ?? "ACP")}</b>
+          <small className={isLost ? "warn" : ""}>
+            {grey
+              ? "no connection"
+              : isTenant(identity)
+                ? listed(Object.keys(identity?.rights?.projects ?? {}), 2)
+                : voters}
+          </small>
         </span>
       </Link>
       <nav className="nav" aria-label="Pages">
-        {NAV.filter((one) => one.name !== "Alarms" || hasAlarms).map(({ to, name, icon: Icon }) => (
-          <Link key={to} to={to} activeOptions={{ exact: to === "/", includeSearch: false }}>
-            <Icon size={17} stroke={1.75} />
-            {name}
-            {counts[name] ? <span className="n">{count(counts[name])}</span> : null}
-            {name === "Protection" && exposed > 0 && <span className="n flag">{exposed}</span>}
-            {name === "Alarms" && wrong > 0 && <span className="n flag">{wrong}</span>}
-            {name === "Access" && !!asked?.items.length && <span className="n flag">{asked.items.length}</span>}
-          </Link>
-        ))}
+        {NAV.filter((one) => mayOpen(one.to, identity) && (isShown[one.name] ?? true)).map(
+          ({ to, name, icon: Icon }) => (
+            <Link key={to} to={to} activeOptions={{ exact: to === "/", includeSearch: false }}>
+              <Icon size={17} stroke={1.75} />
+              {name}
+              {counts[name] ? <span className="n">{count(counts[name])}</span> : null}
+              {name === "Protection" && exposed > 0 && <span className="n flag">{exposed}</span>}
+              {name === "Alarms" && wrong > 0 && <span className="n flag">{wrong}</span>}
+              {name === "Proposals" && pending > 0 && <span className="n flag">{pending}</span>}
+              {name === "Access" && !!asked?.items.length && <span className="n flag">{asked.items.length}</span>}
+            </Link>
+          ),
+        )}
       </nav>
-      <h2>
-        <span>{at === undefined ? "Nodes" : "Nodes now"}</span>
-        {at === undefined && <span>Memory</span>}
-      </h2>
-      <Members members={members} />
+      {!isTenant(identity) && (
+        <h2>
+          <span>{at === undefined ? "Nodes" : "Nodes now"}</span>
+          {at === undefined && <span>Memory</span>}
+        </h2>
+      )}
+      <Members members={isTenant(identity) ? [] : members} />
       <UserMenu />
     </>
   );
@@ -276,21 +299,27 @@ function Members({ members }: { members: Node[] }) {
 /** The number of problems with an active alarm. */
 const useActive = (): number => active(useResources("alarm").resources, useScore()).length;
 
+const usePending = (): number => useResources("proposal").resources.filter(({ state }) => state === "pending").length;
+
 function Tabs() {
+  const { identity } = useConnection();
+  const pending = usePending();
   const wrong = useActive();
   const { running, failed } = useJobCounts();
+  const pages = ON_PHONES.filter(({ to }) => mayOpen(to, identity) && (to !== "/proposals" || pending > 0));
   return (
-    <nav className="tabs" aria-label="Pages">
+    <nav className="tabs" aria-label="Pages" style={{ "--tabs": pages.length + 1 } as React.CSSProperties}>
       {running + failed > 0 && (
         <Link to="/jobs" className="tabs-jobs">
           <JobCounts />
         </Link>
       )}
-      {ON_PHONES.map(({ to, name, icon: Icon }) => (
+      {pages.map(({ to, name, icon: Icon }) => (
         <Link key={to} to={to} activeOptions={{ exact: to === "/", includeSearch: false }}>
           <Icon size={21} stroke={1.75} />
           {name}
           {to === "/alarms" && wrong > 0 && <span className="flag">{wrong}</span>}
+          {to === "/proposals" && <span className="flag">{pending}</span>}
         </Link>
       ))}
       <button type="button" onClick={openPalette}>
@@ -357,8 +386,8 @@ function Keys() {
   const rows = [
     ["Ctrl K  or  /", "search for objects, pages and actions"],
     [
-      "g, then o s n d w p e a k j",
-      "overview, systems, nodes, storage, network, protection, events, alarms, access, jobs",
+      "g, then o s n d w p e a t r k j",
+      "overview, systems, nodes, storage, network, protection, events, alarms, projects, proposals, access, jobs",
     ],
     ["j k  or arrows", "next row, previous row"],
     ["Space, Enter, Esc", "select, open, back"],

@@ -5,6 +5,7 @@ import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect } from "react";
 import { may, NO_QUORUM } from "../api/action";
 import { useConnection, useHeard, useLog, useQuorum, useSilence } from "../api/live";
+import { isTenant } from "../api/rights";
 import { Age, Time } from "../components/basics";
 import { ErrorBoundary } from "../components/ErrorBoundary";
 import { Ring } from "../components/Glyph";
@@ -58,7 +59,7 @@ export function Page({ title, up, root, children, panel, fixed, isNow, ownBanner
     <>
       <header className="top">
         <Link to="/" className="phone" aria-label="Overview">
-          <Ring heard={heard} grey={!quorum || !!silence} size={34} />
+          <Ring heard={heard} grey={(!quorum && !isTenant(identity)) || !!silence} size={34} />
         </Link>
         <div className="crumb">{at === undefined ? heading : <Past at={at} heading={heading} isNow={isNow} />}</div>
         <button type="button" className="find" aria-haspopup="dialog" onClick={openPalette}>

@@ -21,6 +21,7 @@ import * as actions from "../api/actions";
 import { useConnection, useMembers } from "../api/live";
 import { nodeOf, type Resource } from "../api/resource";
 import { useResource, useResources } from "../api/resources";
+import { mayOpen } from "../api/rights";
 import type { Kind } from "../api/schema";
 import { ActionButton, useObstacle, useRun } from "../components/ActionButton";
 import { Marked } from "../components/basics";
@@ -60,6 +61,8 @@ const PAGES: [string, string, string][] = [
   ["Recycle bin", "/trash", ""],
   ["Sources", "/sources", ""],
   ["Alarms", "/alarms", "g a"],
+  ["Projects", "/projects", "g t"],
+  ["Proposals", "/proposals", "g r"],
   ["Access", "/access", "g k"],
   ["All objects", "/objects", ""],
   ["Your account", "/account", ""],
@@ -165,7 +168,7 @@ function useTargets(): Target[] {
     const pages = [...PAGES, ...(may(identity?.scope, "write") ? [IMPORT] : [])].map(
       ([name, to, keys]): Target => ({ name, beside: keys, to, actions: [], also: [], isPage: true }),
     );
-    return [...pages, ...nodes, ...systems, ...rest];
+    return [...pages, ...nodes, ...systems, ...rest].filter(({ to }) => mayOpen(to, identity));
   }, [allSystems, networks, pools, members, identity]);
 }
 

@@ -2,6 +2,7 @@
 
 import { Link } from "@tanstack/react-router";
 import { inWords, statusOf } from "../api/problem";
+import { isTenant } from "../api/rights";
 import { partsOf, span, splitAt, utc, when } from "../lib/format";
 import { useClock } from "../lib/hooks";
 
@@ -111,6 +112,7 @@ export function Failed({ error, retry }: { error: unknown; retry?: () => void })
 }
 
 export function NodeLink({ name }: { name: string }) {
+  if (isTenant()) return <b>{name}</b>;
   return (
     <Link to="/nodes/$name" params={{ name }}>
       <b>{name}</b>

@@ -5,6 +5,8 @@ import { useState } from "react";
 import { refresh, useApi } from "../../api/client";
 import { connection } from "../../api/connection";
 import { useConnection } from "../../api/live";
+import { statusOf } from "../../api/problem";
+import { isTenant } from "../../api/rights";
 import type { Principal } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { Failed, Head, Waiting } from "../../components/basics";
@@ -38,8 +40,14 @@ export function AccountPage() {
 
 function Account({ identity }: { identity: Principal }) {
   const [name, uid] = [identity.name ?? "", identity.user ?? ""];
-  const { data: user, error, refetch } = useApi("/v1/users/{name}", { name });
+  const {
+    data: user,
+    error,
+    refetch,
+  } = useApi("/v1/users/{name}", { name }, isTenant(identity) ? { refetchInterval: Infinity } : {});
   const [change, setChange] = useState<keyof typeof TITLES>();
+  // The server hides all users from tenants, also their own. The form asks for a code if it turns out to need one.
+  const isHidden = isTenant(identity) && statusOf(error) === 404;
   const hasCode = !!user?.status?.second_factor;
   const button = (what: keyof typeof TITLES) => (
     <button type="button" className="btn s" aria-haspopup="dialog" onClick={() => setChange(what)}>
@@ -56,13 +64,13 @@ function Account({ identity }: { identity: Principal }) {
       <AccessReason name={name} />
       <section className="sec">
         <Head title="Sign-in" />
-        {!user ? (
+        {!user && !isHidden ? (
           error ? (
             <Failed error={error} retry={() => void refetch()} />
           ) : (
             <Waiting rows={2} />
           )
-        ) : providerOf(user) ? (
+        ) : user && providerOf(user) ? (
           <p className="s2">You sign in with {providerOf(user)}. Change your password and second factor there.</p>
         ) : (
           <ul className="lines">
@@ -76,7 +84,7 @@ function Account({ identity }: { identity: Principal }) {
                 {hasCode ? (
                   <small className="s3 small">Authenticator app. To replace it, ask an admin to reset it.</small>
                 ) : (
-                  <small className="warn small">none</small>
+                  user && <small className="warn small">none</small>
                 )}
               </span>
               {!hasCode && button("second factor")}

@@ -4,6 +4,7 @@ import { Link } from "@tanstack/react-router";
 import { undo } from "../../api/actions";
 import { useLog } from "../../api/live";
 import { useResources } from "../../api/resources";
+import { isTenant } from "../../api/rights";
 import type { Event } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Time } from "../../components/basics";
@@ -63,7 +64,12 @@ export function EventCells({ event, search }: { event: Event; search?: object })
     <>
       <span className="s3 small">{event.time_ms ? <Time ms={event.time_ms} /> : ""}</span>
       <div className="grow">
-        <Link to="/events" search={{ ...search, at: event.index }} className="wrapped" style={{ display: "block" }}>
+        <Link
+          to="/events"
+          search={{ ...search, at: isTenant() ? undefined : event.index }}
+          className="wrapped"
+          style={{ display: "block" }}
+        >
           {event.refused && <span className="warn">Refused: </span>}
           <Text event={event} />
         </Link>

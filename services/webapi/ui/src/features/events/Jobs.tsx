@@ -202,10 +202,11 @@ function Row({
 /** The steps of a job, and what else its service has written about it. */
 function useJobLog(job: Resource<"job">): LogEntry[] {
   const { object_name: name = "", started_ms: start = 0, ended_ms: end } = statusOf(job);
+  const enabled = may(useConnection().identity?.scope, "admin");
   const { data } = useApi(
     "/v1/nodes/{node}/jobs/{uid}/log",
     { node: nodeOf(job), uid: job.uid },
-    { refetchInterval: isRunning(job) ? 3_000 : 30_000 },
+    { refetchInterval: isRunning(job) ? 3_000 : 30_000, enabled },
   );
   return entriesOfJob(data?.lines ?? [], job.uid, name, start, end);
 }

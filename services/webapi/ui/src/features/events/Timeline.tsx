@@ -3,6 +3,7 @@
 import { useNavigate } from "@tanstack/react-router";
 import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "react";
 import { readOlder, useConnection, useLog, useQuorum } from "../../api/live";
+import { isTenant } from "../../api/rights";
 import type { Event } from "../../api/schema";
 import { useAt } from "../../lib/at";
 import { count, some, span } from "../../lib/format";
@@ -21,7 +22,9 @@ const clock = new Intl.DateTimeFormat("en-GB", { hour: "2-digit", minute: "2-dig
 
 export function useTravel(): (at: number | undefined) => void {
   const navigate = useNavigate();
-  return (at) => void navigate({ to: ".", search: (now: object) => ({ ...now, at }), replace: true });
+  // Only those who may read the cluster can see its past.
+  return (at) =>
+    void navigate({ to: ".", search: (now: object) => ({ ...now, at: isTenant() ? undefined : at }), replace: true });
 }
 
 /** The newest entry that is not after this time. */

@@ -3,6 +3,7 @@
 import { KINDS, kindInfo } from "../../api/document";
 import type { Resource } from "../../api/resource";
 import { useResources } from "../../api/resources";
+import { isTenant } from "../../api/rights";
 import type { Kind } from "../../api/schema";
 import { Failed, Head } from "../../components/basics";
 import type { Question } from "../../forms/FormDialog";
@@ -19,8 +20,9 @@ interface Props<K extends Kind> extends Pick<ObjectFormProps, "initial" | "featu
 export function ResourceSection<K extends Kind>({ kind, more, ...form }: Props<K>) {
   const info = kindInfo(kind);
   const { resources, ready, error, retry } = useResources<Kind>(kind);
-  // Only ACP creates some kinds.
-  if (!info || (!info.create && !resources.length)) return null;
+  // Only ACP creates some kinds, and tenants cannot create those of the cluster.
+  const isClosed = !info?.create || (isTenant() && info.create.scope === "admin");
+  if (!info || (isClosed && !resources.length)) return null;
   return (
     <section className="sec" aria-label={info.title}>
       <Head title={info.title} more={<NewButton kind={kind} {...form} />} />

@@ -6,6 +6,7 @@ import { may } from "../../api/action";
 import { kindInfo, type Operation, titleOf } from "../../api/document";
 import { useConnection } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { isTenant } from "../../api/rights";
 import { IN_THE_PAST, useObstacle } from "../../components/ActionButton";
 import { More, type Opener, type Question } from "../../forms/FormDialog";
 import { ObjectForm, type ObjectFormProps } from "../../forms/ObjectForm";
@@ -26,12 +27,12 @@ interface ButtonProps {
   children: React.ReactNode;
 }
 
-/** A button that opens the dialog of an operation. It is left out for users who can only read. */
+/** A button that opens the dialog of an operation. It is left out for users who can only read, and for tenants who lack its scope. */
 export function DialogButton({ operation, look, dialog, children }: ButtonProps) {
   const [isOpen, setOpen] = useState(false);
   const hindrance = useHindrance();
   const scope = useConnection().identity?.scope;
-  if (!operation || !may(scope, "operate")) return null;
+  if (!operation || !may(scope, isTenant() ? operation.scope : "operate")) return null;
   const why = hindrance(operation);
   return (
     <>

@@ -9,6 +9,7 @@ import { useConnection, useMembers, useVolumes } from "../../api/live";
 import { withPage } from "../../api/pageSecret";
 import { type NodeStatus, named, nodeOf, type Resource, splitVolume } from "../../api/resource";
 import { useResourcesAt } from "../../api/resources";
+import { isTenant } from "../../api/rights";
 import { deleteVolume } from "../../api/trash";
 import { sendVolume, volumeFile } from "../../api/upload";
 import { Panel } from "../../app/Page";
@@ -133,7 +134,7 @@ function Filling({ pool, place }: { pool: Resource<"pool">; place: NodeStatus<"p
   const days = useApi(
     "/v1/series/{kind}/{object}",
     { kind: "pool", object: pool.name, on: place.node, points: 1 },
-    { refetchInterval: 60_000 },
+    { refetchInterval: 60_000, enabled: !isTenant() },
   ).data?.full_in_days;
   return (
     <>

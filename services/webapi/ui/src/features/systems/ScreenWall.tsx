@@ -4,7 +4,9 @@ import { IconDeviceDesktop, IconPlayerPlay, IconPower, IconTerminal2 } from "@ta
 import { useQuery, useQueryClient } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import { memo, useEffect, useMemo, useRef, useState } from "react";
+import { may } from "../../api/action";
 import { shutdown, start } from "../../api/actions";
+import { useConnection } from "../../api/live";
 import { type Resource, statusOf } from "../../api/resource";
 import { ActionButton, isInDialog, isTyping } from "../../components/ActionButton";
 import { Glyph } from "../../components/Glyph";
@@ -150,21 +152,23 @@ const Tile = memo(function Tile({ system, isSilent, problem, width }: TileProps)
 function View({ system, isSeen, width }: { system: Resource<"system">; isSeen: boolean; width: number }) {
   const shown = shownOf(system);
   const client = useQueryClient();
+  const mayLook = may(useConnection().identity?.scope, "operate");
   const every = { enabled: isSeen, refetchInterval: EVERY_MS, retry: false, staleTime: EVERY_MS };
   const key = ["screen", system.uid, width];
   const screen = useQuery({
     ...every,
-    enabled: isSeen && shown === "screen",
+    enabled: mayLook && isSeen && shown === "screen",
     queryKey: key,
     queryFn: () => inTurn(() => pictureOf(system, width, client.getQueryData<Picture>(key))),
   });
   const log = useQuery({
     ...every,
-    enabled: isSeen && shown === "log",
+    enabled: mayLook && isSeen && shown === "log",
     queryKey: ["screen", system.uid, "log"],
     queryFn: () => inTurn(outputQuery(system, LINES).queryFn),
   });
   if (shown === "nothing") return <span className="screen s3">Off</span>;
+  if (!mayLook) return <span className="screen s3">Needs the scope operate</span>;
   if (shown === "log")
     return <pre className="screen">{(log.data?.lines ?? []).map((line) => shortened(plain(line))).join("\n")}</pre>;
   return <span className="screen">{screen.data && <Shot picture={screen.data} />}</span>;
