@@ -113,20 +113,21 @@ run prints 'needs the scope exec' as bot exec db -- id
 propose stop db
 run acpctl --yes proposal approve "$proposal"
 run not grep db.shop <(running)
-printf 'firewall:\n  edge: {}\nsystem:\n  api: {memory_bytes: 128MiB}\n' >more.yaml
+printf '{kind: firewall, name: edge}\n---\n{kind: system, name: api, spec: {memory_bytes: 128MiB}}\n' >more.yaml
 propose apply --file "$work/more.yaml"
 link=$(acpctl user create anna | sed -n 's/.*#setup=//p')
 run acpctl grant set team --users team,anna
 password=$(openssl rand -hex 12) api=https://127.0.0.1:9943
 on n1 curl --fail --silent --show-error --insecure --output /dev/null --header "Origin: $api" \
     --json "{\"link\": \"$link\", \"password\": \"$password\"}" $api/session/setup
-anna() { on n1 env XDG_CONFIG_HOME="$work/anna" sh -c "echo $password | acpctl --yes $*"; }
+anna() { on n1 env --unset ACP_RUN_DIR XDG_CONFIG_HOME="$work/anna" sh -c "echo $password | acpctl --yes $*"; }
 run anna login $api --password anna --fingerprint "$(acpctl -o json web | jq --raw-output .fingerprint)"
+run prints 'You are user anna' anna whoami
 run anna proposal approve "$proposal"
 run as colleague system show api
 propose stop web
 run anna proposal delete "$proposal"
-run prints 'created firewall edge.shop|objects' anna event list
+run prints 'user anna.*deleted proposal' anna event list --limit 3
 
 step "An undo never pushes an older entry out of the recycle bin"
 run acpctl project create small --disk 10MiB

@@ -147,7 +147,7 @@ impl Property {
 
     fn format(&self) -> Option<&'static str> {
         let units = [("_bytes", "size"), ("_ms", "milliseconds"), ("_s", "seconds")];
-        if TIMES.contains(&self.name()) {
+        if TIMES.contains(&self.name()) && !self.is("UndoChangesRequest.since_ms") {
             Some("time")
         } else if MULTILINE.iter().any(|key| self.is(key)) {
             Some("multiline")

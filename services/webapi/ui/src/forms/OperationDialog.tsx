@@ -28,14 +28,7 @@ function rootOf(operation: Operation, resource?: Resource): Field {
   const parameters = parametersOf(operation, resource).map(({ name, ...schema }) =>
     toField(name, { ...schema, "x-ref": kindInfo(name)?.kind }, operation.path.includes(`{${name}}`)),
   );
-  let body = operation.body ? fieldsBelow(toField("", operation.body)) : [];
-  // The document calls this duration a time. Sent as one, it would undo the whole log.
-  if (operation.id === "undoChanges")
-    body = body.map((one) =>
-      one.name === "since_ms"
-        ? { ...one, format: "milliseconds", description: "How far to go back, like 30m or 2h." }
-        : one,
-    );
+  const body = operation.body ? fieldsBelow(toField("", operation.body)) : [];
   const fields = [...parameters, ...body].sort((a, b) => Number(b.isRequired) - Number(a.isRequired));
   return { ...toField("", {}), type: "object", fields };
 }
