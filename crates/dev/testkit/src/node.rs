@@ -193,7 +193,7 @@ impl Node {
 
     /// Runs `acpctl -o json` and returns its output as a value. Fails if the command does.
     pub fn json(&self, arguments: &[&str]) -> Result<Value> {
-        let text = self.run(&[&["-o", "json"], arguments].concat())?;
+        let text = self.run(&[&["-o", "json", "--secrets"], arguments].concat())?;
         serde_json::from_str(&text).with_context(|| format!("acpctl -o json {} printed {text:?}", arguments.join(" ")))
     }
 

@@ -138,7 +138,7 @@ fn writing_the_same_spec_again_needs_no_entry() {
             }
             let create = Action::Create {
                 kind,
-                name: crate::world::name("it"),
+                name: name("it"),
                 uid: crate::world::uid(0x7000),
                 spec: written.clone(),
             };

@@ -94,7 +94,6 @@ const LISTS = {
   user: "/v1/users",
   grant: "/v1/grants",
   provider: "/v1/providers",
-  proposal: "/v1/proposals",
 } as const satisfies Partial<Record<Kind, PathWith<"post">>>;
 type DeclaredKind = keyof typeof LISTS;
 const scopeOf = (kind: Kind) =>
@@ -146,11 +145,11 @@ export function declare<K extends DeclaredKind, S extends Partial<Kinds[K]["inpu
   const patch = patchBack<object>(withFields(resource.spec, fields), resource.spec);
   return Object.keys(patch).length ? update(resource, patch) : "No changes yet.";
 }
-export const remove = (kind: Exclude<DeclaredKind, "system">, name: string): Action => ({
+export const remove = (kind: Exclude<DeclaredKind, "system"> | "proposal", name: string): Action => ({
   ask: kind === "mute" ? undefined : { title: `Delete ${kind} ${name}?`, about: "This cannot be undone." },
   label: "Delete",
   command: `acpctl --yes ${kind} delete ${word(name)}`,
-  ...request("DELETE", `${LISTS[kind]}/{name}`, { name }),
+  ...request("DELETE", `${kind === "proposal" ? "/v1/proposals" : LISTS[kind]}/{name}`, { name }),
   scope: scopeOf(kind),
 });
 
