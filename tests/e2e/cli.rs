@@ -150,6 +150,9 @@ fn declared(kind: Kind) -> Option<KindExample> {
         Kind::Window => (&["--at", "02:00", "--tasks", "balance", "--paused"], &["--days", "sat,sun"], || {
             (json!({"at": "02:00", "tasks": ["balance"], "paused": true}), json!({"days": ["sat", "sun"]}))
         }),
+        Kind::Project => (&["--subnets", "10.97.64.0/20"], &["--cpus", "3"], || {
+            (json!({"subnets": ["10.97.64.0/20"]}), json!({"cpus": 3}))
+        }),
         Kind::Issuer => (&[], &["--url", "https://alike/"], || (json!({}), json!({"url": "https://alike/"}))),
         Kind::User => (&["--may", "read"], &["--disabled"], || (json!({"may": "read"}), json!({"disabled": true}))),
         Kind::Grant => (&["--groups", "none", "--may", "read"], &["--may", "write"], || {
@@ -250,7 +253,7 @@ fn kinds_are_alike(world: &World) -> Result<()> {
         ensure!(list == json!([{"name": "alike"}]), "{noun} list --where --fields: {list}");
         world.node.run(&[&[noun, "set", "alike"], change].concat())?;
         let by_command = world.node.json(&[noun, "show", "alike"])?["spec"].clone();
-        if is_applied {
+        if is_applied && kind != Kind::Project {
             world.node.run(&[noun, "rename", "alike", "other"])?;
             ensure!(
                 world.node.json(&[noun, "show", "other"])?["spec"] == by_command,

@@ -100,7 +100,7 @@ fn only_named_files_are_read(Files { world, directory }: &Files<'_>) -> Result<(
     let at = format!("@{}", secret.display());
     let spec = json!({"host": "applied.test", "user": "ci", "password": at});
     world.call("cluster", "acp.cluster.Create", json!({"kind": "registry", "name": "applied", "spec": spec}))?;
-    let text = world.node.run(&["-o", "yaml", "registry", "show", "applied"])?;
+    let text = world.node.run(&["--secrets", "-o", "yaml", "registry", "show", "applied"])?;
     let applied = |text: &str| -> Result<_> {
         fs::write(&shown, text)?;
         let said = world.node.acpctl(&["--yes", "apply", "-f", &shown.display().to_string()])?;

@@ -67,8 +67,9 @@ step "A guest finds neither the names nor the addresses of the other project, no
 address=$(acpctl -o json system show mark-db.rival | jq --raw-output '.spec.nics[].address')
 run prints MARK-disk as rival exec mark-db -- wget -qO- "http://$address/file"
 run not as shop exec web -- timeout 3 wget -qO- "http://$address/file"
-run as shop exec web -- nslookup web
-run not as shop exec web -- nslookup mark-db.rival.acp.internal
+run prints "^Address: $address" as rival exec mark-db -- nslookup mark-db.rival.acp.internal
+run prints '^Address: 10.80.0' as shop exec web -- nslookup web
+run not prints "^Address: $address" as shop exec web -- nslookup mark-db.rival.acp.internal
 gateway=$(as shop exec web -- ip route | awk '/^default/ { print $3 }')
 as shop exec web -- sh -c 'sleep 4711 >/dev/null 2>&1 &'
 guest=/proc/$(pgrep --newest --full '^sleep 4711$')/ns/net

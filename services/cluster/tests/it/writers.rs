@@ -47,7 +47,8 @@ async fn only_the_listed_kinds_are_open_to_writers() {
     // A writer can delete a proposal, but not write one.
     assert_eq!(open.pop(), Some("proposal"));
     let forged = json!({"key": "bot", "summary": "", "changes": "{}", "until_ms": 1});
-    denied(writer.create(Kind::Proposal, "forged", forged).await, "admin");
+    let failure = writer.create(Kind::Proposal, "forged", forged).await.expect_err("forged");
+    assert!(failure.message.contains("cannot be written directly"), "{failure}");
     assert_eq!(open, ["firewall", "network", "share", "image", "system", "ingress", "schedule", "stack", "manifest"]);
     denied(writer.create(Kind::Pool, "etc", json!({"source": "/etc/acp"})).await, "changing a pool");
     denied(writer.create(Kind::Zone, "corp", json!({"domain": "corp.test"})).await, "changing a zone");
