@@ -128,7 +128,8 @@ fn secrets_need_the_scope_write(shop: &Shop<'_>) -> Result<()> {
     for (scope, is_shown) in [("operate", false), ("write", true)] {
         fs::write(shop.dir.join("key"), shop.world.node.run(&["key", "create", "shop", "--scope", scope])?)?;
         fs::set_permissions(shop.dir.join("key"), std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
-        let shown = shop.run("--key-file DIR/key --secrets -o json system show shop-web", 0, &["/run/secrets/password"])?;
+        let shown =
+            shop.run("--key-file DIR/key --secrets -o json system show shop-web", 0, &["/run/secrets/password"])?;
         ensure!([shown.contains("hunter2"), shown.contains("lines")] == [is_shown; 2], "{scope}: {shown}");
         shop.run("key revoke shop", 0, &[])?;
     }

@@ -136,12 +136,8 @@ fn writing_the_same_spec_again_needs_no_entry() {
             if at > 0 {
                 written["notes"] = json!({"description": "", "tags": {"prod": ""}});
             }
-            let create = Action::Create {
-                kind,
-                name: name("it"),
-                uid: crate::world::uid(0x7000),
-                spec: written.clone(),
-            };
+            let create =
+                Action::Create { kind, name: name("it"), uid: crate::world::uid(0x7000), spec: written.clone() };
             let created = crate::world::decided(world.order(create));
             let (_effect, record) =
                 created.unwrap_or_else(|refusal| panic!("{kind} {written}: {refusal}")).changes.remove(0);
