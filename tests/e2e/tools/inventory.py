@@ -33,7 +33,7 @@ PLAYBOOK = """
 
 Path("acp.yml").write_text(INVENTORY)
 Path("play.yml").write_text(PLAYBOOK)
-for name in ("hostile", "localhost"):
+for name in ("hostile", "localhost", "all", "teams", "node_n1"):
     run(BIN / "acpctl", "--context", "local", "system", "create", name, "--tag", f"team={TEMPLATE}")
 with key("inventory", "write") as key_file:
     ENV = {"HOME": str(Path.cwd()), "LC_ALL": "C.UTF-8", "ACP_KEY_FILE": key_file}
@@ -41,9 +41,9 @@ with key("inventory", "write") as key_file:
     for tools in (OLDEST, NEWEST):
         listed = run(tools / "ansible-inventory", "-i", "acp.yml", "--list", env=ENV)
         assert not MARK.exists(), f"the inventory of {tools} has run a tag"
-        assert json.loads(listed)["teams"]["hosts"] == ["hostile"], listed
+        assert json.loads(listed)["teams"]["hosts"] == json.loads(listed)["project_default"]["hosts"] == ["hostile"], listed
         run(tools / "ansible-playbook", "-i", "acp.yml", "play.yml", env=ENV, says=["localhost is left out"])
         assert not MARK.exists(), f"the playbook of {tools} has run a tag"
         assert Path("seen").read_text().split("|") == [TEMPLATE] * 3
         Path("seen").unlink()
-acpctl("system delete --purge hostile localhost")
+acpctl("system delete --purge hostile localhost all teams node_n1")

@@ -39,6 +39,8 @@ impl Acpctl {
         for name in SELECTION {
             command.env_remove(name);
         }
+        // The provider uses full names, which the project of a context must not complete.
+        command.env("ACP_PROJECT", acp_wire_model::project::DEFAULT);
         if let Some(key) = &self.key {
             key_file.write_all(key.as_bytes())?;
             command.env("ACP_KEY_FILE", key_file.path());

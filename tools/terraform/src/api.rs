@@ -8,6 +8,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure};
+use acp_wire_model::project::{DEFAULT, suffix};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{
@@ -118,6 +119,21 @@ impl Api {
             }
         }
         Err(Failure::unavailable(errors.join("; ")))
+    }
+
+    /// Fails if the caller has no scope in the project of a name. The cluster then answers as if the object were deleted.
+    pub(crate) async fn check_visible(&self, name: &str) -> Result<(), Failure> {
+        let rights = &self.send(Method::GET, "whoami", None).await?["rights"];
+        let projects = [DEFAULT, suffix(name).unwrap_or(DEFAULT)].map(|project| &rights["projects"][project]);
+        match rights.is_null()
+            || projects.into_iter().chain([&rights["cluster"], &rights["systems"][name]]).any(Value::is_string)
+        {
+            true => Ok(()),
+            false => Err(Failure::new(
+                Code::PermissionDenied,
+                "you have no scope in its project, so it may still exist; see: acpctl whoami",
+            )),
+        }
     }
 
     /// Sends a request to a path below `/v1`, and returns the body of the response. The code `NotFound` always comes from

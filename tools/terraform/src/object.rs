@@ -82,6 +82,13 @@ impl Objects<'_> {
     /// Imports an image, and then sets the fields that are given.
     async fn import_image(self, given: &Value) -> Result<Value, Failure> {
         let (name, from) = (given[own_field(NAME)].as_str().unwrap_or_default(), given[own_field(FROM)].as_str());
+        // An import of the same content would succeed, as another copy.
+        if self.read(name).await?.is_some() {
+            return Err(Failure::new(
+                Code::AlreadyExists,
+                "it exists already; choose another name, or adopt it with an import block",
+            ));
+        }
         let mut words = vec!["image", "import"];
         for (option, value) in [("--pool", &given["pool"]), ("--checksum", &given[own_field(CHECKSUM)])] {
             words.extend(value.as_str().into_iter().flat_map(|value| [option, value]));

@@ -161,7 +161,11 @@ impl Provider {
 
     async fn refresh(&self, request: ReadRequest) -> Result<ReadReply, ProtocolError> {
         let ((ty, objects), old) = (self.objects(&request.type_name)?, decode(request.value.as_ref())?);
-        let actual = match objects.read(old[ID].as_str().unwrap_or_default()).await {
+        let found = match objects.read(old[ID].as_str().unwrap_or_default()).await {
+            Ok(None) => objects.api.check_visible(old[NAME].as_str().unwrap_or_default()).await.map(|()| None),
+            found => found,
+        };
+        let actual = match found {
             Ok(Some(actual)) => actual,
             Ok(None) => return Ok(ReadReply { state: encode(&ty.shape, &Value::Null), ..ReadReply::default() }),
             Err(failure) => {
@@ -227,6 +231,17 @@ impl Provider {
             }
         };
         if let Err(failure) = Wait::of(&config) {
+            return Ok(reply(&|_path| true, ty.error("plan", &config, &failure)));
+        }
+        if config[PURGE] == true
+            && prior[PURGE] != true
+            && objects
+                .api
+                .send(hyper::Method::GET, "whoami", None)
+                .await
+                .is_ok_and(|caller| caller["rights"].is_object())
+        {
+            let failure = Failure::new(Code::PermissionDenied, format!("{PURGE} needs the scope admin; remove it"));
             return Ok(reply(&|_path| true, ty.error("plan", &config, &failure)));
         }
         // Terraform plans the second half of a replacement like a new object.

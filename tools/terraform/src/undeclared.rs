@@ -2,6 +2,8 @@
 //!
 //! **Invariant**: a plan never replaces a volume, and a new one never takes over the data of another.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use acp_base::{ByteSize, Code, Failure, Name};
 use hyper::Method;
 use prost::Message as _;
@@ -11,7 +13,7 @@ use crate::{
     api::Api,
     protocol::{
         ApplyReply, ChangeRequest, Diagnostic, ERROR, ImportReply, ImportRequest, ImportedResource, PlanReply,
-        ReadReply, ReadRequest,
+        ReadReply, ReadRequest, WARNING,
     },
     provider::ProtocolError,
     schema::{Attribute, ID, NAME, Origin, PURGE, Shape},
@@ -101,7 +103,9 @@ impl UndeclaredKind {
         Ok(match method {
             "ReadResource" => {
                 let old = decode(ReadRequest::decode(request)?.value.as_ref())?;
-                let (state, diagnostics) = self.outcome("read", self.read(api, &old).await, &old);
+                let mut warnings = Vec::new();
+                let (state, mut diagnostics) = self.outcome("read", self.read(api, &old, &mut warnings).await, &old);
+                diagnostics.append(&mut warnings);
                 ReadReply { state: encode(&shape, &state), diagnostics, private: vec![] }.encode_to_vec()
             }
             "ImportResourceState" => {
@@ -146,11 +150,21 @@ impl UndeclaredKind {
     }
 
     /// Returns the present state, which is null if the object is gone.
-    async fn read(self, api: &Api, old: &Value) -> Result<Value, Failure> {
+    async fn read(self, api: &Api, old: &Value, warnings: &mut Vec<Diagnostic>) -> Result<Value, Failure> {
         if self == Self::Key {
-            return Ok(find_key(api, old).await?.map(|_key| old.clone()).unwrap_or_default());
+            let Some(key) = find_key(api, old).await? else { return Ok(Value::Null) };
+            if key["expires_ms"]
+                .as_u64()
+                .is_some_and(|end_ms| UNIX_EPOCH + Duration::from_millis(end_ms) < SystemTime::now())
+            {
+                let remedy = "To get a new secret, run the plan with -replace and the address of this resource.";
+                warnings.push(Diagnostic::new(WARNING, format!("key {} has expired", text(&old[NAME])), remedy));
+            }
+            return Ok(old.clone());
         }
-        let Some(actual) = find_volume(api, old).await? else { return Ok(Value::Null) };
+        let Some(actual) = find_volume(api, old).await? else {
+            return api.check_visible(old[NAME].as_str().unwrap_or_default()).await.map(|()| Value::Null);
+        };
         let mut new = old.clone();
         new["node"] = actual["node"].clone();
         if size(old) != actual[SIZE].as_u64() {

@@ -5,12 +5,13 @@ name: systems
 short_description: Lists the systems of an ACP cluster
 description:
   - The name of the inventory file must end with C(acp.yml) or C(acp.yaml).
-  - Each system is in the groups C(node_NODE), C(state_STATE), C(tag_TAG) and C(tag_TAG_VALUE).
+  - Each system is in the groups C(project_PROJECT), C(node_NODE), C(state_STATE), C(tag_TAG) and C(tag_TAG_VALUE).
   - Its variables are C(ansible_host), its first assigned address, and C(acp_uid), C(acp_node), C(acp_state), C(acp_tags),
-    C(acp_nics) and C(acp_addresses). Templates in their values are never evaluated.
+    C(acp_project), C(acp_nics) and C(acp_addresses). Templates in their values are never evaluated.
   - SSH reaches a virtual machine through C(acpctl tunnel), and a container gets the connection C(acp.cluster.exec). Both need
     C(acpctl) in E(PATH), a context or O(key_file), and the scope C(exec).
-  - A system named C(localhost) is left out.
+  - A system named C(localhost), or like a group, is left out.
+  - Whoever can change a system chooses its tags. To keep projects apart, select one with O(where).
 extends_documentation_fragment: [acp.cluster.connection, constructed]
 options:
   plugin:
@@ -24,7 +25,7 @@ options:
 
 EXAMPLES = """
 plugin: acp.cluster.systems
-where: state=running tag=prod
+where: project=shop state=running tag=prod
 """
 
 import re
@@ -74,6 +75,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
             api = Api({name: self.get_option(name) for name in OPTIONS})
             if not api.acpctl:
                 self.display.warning("systems are only reached directly with SSH: tunnels need acpctl, and a context or key_file")
+            self.projects = {project["name"] for project in api.send("GET", "projects", limit=PAGE_MAX)["items"]}
             while query:
                 page = api.send("GET", "systems", **query)
                 for system in page["items"]:
@@ -87,10 +89,17 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
         if system["name"] in LOCALHOST:
             self.display.warning(f"system {system['name']} is left out, because this name means the local machine")
             return
+        # Ansible would add all hosts of that group to the groups of this system.
+        name = system["name"]
+        if name in self.inventory.groups or name in self.get_option("groups") or re.match("(project|node|state|tag)_", name):
+            self.display.warning(f"system {name} is left out, because its name is like that of a group")
+            return
+        project = suffix if "." in name and (suffix := name.rpartition(".")[2]) in self.projects else "default"
         host, spec = self.inventory.add_host(system["name"]), system["spec"]
         tags, state = spec.get("notes", {}).get("tags", {}), (system["status"] or {}).get("state", "unknown")
         variables = {
             "acp_uid": system["uid"],
+            "acp_project": project,
             "acp_node": spec["node"],
             "acp_state": state,
             "acp_tags": tags,
@@ -109,7 +118,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
         variables = {name: wrap_var(value) for name, value in variables.items()}
         for name, value in variables.items():
             self.inventory.set_variable(host, name, value)
-        groups = [f"node_{spec['node']}", f"state_{state}", *(f"tag_{tag}" for tag in tags)]
+        groups = [f"project_{project}", f"node_{spec['node']}", f"state_{state}", *(f"tag_{tag}" for tag in tags)]
         for group in groups + [f"tag_{tag}_{value}" for tag, value in tags.items() if value]:
             self.inventory.add_child(self.inventory.add_group(re.sub(r"\W", "_", group, flags=re.ASCII)), host)
         strict = self.get_option("strict")

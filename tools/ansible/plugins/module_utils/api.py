@@ -198,6 +198,10 @@ class Api:
         try:
             return self.send("GET", f"objects/{quote(kind, safe='')}/{quote(name, safe='')}", consistent="true")
         except ApiError as error:
-            if error.code == "NotFound":
-                return None
-            raise
+            if error.code != "NotFound":
+                raise
+        # The cluster gives the same answer for an object that the caller may not see.
+        rights = self.send("GET", "whoami").get("rights")
+        if rights is not None and not rights.get("cluster") and not {"default", name.rpartition(".")[2]} & set(rights.get("projects", {})):
+            raise ApiError("you have no scope in the project of this name; write it in full, like web.shop", "PermissionDenied")
+        return None
