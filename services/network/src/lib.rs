@@ -106,9 +106,9 @@ impl Daemon for Network {
         let (snapshot, snapshot_seen) = watch::channel(None);
         let mut router = Router::new();
         handlers::routes(&mut router, handlers::Handlers::new(commands, snapshot_seen));
-        router.with(&tunnel::Tunnels::new(&context)).upgrade::<acp_wire_api::network::OpenTunnel, _, _, _>(
-            |own, call| own.open(call.caller.actor(), call.request),
-        );
+        router
+            .with(&tunnel::Tunnels::new(&context))
+            .upgrade::<acp_wire_api::network::OpenTunnel, _, _, _>(|own, call| own.open(call.caller, call.request));
         host.routes(&mut router);
         let host_monitor = host_network::monitor::HostMonitor::start(&host, &config, &mut router);
         let _server = context.serve(router)?;

@@ -162,7 +162,7 @@ fn a_guest_whose_rules_cannot_be_set_gets_no_link() {
         rules(&node, json!({})).await;
         node.stop().await;
         let nft = node.directory.path().join("nft");
-        std::fs::write(&nft, "#!/bin/sh\n[ -e \"$0.mended\" ] || [ \"$*\" != '-j -f -' ] || exit 1\nexec nft \"$@\"\n")
+        std::fs::write(&nft, "#!/bin/sh\n[ -e \"$0.mended\" ] || [ \"$*\" != '-j -f -' ] || { echo no hook >&2; exit 1; }\nexec nft \"$@\"\n")
             .expect("our own directory");
         std::fs::set_permissions(&nft, std::fs::Permissions::from_mode(0o755)).expect("our own file");
         node.start();
@@ -173,6 +173,7 @@ fn a_guest_whose_rules_cannot_be_set_gets_no_link() {
         for system in [guest, plain] {
             let refused = node.open_tap(system, "lan").await.expect_err("it would not be isolated").message;
             assert!(refused.contains("cannot apply its packet filter rules on this node: "), "{refused}");
+            assert!(refused.contains("no hook"), "{refused}");
         }
         std::fs::write(nft.with_extension("mended"), "").expect("our own directory");
         node.open_tap(guest, "lan").await.expect("its firewall holds");

@@ -31,7 +31,7 @@ const NOT_ROUTED: &str = "has no address in a network of ACP";
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Maximum number of connections through a local port; further ones wait. Each needs two to a node while it is opened, and a
-/// node allows 128 from one address.
+/// node allows 128 for one user.
 const CONNECTIONS_MAX: usize = 48;
 
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
