@@ -22,3 +22,6 @@ function suffix(): string {
 export const fullName = (name: string): string => (!name || name.endsWith(suffix()) ? name : name + suffix());
 export const shortName = (name: string): string =>
   suffix() && name.endsWith(suffix()) ? name.slice(0, -suffix().length) : name;
+
+/** Returns a name for a copy, in the project of the original: `web.shop` and `-2` give `web-2.shop`. */
+export const copyName = (name: string, end: string): string => name.replace(/(\.[^.]*)?$/, `${end}$1`);

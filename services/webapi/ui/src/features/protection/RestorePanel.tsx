@@ -17,7 +17,7 @@ import * as actions from "../../api/actions";
 import { useConnection, useMembers } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
 import { useResource, useResourcesAt } from "../../api/resources";
-import { fullName, shortName } from "../../api/rights";
+import { copyName } from "../../api/rights";
 import { Panel } from "../../app/Page";
 import { ActionButton, isInDialog, isTyping } from "../../components/ActionButton";
 import { Checkbox, Failed, SystemLink, Waiting } from "../../components/basics";
@@ -313,7 +313,7 @@ function Plan({ system, repository, backup, done }: PlanProps & { system: Resour
   const { name } = system;
   const [only, setDisk] = useState("");
   const [target, setTarget] = useState("itself");
-  const [copy, setCopy] = useState(fullName(`${shortName(name)}-restored`));
+  const [copy, setCopy] = useState(copyName(name, "-restored"));
   const [isStarted, setStarted] = useState(false);
   const isNew = target === "new";
   const taken = backup.state.taken_ms;

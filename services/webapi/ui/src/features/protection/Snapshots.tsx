@@ -7,7 +7,7 @@ import * as actions from "../../api/actions";
 import { useConnection } from "../../api/live";
 import type { Resource } from "../../api/resource";
 import { useResources } from "../../api/resources";
-import { fullName, shortName } from "../../api/rights";
+import { copyName, fullName, shortName } from "../../api/rights";
 import type { Consistency } from "../../api/schema";
 import { Time } from "../../components/basics";
 import { RollbackEffects } from "../../components/Effect";
@@ -60,13 +60,13 @@ export function copies(system: Resource<"system">, from?: string): Question[] {
   const clone = ask({
     title: "Clone",
     about: `Creates a system like ${name}, with the disks ${from ? `as of snapshot ${from}` : "as they are now"}. ${effect}, and either system can be deleted later.`,
-    fields: { to: { label: "Name of the clone", value: `${shortName(name)}-2` } },
+    fields: { to: { label: "Name of the clone", value: shortName(copyName(name, "-2")) } },
     make: ({ to }) => (to && to !== name ? actions.clone(name, to, from) : "Enter another name."),
   });
   const image = ask({
     title: "Create image",
     about: "Creates an image of the boot disk, from which new systems can be created.",
-    fields: { image: { label: "Name of the image", value: `${shortName(name)}-image` } },
+    fields: { image: { label: "Name of the image", value: shortName(copyName(name, "-image")) } },
     make: ({ image }) => (image ? actions.publish(name, fullName(image), from) : "Enter a name."),
   });
   return !isContainer ? [clone, image] : hasVolumes(system) ? [clone] : [];

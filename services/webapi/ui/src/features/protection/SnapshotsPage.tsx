@@ -8,7 +8,7 @@ import * as actions from "../../api/actions";
 import { useConnection } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
 import { useResources, useResourcesAt } from "../../api/resources";
-import { fullName, shortName } from "../../api/rights";
+import { copyName, fullName, shortName } from "../../api/rights";
 import type { Consistency } from "../../api/schema";
 import { Page, Panel } from "../../app/Page";
 import type { Search } from "../../app/router";
@@ -16,7 +16,6 @@ import { ActionButton, isInDialog, isTyping } from "../../components/ActionButto
 import { Failed, Head, Time, Waiting } from "../../components/basics";
 import { Cmd } from "../../components/Cmd";
 import { Effect, RollbackEffects } from "../../components/Effect";
-import { free } from "../../forms/choices";
 import { FormButton, More } from "../../forms/FormDialog";
 import { count, listed, moment, size, some, span } from "../../lib/format";
 import { isOff } from "../../lib/states";
@@ -291,12 +290,12 @@ function Plans({
   const navigate = useNavigate();
   const revert = actions.revert(system.name, snapshot.name, !isOff(system));
   // The name stays the same while the clone is being created.
-  const [to] = useState(() =>
-    free(
-      `${shortName(system.name)}-clone`,
-      systems.map((one) => shortName(one.name)),
-    ),
-  );
+  const [to] = useState(() => {
+    for (let number = 1; ; number++) {
+      const name = copyName(system.name, number === 1 ? "-clone" : `-clone-${number}`);
+      if (!systems.some((one) => one.name === name)) return shortName(name);
+    }
+  });
   const clone = actions.clone(system.name, to, snapshot.name);
   return (
     <Panel

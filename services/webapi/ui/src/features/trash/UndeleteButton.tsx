@@ -1,7 +1,7 @@
 //! Takes an entry out of the recycle bin. If its name or its addresses are taken, a dialog offers new ones.
 
 import { useResources } from "../../api/resources";
-import { fullName, shortName } from "../../api/rights";
+import { copyName } from "../../api/rights";
 import type { TrashItem } from "../../api/schema";
 import { undelete } from "../../api/trash";
 import { ActionButton, useRun } from "../../components/ActionButton";
@@ -30,7 +30,7 @@ export function UndeleteButton({ entry, isOlder, label, done }: Props) {
     fields: {
       as: {
         label: "Name",
-        value: nameFault(entry.name, others) ? fullName(`${shortName(entry.name)}-old`) : entry.name,
+        value: nameFault(entry.name, others) ? copyName(entry.name, "-old") : entry.name,
       },
       reassign: { label: "Use new addresses, and give up ports and devices that are taken", choices: YES_NO },
     },
