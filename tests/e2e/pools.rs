@@ -175,6 +175,7 @@ fn device(world: &World) -> Result<()> {
     world.node.run(&["system", "set", "swift", "--disk", "root,size=1400MiB"])?;
     let grown = world.node.acpctl(&["system", "set", "swift", "--disk", "data,size=1400MiB"])?;
     ensure!(grown.stderr.contains("the limit is 1000%"), "it says {:?}", grown.stderr);
+    ensure!(world.node.run(&["event", "list"])?.contains("recorded its capacity"), "the log cannot check the limit");
     world.stop_system("swift")?;
     world.delete("swift")?;
     world.node.run(&["--yes", "volume", "delete", "--purge", "fast/disk"])?;

@@ -146,7 +146,7 @@ fn own_account_only(world: &World, operator: &Laptop<'_>, principals: &[(Scope, 
             ensure!(reply["error"] == "acp.error.PermissionDenied", "{} with a key: {reply}", method.name);
         }
     }
-    operator.refused(&["key", "create", "mine", "--scope", "write"], "needs the scope write")?;
+    operator.refused(&["key", "create", "mine", "--scope", "write"], "such a key needs the scope write, and user")?;
     operator.run(&["key", "create", "mine", "--scope", "operate"])?;
     let seen = operator.run(&["key", "list"])? + &operator.run(&["session", "list"])?;
     ensure!(seen.contains("mine") && !seen.contains("admin"), "{seen}");
@@ -168,6 +168,9 @@ fn keys_end(world: &World) -> Result<()> {
         .zip(kept["key"]["created_ms"].as_u64())
         .map(|(end, start)| (end - start) / 86_400_000);
     ensure!(days == Some(90), "{}", kept["key"]);
+    for line in ["user set keys --may read", "user set keys --disabled", "--yes user delete keys"] {
+        anna.refused(&line.split(' ').collect::<Vec<_>>(), "no user would have the scope admin")?;
+    }
     anna.run(&["logout"])?;
     anna.login(&fingerprint(world.node.layout())?, "keys", "")?;
     let stolen = anna.run(&["key", "create", "of-thief", "--scope", "admin"])?;

@@ -35,7 +35,9 @@ fn describe(plan: &Plan) -> String {
     lines.join("\n")
 }
 
-fn describe_object(ObjectPlan { kind, name, action, changes, restart, data_loss, .. }: &ObjectPlan) -> Vec<String> {
+fn describe_object(
+    ObjectPlan { kind, name, action, changes, restart, data_loss, warnings, .. }: &ObjectPlan,
+) -> Vec<String> {
     let verb = match action {
         PlanAction::Create => "created",
         PlanAction::Delete => "deleted",
@@ -52,5 +54,6 @@ fn describe_object(ObjectPlan { kind, name, action, changes, restart, data_loss,
     lines.extend(changes.iter().map(field));
     lines.extend((!restart.is_empty()).then(|| format!("  only with its next start: {}", restart.join(", "))));
     lines.extend(data_loss.iter().map(|loss| format!("  it loses {loss}")));
+    lines.extend(warnings.iter().map(|warning| format!("  {warning}")));
     lines
 }

@@ -27,6 +27,10 @@ const PATIENCE: Duration = Duration::from_secs(180);
 /// Timeout for finding out on which node a system is. It is longer than an election.
 const HOME_LIMIT: Duration = Duration::from_secs(5);
 
+/// Request to a user in the state `unconfirmed`.
+pub(crate) const SIGN_IN_AGAIN: &str =
+    "your provider cannot confirm your account, so your access ends soon; to keep it: acpctl login";
+
 /// Global options of one run of the program, and the resulting connection.
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -99,6 +103,9 @@ impl Session {
                 None => {
                     // If this fails, so does the command, with its own error.
                     let caller = self.acp.timeout(HOME_LIMIT).call::<GetCaller>(AUTH, Empty {}).await;
+                    if caller.as_ref().is_ok_and(|caller| caller.is_unconfirmed) {
+                        crate::error::say(&format!("note: {SIGN_IN_AGAIN}"));
+                    }
                     let rights = caller.ok().and_then(|caller| caller.rights).unwrap_or_default();
                     let of_systems = rights.systems.keys().map(|name| suffix(name).unwrap_or(DEFAULT));
                     let mut all: BTreeSet<&str> =

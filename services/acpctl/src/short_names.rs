@@ -30,6 +30,8 @@ pub(crate) struct Slot {
     values: Vec<OsString>,
     part: Part,
     kind: Option<Kind>,
+    /// Whether it can be the end of an ID, as in the recycle bin.
+    takes_short_id: bool,
 }
 
 fn innermost<'a>(command: &'a Command, matches: &'a ArgMatches) -> (&'a Command, &'a ArgMatches) {
@@ -68,7 +70,13 @@ pub(crate) fn slots(root: &Command, matches: &ArgMatches) -> Vec<Slot> {
         if shown == "SYSTEM/NAME" && values.first().is_some_and(|first| !first.as_encoded_bytes().contains(&b'/')) {
             values.truncate(1);
         }
-        Some(Slot { id: arg.get_id().to_string(), values, part, kind })
+        Some(Slot {
+            id: arg.get_id().to_string(),
+            values,
+            part,
+            kind,
+            takes_short_id: matches!(group, "undelete" | "trash"),
+        })
     };
     command.get_arguments().filter_map(slot).filter(|slot| !slot.values.is_empty()).collect()
 }
@@ -82,7 +90,8 @@ fn full(value: &str, slot: &Slot, project: &Project) -> Option<String> {
     };
     let (start, rest) = value.split_at(at);
     let name = start.rsplit(['/', '@']).next().unwrap_or_default();
-    let is_id = name.parse::<Uid>().is_ok() || (name.len() >= 6 && name.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let is_id = name.parse::<Uid>().is_ok()
+        || (slot.takes_short_id && name.len() >= 6 && name.bytes().all(|byte| byte.is_ascii_hexdigit()));
     // The volumes of a system have its name at their beginning.
     let is_disk = name.contains(&format!(".{}-", project.name));
     let is_shared = slot.kind.is_some_and(|kind| project.uses(kind, name));

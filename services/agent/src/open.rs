@@ -85,9 +85,11 @@ pub(crate) async fn open(
         asked.daemon = None;
     }
     socket::check(&asked.request.service, asked.request.instance.as_deref())?;
+    let mut user = None;
     if let (Some(secret), Some(_from)) = (&asked.request.key, &asked.request.from) {
         // A stranger must not learn the names of nodes, nor cause traffic between them.
-        node.verify(secret).await?;
+        let principal = node.verify(secret).await?.principal(None, None);
+        user = principal.user.or(principal.uid).filter(|_| principal.rights.is_some());
     }
     let member = node.member();
     let way = match &member {
@@ -97,7 +99,7 @@ pub(crate) async fn open(
     if let Some(secret) = &asked.request.key {
         crate::key_use::report(&node, secret, asked.request.from.clone()).await;
     }
-    let reply = OpenReply { node: way.node, local: matches!(way.end, Destination::Here), hops: way.hops };
+    let reply = OpenReply { node: way.node, local: matches!(way.end, Destination::Here), hops: way.hops, user };
     let (end, ground) = (way.end, way.ground);
     Ok((reply, move |io: UpgradedStream| -> ProxyFuture {
         Box::pin(forward_connection(node, member, end, ground, ended, io))

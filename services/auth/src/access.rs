@@ -33,6 +33,7 @@ pub(crate) async fn caller(app: Arc<App>, Call { caller, .. }: Call<GetCaller>) 
     Ok(CallerIdentity {
         actor: caller.actor(),
         groups: user.as_ref().map(|user| groups(&user.spec, &user.account)).unwrap_or_default(),
+        is_unconfirmed: user.as_ref().is_some_and(|user| user.account.is_unconfirmed),
         user: user.map(|user| user.access.name),
         scope: principal.and_then(|principal| principal.scope).unwrap_or(local),
         rights: principal.and_then(|principal| principal.rights.clone()),

@@ -102,7 +102,9 @@ pub(crate) async fn end(app: Arc<App>, call: Call<EndSession>) -> Result<Empty, 
     let own = call.caller.principal().and_then(|principal| principal.session).filter(|own| own.id == uid);
     let found = listed.or(own.map(|own| (own.user, own.ends_ms)));
     let (user, ends_ms) =
-        found.ok_or_else(|| Failure::not_found(format!("there is no session {uid}; see: acpctl session list")))?;
+        found.ok_or_else(|| Failure::not_found(format!(
+            "there is no session {uid}; see: acpctl session list; keys outlast a session that has signed out: acpctl key list"
+        )))?;
     // Signing out keeps the keys.
     let change = if own.is_some() { AccountChange::SessionEnded } else { AccountChange::SessionRevoked };
     app.change(user, &call.caller.actor(), &change(EndedSession { uid, ends_ms })).await?;

@@ -70,7 +70,7 @@ pub(crate) fn begin(machine: &Arc<Machine>, program: Program, way: UnixStream) -
         return Err("the command is empty".to_owned());
     }
     if machine.is_paused() {
-        return Err("the container is paused; to continue it: acpctl system resume NAME".to_owned());
+        return Err("the container is paused; wait until its snapshot or backup is taken, or continue it: acpctl system resume NAME".to_owned());
     }
     let place = ExecSlot;
     if RUNNING.fetch_add(1, Ordering::Relaxed) >= PROGRAMS_MAX {

@@ -18,7 +18,7 @@ pub(crate) struct App {
     pub(crate) sessions: Sessions,
     pub(crate) devices: Devices,
     /// Connections of `acpctl` by their addresses.
-    pub(crate) remotes: Quota<IpAddr>,
+    pub(crate) remotes: Quota<crate::remote::Owner>,
     pub(crate) strangers: crate::strangers::Strangers,
     pub(crate) trusted_proxies: Vec<IpAddr>,
     pub(crate) node_file: NodeFile,

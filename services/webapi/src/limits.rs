@@ -4,11 +4,14 @@ use std::time::Duration;
 
 /// Maximum number of connections whose client may be anybody. A browser opens a few.
 pub(crate) const STRANGERS_MAX: usize = 1024;
-/// Maximum number of connections of `acpctl` that have authenticated.
-pub(crate) const CONNECTIONS_MAX: usize = 256;
-/// Maximum number of connections from one address. So no address can use all of them, and users behind one proxy have
-/// enough.
+/// Maximum number of them from one address. So no address can use all of them, and users behind one proxy have enough.
 pub(crate) const CONNECTIONS_PER_ADDRESS_MAX: usize = 128;
+/// Maximum number of connections of `acpctl` that have authenticated.
+pub(crate) const CONNECTIONS_MAX: usize = 512;
+/// Number of them that only admins get.
+pub(crate) const CONNECTIONS_RESERVED: usize = 128;
+/// Maximum number of connections of one user, and of the admins at one address. `tunnel --listen` uses up to 48.
+pub(crate) const CONNECTIONS_PER_OWNER_MAX: usize = 128;
 /// Time limit for the TLS handshake, and for the head of a request.
 pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for a browser to receive data.

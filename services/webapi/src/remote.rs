@@ -29,7 +29,10 @@ use tokio::time::timeout;
 
 use crate::{
     app::App,
-    limits::{CODE_LIFETIME, CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX, HEAD_TIMEOUT, OPEN_TIMEOUT, WRITE_TIMEOUT},
+    limits::{
+        CODE_LIFETIME, CONNECTIONS_MAX, CONNECTIONS_PER_OWNER_MAX, CONNECTIONS_RESERVED, HEAD_TIMEOUT, OPEN_TIMEOUT,
+        WRITE_TIMEOUT,
+    },
     routes::client_address,
     socket::text_of,
 };
@@ -38,6 +41,13 @@ use crate::{
 pub(crate) const OPEN: &str = "/v1/open";
 /// Path of the WebSocket for a session.
 pub(crate) const LOGIN: &str = "/v1/login";
+
+/// The owner of a quota of connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Owner {
+    User(acp_base::Uid),
+    AdminAt(IpAddr),
+}
 
 /// Accepts one of the two WebSockets.
 pub(crate) async fn accept(app: &Arc<App>, parts: &mut Parts) -> Response<Body> {
@@ -75,7 +85,11 @@ async fn reply(socket: &mut WebSocket, result: Result<&impl Serialize, &Failure>
 async fn open(app: &App, from: IpAddr, mut socket: WebSocket) {
     let opened = as_stranger(app, from, async { connect(app, from, first_frame(&mut socket).await?).await }).await;
     let opened = opened.and_then(|opened| {
-        Ok((opened, app.remotes.take(from, CONNECTIONS_PER_ADDRESS_MAX, CONNECTIONS_MAX).map_err(|_full| too_many())?))
+        let (owner, max) = match opened.0.user {
+            Some(user) => (Owner::User(user), CONNECTIONS_MAX - CONNECTIONS_RESERVED),
+            None => (Owner::AdminAt(from), CONNECTIONS_MAX),
+        };
+        Ok((opened, app.remotes.take(owner, CONNECTIONS_PER_OWNER_MAX, max).map_err(|_full| too_many())?))
     });
     reply(&mut socket, opened.as_ref().map(|((reply, _service), _permit)| reply)).await;
     let Ok(((_reply, service), _permit)) = opened else { return };

@@ -199,6 +199,16 @@ mod tests {
     }
 
     #[test]
+    fn a_flood_of_sessions_ends_only_those_of_its_key() {
+        let sessions = Sessions::default();
+        let begin = |key| sessions.begin(Key::new(key), None).expect("begun");
+        let admin = begin("admin");
+        let flood: Vec<_> = (0..=SESSIONS_MAX).map(|_| begin("reader")).collect();
+        assert!(sessions.key(&admin, None).is_some());
+        assert_eq!(flood.iter().filter(|one| sessions.key(one, None).is_some()).count(), SESSIONS_PER_KEY_MAX);
+    }
+
+    #[test]
     fn secret_that_expires_first_is_evicted() {
         let mut held = SecretTable::default();
         let first = held.keep(Key::new("a"), None, Duration::from_secs(10), 2).expect("kept");

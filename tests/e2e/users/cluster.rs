@@ -34,7 +34,7 @@ fn laptop<'a>(cluster: &'a Cluster, name: &str, server: NodeId) -> Result<Laptop
 fn disabled(cluster: &Cluster) -> Result<()> {
     cluster.guest()?;
     let tom = laptop(cluster, "tom", NodeId::N2)?;
-    tom.set_up(&cluster.run(NodeId::N1, &["user", "create", "tom", "--may", "operate"])?)?;
+    tom.set_up(&cluster.run(NodeId::N1, &["user", "create", "tom", "--may", "exec"])?)?;
     tom.login(&fingerprint(cluster.layout(NodeId::N2))?, "tom", "")?;
     let key = tom.run(&["key", "create", "toms", "--scope", "read"])?;
     tom.refused(&["system", "set", GUEST, "--cpus", "2"], "needs the scope write")?;

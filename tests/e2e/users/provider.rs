@@ -211,6 +211,7 @@ fn scenario(world: &World, state: &Mutex<State>) -> Result<()> {
 
     state.lock().loses_answer = true;
     shows(&["user", "list"], "unconfirmed")?;
+    ensure!(anna.run(&["whoami"])?.contains("to keep it: acpctl login"), "the user is not asked to sign in");
     anna.run(&["system", "list"])?;
     sign_in(&anna, state, 204)?;
 
@@ -256,6 +257,8 @@ fn other_issuer(world: &World, state: &Mutex<State>, browser: &Laptop<'_>, key: 
     state.lock().groups = vec!["staff"];
     state.lock().claims = json!({"sub": "2", "email_verified": true});
     is_anna()?;
+    let idle = world.node.acpctl(&["user", "set", "anna-2", "--login", "other@example.org"])?;
+    ensure!(idle.status != 0 && idle.stderr.contains("acpctl user link anna-2"), "{idle:?}");
 
     // The server has only moved.
     run(&format!("--yes provider set corp --issuer {ISSUER}"))?;

@@ -37,12 +37,9 @@ pub(crate) fn of_states(about: &KindInfo, prior: &Value, planned: &Value) -> Opt
 
 /// Returns warnings for the restarts and the losses in a plan of the cluster.
 pub(crate) fn of_plan(object: &str, plan: &Value) -> Vec<Diagnostic> {
-    let is_network_changed =
-        plan["changes"].as_array().into_iter().flatten().any(|change| change["path"] == "vm.cloud_init.network_config");
     let topics = [("restart", "gets some changes only with its next start"), ("data_loss", "is detached from data")];
     let warning = |(key, summary): (&str, &str)| {
-        let items = plan[key].as_array()?.iter().filter_map(Value::as_str);
-        let items: Vec<&str> = items.filter(|item| *item != "cloud-init" || is_network_changed).collect();
+        let items: Vec<&str> = plan[key].as_array()?.iter().filter_map(Value::as_str).collect();
         (!items.is_empty()).then(|| Diagnostic::new(WARNING, format!("{object} {summary}"), items.join("; ")))
     };
     topics.into_iter().filter_map(warning).collect()

@@ -107,7 +107,7 @@ async fn open(
             drop(carried);
         })
     };
-    Ok((OpenReply { node, local, hops }, carry))
+    Ok((OpenReply { node, local, hops, user: None }, carry))
 }
 
 async fn dial(folder: &Path, node: &str, request: &OpenRequest) -> Result<UnixStream, Failure> {

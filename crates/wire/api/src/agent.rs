@@ -266,6 +266,9 @@ pub struct OpenReply {
     pub local: bool,
     /// The route, in order.
     pub hops: Vec<Hop>,
+    /// For a caller on another host who is no admin: the user, or the key if it has none. Limits count connections by it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<Uid>,
 }
 
 /// A step of the route to a service.

@@ -295,4 +295,8 @@ pub struct CallerIdentity {
     /// Where the caller has which scope; absent: everywhere.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rights: Option<crate::principal::Rights>,
+    /// Whether the user has to sign in again, because the provider can no longer be asked. Otherwise the access ends after the
+    /// provider's grace period.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
 }

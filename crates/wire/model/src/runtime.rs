@@ -56,6 +56,9 @@ pub struct Runtime {
     /// For a pool: the last time that an entry of the recycle bin was purged early for lack of space, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub purged_early_ms: Option<u64>,
+    /// For a pool with a provisioning limit: its capacity in bytes by node, when a disk was last enlarged there.
+    #[serde(default, skip_serializing_if = "Named::is_empty")]
+    pub capacity: Named<u64>,
 }
 
 impl Runtime {

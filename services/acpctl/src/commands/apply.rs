@@ -87,6 +87,11 @@ async fn converge(session: &mut Session, args: &ApplyArgs, desired: &DesiredObje
     }
     let steps = changes.iter().map(|(step, _plan)| step.change.clone()).collect();
     if !changes.is_empty() && session.mode().await == Some(KeyMode::Propose) {
+        if let Some(name) = &args.manifest {
+            error::say(&format!(
+                "note: a proposal does not change manifest {name}; the next apply without this key does"
+            ));
+        }
         return session.call::<ProposeChanges>("cluster", PlanRequest { steps }).await.map(|_empty| 0);
     } else if !changes.is_empty() {
         session.confirm(&format!("make the changes above ({})", summary(&changes)))?;
@@ -230,6 +235,7 @@ fn diff(step: &PlanStep, plan: &ObjectPlan) -> String {
     let is_kept = step.kind == Kind::System && step.action == PlanAction::Delete && plan.data_loss.is_empty();
     lines.extend(is_kept.then(|| "goes to the recycle bin".to_owned()));
     lines.extend(plan.data_loss.iter().map(|data| format!("loses {data}")));
+    lines.extend(plan.warnings.iter().cloned());
     lines.iter().fold(format!("{sign} {} {}\n", step.kind, step.name), |mut text, line| {
         writeln!(text, "    {line}").expect("a string takes any text");
         text

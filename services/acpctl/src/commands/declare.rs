@@ -116,10 +116,13 @@ pub(super) async fn change(
         found => found?,
     };
     check_unset(&object.spec, &patch)?;
-    if kind == Kind::Provider && patch.get("issuer").is_some() {
+    if (kind == Kind::Provider && patch.get("issuer").is_some()) || patch["vm"].get("cloud_init").is_some() {
         let step = PlanStep { spec: Some(patch.clone()), ..PlanStep::new(PlanAction::Update, kind, name.clone()) };
-        for loss in session.acp().objects().plan(vec![step]).await?.iter().flat_map(|plan| &plan.data_loss) {
-            session.confirm(&format!("change the issuer of provider {name}, which loses {loss}"))?;
+        for plan in session.acp().objects().plan(vec![step]).await? {
+            plan.warnings.iter().for_each(|warning| crate::error::say(&format!("note: {warning}")));
+            for loss in plan.data_loss.iter().filter(|_| kind == Kind::Provider) {
+                session.confirm(&format!("change the issuer of provider {name}, which loses {loss}"))?;
+            }
         }
     }
     let written = session.acp().objects().change(kind, object.uid, patch, None).await?;

@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Code, Failure, Remedy, by_reason, listed};
 use acp_wire_api::monitor::{AffectedObjects, GetScore, Problem, ProblemGroup, Score, ScoreRequest, Severity};
+use acp_wire_model::{Kind, alarm::AlarmSpec};
 
 use crate::{
     args::HealthArgs,
@@ -44,7 +45,12 @@ pub(super) async fn run(session: &mut Session, args: HealthArgs) -> Result<u8, F
         session.out.writer().text(&alone.render(reason))?;
         return Ok(reason.code.exit_status());
     }
-    let score = asked?;
+    let score = match asked {
+        Err(denied) if denied.code == Code::PermissionDenied && session.out.is_for_people() => {
+            return of_projects(session).await;
+        }
+        asked => asked?,
+    };
     if session.out.is_for_people() {
         // Calculate ages with the monitor's clock. Monitors of earlier versions do not report it.
         let now = if score.at_ms == 0 { now_ms() } else { score.at_ms };
@@ -53,6 +59,21 @@ pub(super) async fn run(session: &mut Session, args: HealthArgs) -> Result<u8, F
         session.out.object(&to_value(&score)?)?;
     }
     Ok(crate::DONE)
+}
+
+/// Prints the alarms that a member of projects can see. The score is about the whole cluster.
+async fn of_projects(session: &mut Session) -> Result<u8, Failure> {
+    let all = session.list(Kind::Alarm, Vec::new()).await?;
+    let open =
+        all.iter().filter_map(|alarm| alarm.spec_as::<AlarmSpec>().ok()).filter(|alarm| alarm.ended_ms.is_none());
+    let mut lines = Vec::new();
+    for AlarmSpec { severity, object_kind, object, since_ms, text, remedy, .. } in open {
+        let mark = if severity == Severity::Error { 'x' } else { '!' };
+        lines.push(format!("{mark} {object_kind} {object} ({}): {text}\n", ago(now_ms().saturating_sub(since_ms))));
+        lines.extend((!remedy.is_empty()).then(|| format!("  {remedy}\n")));
+    }
+    let text = if lines.is_empty() { "Your projects have no alarms.\n".to_owned() } else { lines.concat() };
+    session.out.writer().text(&text).map(|()| crate::DONE)
 }
 
 /// Returns the exit status and one line with the most important problem. Without a monitor, the line is about the

@@ -60,7 +60,6 @@ async fn login(global: &Global, arguments: &LoginArgs, out: &mut Output) -> Resu
         Some(path) => context.key_file = Some(std::path::absolute(path).unwrap_or_else(|_error| path.clone())),
         None => context.token = Some(sign_in(&server, arguments.password.as_deref()).await?),
     }
-    context.project.clone_from(&global.project);
     let acp = connection(&context)?;
     let agent = acp.nodes().status().await?;
     context.servers.extend(other_servers(&acp).await.into_iter().filter(|other| other.address != server.address));
@@ -83,6 +82,7 @@ async fn login(global: &Global, arguments: &LoginArgs, out: &mut Output) -> Resu
     if name == LOCAL {
         return Err(Failure::invalid("the context local is this node: choose another --name"));
     }
+    context.project = global.project.clone().or_else(|| all.contexts.get(&name)?.project.clone());
     all.contexts.insert(name.clone(), context);
     all.current = Some(name.clone());
     all.write()?;

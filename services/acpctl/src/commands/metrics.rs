@@ -175,8 +175,11 @@ async fn ensure_key(session: &Session, name: &Name, file: &Path) -> Result<(), F
         None => {}
     }
     match session.get(Kind::User, name.as_str()).await {
-        Ok(user) if user.spec["service"] == true => {}
-        Ok(_) => return Err(Failure::precondition(format!("user {name} is a person; choose another --name"))),
+        Ok(user) if user.spec["service"] == true && user.spec["may"].is_string() => {}
+        Ok(_) => {
+            let text = format!("user {name} is no service account that reads the whole cluster; choose another --name");
+            return Err(Failure::precondition(text));
+        }
         Err(failure) if failure.code == Code::NotFound => {
             session.acp().objects().create(Kind::User, name.clone(), json!({ "service": true, "may": "read" })).await?;
         }

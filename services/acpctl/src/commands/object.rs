@@ -148,7 +148,10 @@ async fn watch(session: &mut Session, kind: Kind, cursor: Option<String>) -> Res
 }
 
 fn print(session: &mut Session, event: &WatchEvent, cursor: &str) -> Result<(), Failure> {
-    let object = event.object.as_ref().map(view).unwrap_or_default();
+    let mut object = event.object.as_ref().map(view).unwrap_or_default();
+    if let Some(kind) = event.object.as_ref().map(|one| one.kind).filter(|_| !session.shows_secrets) {
+        object.get_mut("spec").into_iter().for_each(|spec| acp_wire_model::resource::conceal(kind, spec));
+    }
     let fields = json!({ "change": to_value(&event.change)?, "object": object, "cursor": cursor });
     session.out.item(&line(event.change, &object), &fields)
 }

@@ -9,11 +9,7 @@ use acp_wire_api::{
 };
 
 use super::procedure;
-use crate::{
-    args::{UndoArgs, Wait},
-    error, plan,
-    session::Session,
-};
+use crate::{args::UndoArgs, error, plan, session::Session};
 
 pub(super) async fn undo(
     session: &mut Session,
@@ -36,16 +32,22 @@ async fn run<M: Method<Request: Clone, Reply = StartedJob>>(
     question: &str,
     nothing: &str,
 ) -> Result<u8, Failure> {
-    let acp = session.patient();
+    let (acp, mut lines) = (session.patient(), Vec::new());
     if !session.is_plan() {
-        let lines = plan::lines(&acp.service(ORCHESTRATOR)?.plan::<M>(request.clone()).await?);
-        lines.iter().filter(|_| session.out.is_for_people()).for_each(|line| error::say(line));
+        lines = plan::lines(&acp.service(ORCHESTRATOR)?.plan::<M>(request.clone()).await?);
+        lines.iter().for_each(|line| error::say(line));
         if lines.iter().any(|line| !line.starts_with("note: ")) {
             session.confirm(question)?;
         }
     }
-    match procedure::perform::<M>(session, &acp, request, Wait::default()).await? {
-        Some(job) => session.out.done(procedure::summary(&job), &job),
+    let started = session.patiently(&acp).call::<M>(ORCHESTRATOR, request).await?;
+    let notes = started.notes.iter().map(|note| format!("note: {note}"));
+    notes.filter(|note| !lines.contains(note)).for_each(|note| error::say(&note));
+    match started.job {
+        Some(id) => {
+            let job = procedure::succeeded(procedure::follow(session, &acp, id).await?)?;
+            session.out.done(procedure::summary(&job), &job)
+        }
         None => session.out.done(nothing, &serde_json::json!({})),
     }
     .map(|()| crate::DONE)

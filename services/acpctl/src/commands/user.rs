@@ -91,6 +91,7 @@ pub(super) async fn whoami(session: &mut Session) -> Result<u8, Failure> {
         lines.extend(rights.mode.map(|mode| format!("Mode: {}", json!(mode).as_str().unwrap_or_default())));
     }
     lines.extend((!caller.groups.is_empty()).then(|| format!("Groups: {}", caller.groups.join(", "))));
+    lines.extend(caller.is_unconfirmed.then(|| format!("Note: {}", crate::session::SIGN_IN_AGAIN)));
     session.out.done(&lines.join("\n"), &caller).map(|()| crate::DONE)
 }
 

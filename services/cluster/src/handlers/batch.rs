@@ -21,6 +21,9 @@ use crate::tenancy::Tenant;
 /// Maximum number of conflicts that an error names.
 const CONFLICTS_NAMED_MAX: usize = 8;
 
+/// Time in milliseconds by which an undo may reach beyond the recycle bin, so that its exact period is accepted.
+const BIN_MARGIN_MS: u64 = 60_000;
+
 /// Changes, and the state after them.
 #[derive(Debug)]
 pub(super) struct Batch {
@@ -166,6 +169,18 @@ impl App {
         request: &BatchRequest,
         state: State,
     ) -> Result<Batch, Failure> {
+        let earliest_ms = acp_io_daemon::wall_now().0.saturating_sub(state.trash_keep_ms());
+        // The job of an allowed undo calls again later.
+        if state.trash_keep_ms() > 0
+            && request.from_ms.saturating_add(BIN_MARGIN_MS) < earliest_ms
+            && !request.partial
+            && request.until.is_none()
+        {
+            return Err(Failure::precondition(format!(
+                "since: the recycle bin reaches back only to {}; give a shorter time, or add --partial",
+                acp_base::WallTime(earliest_ms)
+            )));
+        }
         self.stored(state.index()).await?;
         let changes = self.history.changes_since(request.from_ms, state.index()).await?;
         let callers = callers(&state, &changes, by)?;

@@ -269,6 +269,7 @@ impl App {
         self.check_mapping(action).await?;
         self.check_project(action).await?;
         self.keeps_an_admin(caller, action).await?;
+        self.check_login(caller, action).await?;
         self.check_trash(Some(caller), action).await?;
         if kind == Kind::Network {
             let asked = action.clone();
@@ -280,6 +281,7 @@ impl App {
     /// Proposes a checked action, and waits until it is applied here.
     pub(super) async fn commit<M: Method>(&self, call: &Call<M>, action: &Action) -> Result<WriteOutcome, Failure> {
         let (_kind, uid) = subject(action)?;
+        self.record_capacity(call, action).await?;
         let index = self.order_for(call, action).await?;
         let record = self.database.written(index, uid).await?;
         let (spec, power) =
@@ -289,6 +291,7 @@ impl App {
 
     /// Does the same for any action. Returns the index of its entry.
     pub(super) async fn order_for<M: Method>(&self, call: &Call<M>, action: &Action) -> Result<u64, Failure> {
+        self.shares.pace_entry(&call.caller).await?;
         let action = to_value(action).map_err(|error| Failure::internal(format!("cannot encode an entry: {error}")))?;
         let bytes = action.to_string().len();
         let proposal =

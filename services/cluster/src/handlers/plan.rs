@@ -207,7 +207,16 @@ impl App {
             let data_loss =
                 KindInfo::of(kind).map(|about| about.data_loss.to_owned()).filter(|data_loss| !data_loss.is_empty());
             let data_loss = Vec::from_iter(data_loss);
-            return Ok(ObjectPlan { kind, name, action, after: None, changes: vec![], restart: vec![], data_loss });
+            return Ok(ObjectPlan {
+                kind,
+                name,
+                action,
+                after: None,
+                changes: vec![],
+                restart: vec![],
+                data_loss,
+                warnings: vec![],
+            });
         };
         let mut changes =
             changes(kind, before.as_ref().map_or_else(|| json!({}), |old| Value::clone(&old.value)), &spec);
@@ -222,11 +231,19 @@ impl App {
             !systems.is_some_and(|(_old, new)| new.is_container() && ["cpus", "memory"].contains(&field.as_str()))
         });
         let mut data_loss = systems.map(|(old, new)| detached(old, new)).unwrap_or_default();
+        let ignored = systems.map(|(old, new)| new.first_start_changes(old)).filter(|fields| !fields.is_empty());
+        let warnings = Vec::from_iter(ignored.map(|fields| {
+            format!(
+                "the change of {} has no effect if {name} has run before, because cloud-init applies it only at the first start; \
+                 make it inside the guest, or replace the system",
+                fields.join(" and ")
+            )
+        }));
         if let (Kind::Provider, Some(old), Some(new)) = (kind, before, after) {
             data_loss.extend(self.database.look(move |state| unlinked(state, &old, &new)).await?);
         }
         conceal(kind, &mut spec);
-        Ok(ObjectPlan { kind, name, action, after: Some(spec), changes, restart, data_loss })
+        Ok(ObjectPlan { kind, name, action, after: Some(spec), changes, restart, data_loss, warnings })
     }
 
     /// Checks a new object.

@@ -217,6 +217,7 @@ impl App {
                 changes: vec![],
                 restart: vec![],
                 data_loss,
+                warnings: vec![],
             }]
         };
         Ok(match change {

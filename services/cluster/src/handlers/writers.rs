@@ -86,6 +86,28 @@ impl App {
         }
     }
 
+    /// Refuses to change the login of a user who has signed in already, because it is only read at the first sign-in.
+    pub(super) async fn check_login(&self, caller: &Caller, action: &Action) -> Result<(), Failure> {
+        let Action::Update { kind: Kind::User, uid, patch, .. } = action else { return Ok(()) };
+        // `LinkUser` makes this change too.
+        let Some(login) = patch["login"].as_str().filter(|_| caller.daemon().is_none()) else { return Ok(()) };
+        let uid = *uid;
+        match self.database.look(move |state| state.account_of(state.get(uid)?)).await? {
+            Some(user)
+                if user.account.identity.is_some()
+                    && user.spec.login.as_deref() != Some(login)
+                    && patch.get("provider").is_none() =>
+            {
+                let name = user.access.name;
+                Err(Failure::precondition(format!(
+                    "login: this has no effect, because {name} has signed in before; to use another account of the provider: \
+                     acpctl user link {name} --login {login}"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Rejects an action that needs a higher scope than the caller has.
     pub(super) async fn check_writer(&self, caller: &Caller, action: &Action) -> Result<(), Failure> {
         if !is_limited(caller) {

@@ -7,6 +7,7 @@ use acp_core_membership::Digest;
 use acp_wire_api::{
     Empty, Scope,
     hub::{self as api, CreateKeyRequest, CreateTokenRequest, KeyRequest, NodeRequest, TokenRequest},
+    principal::{Principal, PrincipalKind, SessionClaims},
 };
 
 use crate::{
@@ -147,4 +148,22 @@ async fn the_service_log_contains_each_change_but_no_secrets() {
     for (place, text) in [("the log", &log), ("the record", &record), ("what is shown for debugging", &debug)] {
         assert!(secrets.iter().all(|secret| !text.contains(secret)), "a secret is in {place}: {text}");
     }
+}
+
+#[tokio::test]
+async fn an_old_session_creates_neither_a_key_nor_a_backup() {
+    let directory = directory();
+    let (node, _first) = Node::with_members(directory.path(), &[]).await;
+    let (id, started_ms) = (acp_base::Uid::from_u128(1), acp_io_daemon::wall_now().0 - 86_400_000);
+    let session = Some(SessionClaims { id, user: id, generation: 0, started_ms, ends_ms: u64::MAX });
+    let anna = Principal { kind: PrincipalKind::User, session, ..crate::peer::key("anna", Scope::Admin) };
+    let mut old = node.acting(anna).await;
+    for refused in [
+        old.call::<api::CreateKey>(key("late")).await.map(drop),
+        old.call::<api::Backup>(api::BackupRequest {}).await.map(drop),
+    ] {
+        let failure = refused.expect_err("the sign-in is old");
+        assert!(failure.message.contains("needs a sign-in of the last"), "{failure}");
+    }
+    node.stop().await;
 }

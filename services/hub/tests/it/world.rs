@@ -372,7 +372,7 @@ impl Agent {
                 }
             })
         };
-        Ok((OpenReply { node, local, hops: Vec::new() }, carry))
+        Ok((OpenReply { node, local, hops: Vec::new(), user: None }, carry))
     }
 
     fn way(&self, to: usize) -> Result<CancellationToken, Failure> {

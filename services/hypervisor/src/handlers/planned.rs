@@ -245,7 +245,15 @@ fn orphan_plan(name: &Name, caller: &Caller) -> Result<Plan, Failure> {
     caller
         .check("for a system that is missing in the cluster database", Access { scope: Scope::Admin, callers: &[] })?;
     let (kind, action, data_loss) = (Kind::System, PlanAction::Delete, vec![SystemSpec::DATA_LOSS.to_owned()]);
-    let changes =
-        vec![ObjectPlan { kind, name: name.clone(), action, after: None, changes: vec![], restart: vec![], data_loss }];
+    let changes = vec![ObjectPlan {
+        kind,
+        name: name.clone(),
+        action,
+        after: None,
+        changes: vec![],
+        restart: vec![],
+        data_loss,
+        warnings: vec![],
+    }];
     Ok(Plan { changes, ..Plan::default() }.with_details::<Trash>(&Retention { keep_ms: 0 }))
 }

@@ -30,7 +30,7 @@ pub(crate) fn complete(
         let mut others = Runtime { protected: false, ..new.runtime.clone() };
         match new.kind {
             Kind::Node => (others.maintenance_failure, others.last_upgrade_turn) = (None, None),
-            Kind::Pool => (others.volumes, others.purged_early_ms) = (Vec::new(), None),
+            Kind::Pool => (others.volumes, others.purged_early_ms, others.capacity) = Default::default(),
             _ => {}
         }
         return match others.is_empty() {

@@ -48,9 +48,9 @@ pub(super) fn totals_of(record: &Record) -> Totals {
     }
 }
 
-/// Whether a container cannot write to the state directory of its node.
-fn has_limited_files(system: &SystemSpec) -> bool {
-    system.container.read_only || system.disks.0.values().any(|disk| disk.mount.as_deref() == Some("/"))
+/// Whether this is a container that writes to the state directory of its node, where nothing limits its files.
+pub(super) fn has_unlimited_files(system: &SystemSpec) -> bool {
+    system.is_container() && !system.container.read_only && !system.has_own_disk()
 }
 
 /// Returns a setting that lets an object use more than its spec says, and what to do.
@@ -62,7 +62,7 @@ fn unlimited(quota: &ProjectSpec, spec: &Spec) -> Option<&'static str> {
         Spec::System(system) if quota.cpus.is_some() && system.container.burst_cpus => {
             Some("processors, so a container needs a fixed number: set --burst-cpus=no, or cpus in a compose file")
         }
-        Spec::System(system) if quota.disk_bytes.is_some() && system.is_container() && !has_limited_files(system) => {
+        Spec::System(system) if quota.disk_bytes.is_some() && has_unlimited_files(system) => {
             Some("disks, so a container needs one for its own files: add --disk own,size=1GiB,mount=/")
         }
         Spec::Share(share)

@@ -9,7 +9,7 @@ use acp_base::Code;
 use acp_wire_model::{entry::Action, forward::Forward, network::NetworkSpec, prefix::Prefix, system::SystemSpec};
 use serde_json::Value;
 
-use super::State;
+use super::{State, quotas::has_unlimited_files};
 use crate::{refusal::Refusal, spec::Spec};
 
 /// Ports below this one belong to the services of a host, such as SSH, DNS and the ingress.
@@ -173,6 +173,13 @@ fn check_system(old: Option<&SystemSpec>, new: &SystemSpec) -> Result<(), Refusa
             "{grant} needs the scope admin, also for each later change of the container, because it exposes more of the node's \
              kernel; ask an admin"
         )));
+    }
+    if has_unlimited_files(new) && !old.is_some_and(has_unlimited_files) {
+        return Err(denied(
+            "disks: a container without a disk at / needs the scope admin, because it could fill the disk of its node; add a \
+             disk with the mount point / and a size, or make the container read-only"
+                .to_owned(),
+        ));
     }
     let old_nics = || old.into_iter().flat_map(|old| &old.nics.0);
     if let Some((name, _nic)) = old_nics().chain(&new.nics.0).find(|(_name, nic)| nic.management) {

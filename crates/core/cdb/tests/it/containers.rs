@@ -102,8 +102,12 @@ fn a_system_container_keeps_its_kind_and_its_image() {
 #[test]
 fn only_admins_create_or_change_a_container_with_a_grant() {
     let spec = |spec| acp_core_cdb::Spec::System(serde_json::from_value(spec).expect("a spec"));
-    let (limits, plain) =
-        (acp_core_cdb::WriterLimits { subnets: Vec::new() }, spec(container(json!({"cap_add": ["CHOWN"]}))));
+    let limits = acp_core_cdb::WriterLimits { subnets: Vec::new() };
+    let (plain, unlimited) =
+        (spec(container(json!({"cap_add": ["CHOWN"], "read_only": true}))), spec(container(json!({}))));
+    for before in [None, Some(&plain)] {
+        assert!(limits.check(before, Some(&unlimited)).expect_err("no limit").message.contains("without a disk at /"));
+    }
     limits.check(None, Some(&plain)).expect("Docker's default");
     for granted in [
         container(json!({"cap_add": ["NET_ADMIN"]})),

@@ -152,3 +152,20 @@ fn a_reversal_leaves_the_later_changes_of_others() {
     assert_eq!((id(Kind::System, "db"), id(Kind::Firewall, "wall")), (Some(db), Some(wall)));
     assert!(state.get(uid(7)).is_some_and(|new| new.is_deleted()));
 }
+
+#[test]
+fn enlargements_that_each_fit_cannot_pass_the_limit_of_a_pool_together() {
+    let mut world = furnished();
+    let pool = world.create(Kind::Pool, "tight", json!({"provision_max_percent": 200})).expect("valid").record.uid;
+    let mut spec = plain_system();
+    spec["disks"] = json!({"root": {"pool": "tight", "size_bytes": 1 << 20}});
+    let runtime = Some(json!({"capacity": {spec["node"].as_str().expect("a name"): 5 << 20}}));
+    decided(world.order(Action::Update { kind: Kind::Pool, uid: pool, patch: json!({}), runtime, if_version: None }))
+        .expect("valid");
+    let [web, db] = ["web", "db"].map(|name| world.create(Kind::System, name, spec.clone()).expect("valid").record.uid);
+    let mut grow =
+        |uid, mib: u64| world.update(Kind::System, uid, json!({"disks": {"root": {"size_bytes": mib << 20}}}));
+    grow(web, 6).expect("it fits");
+    assert!(grow(db, 6).expect_err("12 of 10 MiB").message.contains("the limit is 200%"));
+    grow(db, 4).expect("it fits");
+}

@@ -8,7 +8,7 @@ use acp_base::{Code, Failure, Uid};
 use acp_wire_api::{
     Method, Scope, Target, agent, auth,
     cluster::{self, Authorize, AuthorizeRequest},
-    hub, jobs, storage, telemetry,
+    hub, jobs, storage, telemetry, webapi,
 };
 use acp_wire_model::job::Job;
 use serde_json::{Value, json, value::RawValue};
@@ -24,7 +24,7 @@ use crate::{
 const RECHECK: Duration = Duration::from_secs(2);
 
 /// Methods whose replies contain only the caller's objects, and nodes.
-const OPEN_METHODS: [&str; 15] = [
+const OPEN_METHODS: [&str; 16] = [
     agent::GetStatus::NAME,
     agent::ListMembers::NAME,
     auth::GetCaller::NAME,
@@ -40,6 +40,7 @@ const OPEN_METHODS: [&str; 15] = [
     hub::ListNodes::NAME,
     jobs::List::NAME,
     storage::ReadCatalogue::NAME,
+    webapi::GetEndpoint::NAME,
 ];
 
 /// A call that the cluster service decides on.

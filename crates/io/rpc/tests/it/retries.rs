@@ -125,7 +125,7 @@ async fn a_half_closed_connection_is_not_reused() {
     let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("bound");
     let (answered, is_answered) = std::sync::mpsc::channel();
     let agent = std::thread::spawn(move || {
-        let open = json!({ "parameters": OpenReply { node: "n2".into(), local: false, hops: Vec::new() } });
+        let open = json!({ "parameters": OpenReply { node: "n2".into(), local: false, hops: Vec::new(), user: None } });
         let mut half_over = Vec::new();
         for _ in 0..2 {
             let (mut stream, _address) = listener.accept().expect("called");
@@ -153,7 +153,7 @@ async fn a_stream_is_retried_only_before_its_first_reply() {
     let folder = tempfile::tempdir().expect("a folder");
     let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("bound");
     let agent = std::thread::spawn(move || {
-        let open = json!({ "parameters": OpenReply { node: "n2".into(), local: false, hops: Vec::new() } });
+        let open = json!({ "parameters": OpenReply { node: "n2".into(), local: false, hops: Vec::new(), user: None } });
         for answer in [None, Some(json!({ "objects": [], "index": 7 }))] {
             let (mut stream, _address) = listener.accept().expect("called");
             let mut reader = BufReader::new(stream.try_clone().expect("cloned"));
@@ -181,7 +181,7 @@ async fn unsent_streams_and_upgrades_are_retried() {
     let folder = tempfile::tempdir().expect("a folder");
     let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("bound");
     let agent = std::thread::spawn(move || {
-        let open = json!({ "parameters": OpenReply { node: "n2".into(), local: false, hops: Vec::new() } });
+        let open = json!({ "parameters": OpenReply { node: "n2".into(), local: false, hops: Vec::new(), user: None } });
         let mut kept = Vec::new();
         for answer in [None, Some(json!({ "objects": [], "index": 7 })), None, Some(json!({}))] {
             let (mut stream, _address) = listener.accept().expect("called");

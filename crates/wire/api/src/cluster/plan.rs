@@ -105,6 +105,9 @@ pub struct ObjectPlan {
     pub restart: Vec<String>,
     /// Data that the object would lose, as phrases.
     pub data_loss: Vec<String>,
+    /// Changes that would not have the expected effect, as sentences with a remedy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A field that would change.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use super::{DiskSpec, SystemSpec};
+use super::{CloudSpec, DiskSpec, SystemSpec};
 use crate::device::DeviceClass;
 
 /// Restart policy of a container's program.
@@ -22,6 +22,21 @@ pub enum Restart {
 }
 
 impl SystemSpec {
+    fn cloud_init(&self) -> CloudSpec {
+        self.vm.cloud_init.clone().unwrap_or_default()
+    }
+
+    /// Lists the differences from an earlier spec that cloud-init applies only at the first start.
+    pub fn first_start_changes(&self, earlier: &Self) -> Vec<String> {
+        let (now, then) = (self.cloud_init(), earlier.cloud_init());
+        let all = [
+            ("keys", now.keys != then.keys),
+            ("password", now.password != then.password),
+            ("user_data", now.user_data != then.user_data),
+        ];
+        all.into_iter().filter(|(_, is_other)| *is_other).map(|(field, _)| field.to_owned()).collect()
+    }
+
     /// Lists the differences from the spec of the running guest that need a restart.
     pub fn restart_reasons(&self, running: &Self) -> Vec<String> {
         let (now, then) = (self, running);
@@ -58,7 +73,7 @@ impl SystemSpec {
                     .iter()
                     .any(|class| now.devices_of(*class) != then.devices_of(*class)),
             ),
-            ("cloud-init", now.vm.cloud_init != then.vm.cloud_init),
+            ("cloud-init", now.cloud_init().network_config != then.cloud_init().network_config),
             ("command", now.container.command != then.container.command),
             ("arguments", now.container.arguments != then.container.arguments),
             ("env", now.container.env != then.container.env),

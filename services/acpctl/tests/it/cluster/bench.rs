@@ -223,7 +223,9 @@ fn agent_router(heard: &RequestLog, cluster: Cluster, takes_root_key: bool, root
     });
     router.upgrade::<agent::Open, _, _, _, _>(move |_call| {
         let reply = match cluster {
-            Cluster::Here => Ok((agent::OpenReply { node: "n1".into(), local: true, hops: Vec::new() }, end)),
+            Cluster::Here => {
+                Ok((agent::OpenReply { node: "n1".into(), local: true, hops: Vec::new(), user: None }, end))
+            }
             Cluster::Lost => Err(Failure::new(Code::DeadlineExceeded, "the control plane on n2 is not reached")),
             Cluster::None => Err(Failure::precondition("there is no cluster here")),
         };

@@ -51,7 +51,7 @@ async fn open(
     let is_there = request.node.is_some_and(|node| node.as_str() == target::NODE || node.as_str() == THERE.to_string());
     let socket = there.join(request.service).with_extension("sock");
     let node = if is_there { target::NODE } else { "test" };
-    let reply = OpenReply { node: node.to_owned(), local: !is_there, hops: Vec::new() };
+    let reply = OpenReply { node: node.to_owned(), local: !is_there, hops: Vec::new(), user: None };
     let serve = move |mut near: UpgradedStream| -> CopyTask {
         Box::pin(async move {
             if is_there {

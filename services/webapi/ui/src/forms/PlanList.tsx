@@ -16,6 +16,7 @@ export function PlanList({ plan: { changes, effects, warnings, unchecked } }: { 
   const cautions = [
     ...changes.flatMap(({ name, restart }) => restart.map((one) => `Pending restart of ${name}: ${one}`)),
     ...changes.flatMap(({ name, data_loss }) => data_loss.map((one) => `Data loss in ${name}: ${one}`)),
+    ...changes.flatMap((change) => change.warnings ?? []),
     ...warnings,
     ...unchecked.map((one) => `Not checked: ${one}`),
   ];

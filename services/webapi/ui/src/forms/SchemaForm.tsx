@@ -230,7 +230,8 @@ function Footer({
 }
 
 function sentencesOf({ changes, effects, warnings, unchecked }: Plan): string[] {
-  const ofObjects = changes.flatMap(({ name, restart, data_loss: losses }) => [
+  const ofObjects = changes.flatMap(({ name, restart, data_loss: losses, warnings: own = [] }) => [
+    ...own.map(upper),
     ...(restart.length ? [`${name} needs a restart for: ${restart.join(", ")}`] : []),
     ...(losses.length ? [`${name} loses ${losses.join(", ")}`] : []),
   ]);
