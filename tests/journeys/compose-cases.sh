@@ -11,7 +11,7 @@ project() {
     printf 'x-box: &box {image: box, command: sleep 3600, stop_signal: SIGKILL}\n%s\n' "$2" >"$1/compose.yaml"
 }
 has_completed() { acpctl --output json system show "$1-check" | jq --exit-status '.status.phase == "completed"'; }
-specs() { acpctl --output json system list | jq -c 'map([.name, .spec])'; }
+specs() { acpctl --secrets --output json system list | jq -c 'map([.name, .spec])'; }
 
 step "A node with an image"
 start_site

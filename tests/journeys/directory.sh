@@ -2,6 +2,7 @@
 # People sign in with their accounts of OpenLDAP and of Samba as Active Directory, and lose their access with them.
 # packages: openssl ldap-utils slapd samba samba-ad-provision samba-dsdb-modules samba-vfs-modules winbind
 . "$(dirname "$0")/lib.sh"
+. "$journeys/directory/servers.sh"
 
 # as NAME COMMAND...: runs acpctl with the context of that person.
 as() { on n1 env HOME="$work/home-$1" acpctl --context lab "${@:2}"; }
@@ -9,28 +10,13 @@ login() {
     on n1 env HOME="$work/home-$1" sh -c 'echo "$2" | acpctl login https://localhost:9943 --fingerprint "$3" --password "$1"' - "$1" "$2" "$fingerprint"
 }
 change() { at router env LDAPTLS_CACERT=ca.crt ldapmodify -x -H "ldaps://$router:1636" -D cn=admin,dc=example,dc=org -w secret; }
-samba-tool() { at router samba-tool "$@" --configfile "$work/ad/etc/smb.conf"; }
-secret=Pass-1234-word
 
 step "A node, and OpenLDAP with a private authority"
 start_site
 start_nodes 1
 run on n1 ip address add 198.18.8.11/24 dev eth1
 fingerprint=$(on n1 sh -c 'openssl s_client -connect localhost:9943 2>/dev/null | openssl x509 -outform der | sha256sum' | cut -d' ' -f1)
-openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=directory -addext subjectAltName=IP:$router -keyout ca.key -out ca.crt 2>openssl.log
-mkdir ldap && printf secret >pw
-printf 'include /etc/ldap/schema/%s.schema\n' core cosine inetorgperson >slapd.conf
-printf '%s\n' 'moduleload back_mdb' 'allow bind_anon_dn' "TLSCertificateFile $work/ca.crt" "TLSCertificateKeyFile $work/ca.key" 'database mdb' \
-    'suffix dc=example,dc=org' 'rootdn cn=admin,dc=example,dc=org' 'rootpw secret' "directory $work/ldap" >>slapd.conf
-{
-    printf 'dn: dc=example,dc=org\nobjectClass: domain\ndc: example\n\n'
-    for name in anna tom eve; do
-        printf 'dn: uid=%s,dc=example,dc=org\nobjectClass: inetOrgPerson\ncn: %s\nsn: X\nuserPassword: %s\n\n' $name $name $secret
-    done
-    printf 'dn: cn=developers,dc=example,dc=org\nobjectClass: groupOfNames\n'
-    printf 'member: uid=%s,dc=example,dc=org\n' anna tom
-} | slapadd -f slapd.conf
-serve router slapd -d 0 -f slapd.conf -h "ldaps://$router:1636 ldap://$router:1389"
+start_slapd
 slapd=${servers[-1]}
 acpctl provider create corp --ldap "ldaps://$router:1636" --base dc=example,dc=org --bind-user cn=admin,dc=example,dc=org \
     --bind-password @pw --recheck 2s || :
@@ -75,17 +61,7 @@ eventually not as anna list
 eventually prints '^tom +suspended' acpctl user list
 
 step "Active Directory, with a nested group"
-options=("interfaces=$router" 'bind interfaces only=yes' 'server services=ldap' "pid directory=$work/ad" "log file=$work/samba-own.log"
-    "ncalrpc dir=$work/ad/rpc" "tls keyfile=$work/ca.key" "tls certfile=$work/ca.crt" 'tls cafile=' 'vfs objects=dfs_samba4 acl_xattr xattr_tdb')
-mkdir -p ad/etc && touch ad/etc/smb.conf
-samba-tool domain provision --targetdir "$work/ad" --realm AD.EXAMPLE.ORG --domain AD --host-name dc --adminpass $secret --dns-backend NONE \
-    "${options[@]/#/--option=}" >provision.log 2>&1
-for name in acp bob; do run samba-tool user add $name $secret; done
-for group in staff ops; do run samba-tool group add $group; done
-run samba-tool group addmembers ops bob
-run samba-tool group addmembers staff ops
-serve router samba --interactive --model single --configfile "$work/ad/etc/smb.conf" "${options[@]/#/--option=}" < <(tail -f --pid $$ /dev/null)
-eventually at router env LDAPTLS_CACERT=ca.crt ldapsearch -x -H "ldaps://$router" -s base 1.1
+start_samba
 printf $secret >pw
 run acpctl provider create ad --ldap "ldaps://$router" --base dc=ad,dc=example,dc=org --bind-user acp@ad.example.org --bind-password @pw \
     --ca @ca.crt --recheck 2s

@@ -6,7 +6,13 @@
 as() { acpctl --key-file "$work/$1.key" "${@:2}"; }
 keep() { install -m 600 /dev/stdin "$1.key"; }
 # needs SCOPE KEY COMMAND...: the command is refused, and names the scope.
-needs() { run prints "needs the scope $1" as "${@:2}"; }
+needs() { run exits 77 as "${@:2}" && grep "needs the scope $1" exit.log; }
+# exits STATUS COMMAND...: succeeds if the command ends with this status. Its output is in exit.log.
+exits() {
+    local status=0
+    "${@:2}" >exit.log 2>&1 || status=$?
+    ((status == $1)) || { cat exit.log; echo "Its status is $status"; false; }
+}
 # read_all KEY: prints the answer of each operation that reads, for the objects of this journey.
 read_all() {
     local path name
@@ -37,6 +43,10 @@ read_all write >write.log && read_all admin >admin.log
 run grep --quiet MARK-of-writers write.log
 run not grep MARK-of-admins write.log
 run grep --quiet MARK-of-admins admin.log
+for query in 'system show db' 'system show vm' 'registry show site' 'system list'; do
+    run not prints MARK- acpctl -o json $query >/dev/null
+    run prints MARK- acpctl --secrets -o json $query >/dev/null
+done
 
 step "Operators start and stop, and do not get in"
 run as operate restart db
@@ -54,8 +64,16 @@ for option in '--priority high' '--cpu-reserve 50' --hugepages; do needs admin w
 run acpctl set vm --priority low
 needs admin write set vm --cpus 1
 needs admin write node drain n1
+needs admin write mute create quiet --filter at=n9
 needs admin write pool create mine --source /srv
 run prints 'changing a user needs the scope admin, and key write has write' as write user create friend
+
+step "The files of a writer's container have a limit, and the log goes on"
+echo '{kind: system, name: wild, spec: {type: container, disks: {root: {image: box}}}}' >wild.yaml
+needs admin write --yes apply --file "$work/wild.yaml"
+run as write run box tame --node n1 --size 32MiB --stop-timeout 1s
+run prints 'No space left' as write exec tame -- dd if=/dev/zero of=/big bs=1M
+run as write --yes delete tame --force
 
 step "A service account has keys that do not end, and no password"
 run acpctl user create ci --service --may exec

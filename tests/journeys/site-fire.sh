@@ -23,7 +23,7 @@ kinds=(firewall network share user grant schedule ingress repository system)
 specs() {
     local kind
     for kind in "${kinds[@]}"; do
-        acpctl "$kind" list --output json | jq --sort-keys '.[] | {name, uid, spec} |
+        acpctl --secrets "$kind" list --output json | jq --sort-keys '.[] | {name, uid, spec} |
             # A restored disk is based on its backup, and no longer on an image.
             .spec |= (del(.node, .disks[]?.image, .disks[]?.snapshot) | del(.vm.cloud_init | select(. == {})))'
     done

@@ -1,10 +1,11 @@
 #!/bin/bash
 # A developer whose laptop reaches only port 9943 builds machines and a container with OpenTofu, and configures them with Ansible.
-# packages: ansible-core jq nftables openssh-client socat
+# packages: ansible-core jq nftables openssh-client socat openssl ldap-utils slapd samba samba-ad-provision samba-dsdb-modules samba-vfs-modules winbind
 # fixtures: cloud-disk python-image
 # programs: terraform-provider-acp
 . "$(dirname "$0")/lib.sh"
 . "$journeys/team/laptop.sh"
+. "$journeys/directory/servers.sh"
 
 # Every tool has a syntax that this text would trigger.
 motto="@/etc/hostname {{ lookup('pipe', 'touch $work/ran') }} \${path.cwd} %h \$(touch ran) \"ü\""
@@ -15,10 +16,13 @@ serves() { test "$(laptop curl --fail --silent --show-error --max-time 60 "http:
 # configure NAME: writes the resources on standard input to a new directory.
 configure() { mkdir -p "$1" && { sed '/^$/q' home/team/main.tf && cat; } >"$1/main.tf" && tofu -chdir="$work/$1" init >/dev/null; }
 
-step "An empty cluster of three, and a laptop on the LAN"
+step "An empty cluster of three, a laptop on the LAN, OpenLDAP and Active Directory"
 start_site
 start_nodes 3
 connect_laptop
+connect router 192.0.2.1 $router
+start_slapd
+start_samba
 run not laptop curl --silent --max-time 1 --output /dev/null telnet://10.200.1.1:9932
 
 step "The admin's set-up"
@@ -27,8 +31,13 @@ run acpctl project create shop --systems 20 --cpus 32 --memory 64GiB --disk 2TiB
 run acpctl user create ci --service
 run acpctl grant create ci --users ci --may write --projects shop
 acpctl key create deploy --user ci --scope write | install -m 600 /dev/stdin home/deploy.key
-link=$(acpctl user create anna --groups developers | sed -n 's/.*#setup=//p')
-run acpctl grant create developers --groups developers --may write --projects shop
+run acpctl provider create corp --ldap "ldaps://$router:1636" --base dc=example,dc=org --bind-user cn=admin,dc=example,dc=org \
+    --bind-password @pw --ca @ca.crt
+printf $secret >pw
+run acpctl provider create ad --ldap "ldaps://$router" --base dc=ad,dc=example,dc=org --bind-user acp@ad.example.org --bind-password @pw \
+    --ca @ca.crt
+run acpctl grant create developers --groups corp:developers --may write --projects shop
+run acpctl metrics setup "$work/monitoring"
 
 step "The tools use the context of acpctl"
 cp -r "$journeys/../../docs/examples/team" home
@@ -80,6 +89,13 @@ step "On the LAN, the laptop connects, and never a node"
 run laptop nft add rule inet laptop output ip daddr "$(address_of edge)" reject
 run prints 'this machine must reach its network' laptop acpctl tunnel edge.shop 80 --check
 
+step "The laptop never connects to an address that a writer has chosen on a private switch"
+echo '{kind: network, name: switch.shop}' >home/team/switch.yaml
+run laptop acpctl apply -f switch.yaml --yes
+run laptop acpctl run python spy --command 'sleep 3600' --nic "switch,address=$router"
+run prints 'in no network that can be reached' laptop acpctl tunnel spy 1636 --check
+run laptop acpctl --yes delete spy --force
+
 step "Hostile texts and facts run nothing, and files arrive unchanged"
 run test "$(laptop acpctl exec app.shop -- printenv MOTTO)" = "$motto"
 laptop acpctl -o yaml show app.shop >home/team/shown.yaml
@@ -95,6 +111,8 @@ run not prints . find . -name ran -not -path './lab/*'
 step "Plans warn about what has no effect or loses data, and refuse what is impossible"
 run says 'the change of user_data has no effect on system web.shop.*-replace' tofu plan -var 'user_data=#cloud-config'
 run not says 'next start' tofu plan -var 'user_data=#cloud-config'
+echo '#cloud-config' >home/team/user-data
+run prints 'user_data has no effect' laptop acpctl set web --user-data user-data --plan
 run says 'system app.shop is deleted with data.*acpctl undelete app.shop' tofu plan -destroy
 run says 'must be replaced' tofu plan -var python=other.tar
 run refused 'a volume can only grow' tofu plan -var pages_size=32MiB
@@ -131,6 +149,7 @@ END
 qemu-img create -q -f qcow2 tiny.qcow2 1M
 trial() { tofu -chdir="$work/trial" "$@"; }
 run refused 'or a port like "port:22"' trial plan -var wait_for=port:0
+run refused 'it exists already' trial apply -auto-approve -var image=python.shop -target acp_image.tiny
 run refused 'it exists already' trial apply -auto-approve -var volume=pages.shop
 run refused 'cannot connect to port 81 of idle.shop' trial apply -auto-approve -var wait_for=port:81
 run prints '1 changed' trial apply -auto-approve -var size=2MiB
@@ -144,11 +163,9 @@ run prints '3 destroyed' trial destroy -auto-approve -var size=2MiB
 run not prints small.shop laptop acpctl image list
 run refused 'acpctl undelete default/spare.shop' trial apply -auto-approve -target acp_volume.spare
 
-step "A person's session works too, and creates a key that cannot open tunnels"
-password=$(openssl rand -hex 12)
-laptop curl --fail --silent --show-error --insecure --output /dev/null --header "Origin: $api" \
-    --json "{\"link\": \"$link\", \"password\": \"$password\"}" $api/session/setup
-run laptop sh -c "echo $password | acpctl login $api --password anna --name anna"
+step "A developer signs in with OpenLDAP, and creates a key that cannot open tunnels"
+run laptop sh -c "echo $secret | acpctl login $api --password anna --name anna"
+run prints '^Groups: corp:developers' laptop acpctl whoami
 run prints SUCCESS laptop ansible -i acp.yml app.shop -m ping
 run tofu -chdir=key init >/dev/null
 run prints '1 added' tofu -chdir=key apply -auto-approve
@@ -158,7 +175,28 @@ run prints 'needs the scope exec' laptop acpctl --key-file ../reader.key tunnel 
 run prints 'needs the scope exec' laptop env ACP_KEY_FILE=../reader.key ansible -i acp.yml app.shop -m ping
 run prints '1 added, 0 changed, 1 destroyed' tofu -chdir=key apply -auto-approve -var scope=operate
 run not laptop acpctl --key-file ../reader.key list
+
+step "She undoes the change of a program, and approves that of another"
+laptop acpctl key create agent --scope write --mode undoable | install -m 600 /dev/stdin home/agent.key
+laptop acpctl key create bot --scope write --mode propose | install -m 600 /dev/stdin home/bot.key
+run laptop acpctl --key-file ../agent.key set web --tag role=none
+run laptop acpctl --yes undo --by agent --since 1h
+run tofu plan -detailed-exitcode
+run prints 'acpctl proposal approve' laptop acpctl --key-file ../bot.key firewall create wall
+run laptop acpctl --yes proposal approve "$(laptop acpctl -o json proposal list | jq --raw-output '.[].name')"
+run laptop acpctl firewall show wall
+run prints 'projects have no alarms' laptop acpctl health
+
+step "Support signs in with Active Directory, and operates only one system"
+run acpctl grant create support --groups ad:staff --may operate --systems web.shop
+run laptop sh -c "echo $secret | acpctl login $api --password bob --name bob"
+run test "$(laptop acpctl -o json list | jq --raw-output '.[].name')" = web.shop
+run prints 'Debian' laptop acpctl logs web >/dev/null
+run prints 'needs the scope exec' laptop acpctl tunnel web 22 --check
+run refused 'no scope in its project' tofu plan
 run laptop acpctl context use ci
+run prints 'write it in full' laptop ansible localhost -m acp.cluster.object -a 'kind=system name=app state=absent'
+run prints app.shop laptop ansible -i acp.yml project_shop --list-hosts
 
 step "Without a context, the settings also reach the guest"
 settings=(env XDG_CONFIG_HOME=/nonexistent ACP_URL=$api ACP_FINGERPRINT="$fingerprint" ACP_KEY_FILE=../deploy.key)
@@ -168,7 +206,7 @@ run laptop "${settings[@]}" "$program" plan -detailed-exitcode
 step "On a slow line, acpctl status waits longer than on a node"
 serve client socat TCP-LISTEN:9943,bind=127.0.0.1,fork,backlog=64 'SYSTEM:sleep 4; exec socat - TCP\:10.200.1.1\:9943'
 eventually prints 'LISTEN' at client ss --listening --tcp sport = 9943
-run prints '^framework +ready' laptop "${settings[@]}" ACP_URL=https://127.0.0.1:9943 acpctl status
+run prints '^framework +ready' laptop "${settings[@]}" ACP_URL=https://127.0.0.1:9943 ACP_KEY_FILE="$work/monitoring/acp.key" acpctl status
 
 step "The first node stops answering: all tools use another, also the open tunnel"
 run laptop nft insert rule inet laptop output ip daddr 10.200.1.1 drop

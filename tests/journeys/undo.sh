@@ -69,11 +69,18 @@ run not diff --brief specs.before <(specs)
 run lab start n3
 eventually prints '^n3 .*(up|ready|online)' acpctl node list
 
-step "One command reverses it, and leaves the work of the colleague"
+step "One command reverses it while the leader dies again, and leaves the work of the colleague"
 acpctl -o json system show colleagues.shop | jq .spec >colleagues.before
 run as colleague undo --by agent --since 1h --data --plan >plan.log
 run grep 'system web.shop comes back' plan.log
-run as colleague --yes undo --by agent --since 1h --data >undo.log
+run prints 'reaches back only to' as colleague undo --by agent --since 30d
+eventually acpctl hub transfer n3
+as colleague --yes undo --by agent --since 1h --data >undo.log 2>&1 &
+undo=$!
+run on n1 timeout 60 sh -c 'until acpctl job list | grep "undo.*running"; do :; done'
+run lab kill n3
+wait $undo || { cat undo.log; false; }
+run lab start n3
 run diff specs.before <(specs)
 eventually runs_as_before
 run diff checksums.before <(checksums)

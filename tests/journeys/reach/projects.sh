@@ -26,6 +26,13 @@ run as rival system create mark-old && run as rival --yes system delete mark-old
 run acpctl system create mark-own --disk root,size=1MiB --node n1
 run acpctl pool create mark-own
 run prints '^web.shop ' as shop list
+lists_are_clean() {
+    local list
+    for list in {system,volume,snapshot,backup,trash,event,job,alarm,network,pool,project}\ list health; do
+        run not grep -i mark- <(as shop $list 2>&1)
+    done
+}
+lists_are_clean
 
 mkdir app && printf 'services:\n  api: {image: box.shop, stop_grace_period: 1s}\n' >app/compose.yaml
 run as shop image import box.shop "$work/box.tar"
@@ -35,7 +42,8 @@ run as shop snapshot create web first && run as shop --yes snapshot delete web f
 run prints 'created system web.shop' as shop event list
 
 step "A project gets only its own ports, hosts and addresses"
-run prints 'acpctl project set shop --ports' as shop set web --port 9000:80
+run exits 77 as shop set web --port 9000:80
+run grep 'acpctl project set shop --ports' exit.log
 run prints 'not among the hosts' as shop ingress create id --host id.corp.test --systems web
 run prints 'not among the subnets' as shop network create far --address 172.31.0.1/24
 run prints 'project shop has no pool mark-own' as shop set web --disk more,pool=mark-own,size=1MiB,mount=/more
@@ -61,7 +69,7 @@ run on n1 python3 "$journeys/reach/sweep.py" "$work/shop.key" "$work/pairs"
 sed --quiet '1p; $p' pairs >few-pairs
 for key in shop-{read,operate,exec,undoable,propose}; do run on n1 python3 "$journeys/reach/sweep.py" "$work/$key.key" "$work/few-pairs"; done
 run diff foreign.before <(foreign)
-for list in {system,volume,snapshot,backup,trash,event,job,alarm,network,pool,project}\ list; do run not grep -i mark- <(as shop $list 2>&1); done
+lists_are_clean
 
 step "A guest finds neither the names nor the addresses of the other project, nor a port of a node"
 address=$(acpctl -o json system show mark-db.rival | jq --raw-output '.spec.nics[].address')
@@ -73,8 +81,18 @@ run not prints "^Address: $address" as shop exec web -- nslookup mark-db.rival.a
 gateway=$(as shop exec web -- ip route | awk '/^default/ { print $3 }')
 as shop exec web -- sh -c 'sleep 4711 >/dev/null 2>&1 &'
 guest=/proc/$(pgrep --newest --full '^sleep 4711$')/ns/net
-nsenter --net="$guest" nmap -n -Pn --max-retries 0 --min-rate 20000 --open -p- "$gateway" 198.18.8.11 -oG nmap.log >/dev/null
-run test "$(grep --only-matching '[0-9]*/open' nmap.log | sort --unique | xargs)" = 53/open
+# only_dns PORTS: scans the gateway, the guest's node and another one.
+only_dns() {
+    nsenter --net="$guest" nmap -n -Pn --max-retries 0 --min-rate 20000 --open -p "$1" "$gateway" 10.200.1.{1,2} -oG nmap.log >/dev/null
+    test "$(grep --only-matching '[0-9]*/open' nmap.log | sort --unique | xargs)" = 53/open
+}
+run only_dns 1-65535
+run as shop exec web -- ping -c1 -W3 10.200.1.2
+run as shop firewall create shut --rule none,direction=out,action=drop
+run as shop set web --nic default,firewall=shut
+eventually not as shop exec web -- ping -c1 -W1 10.200.1.2
+run only_dns 53,9932,9943
+run prints '^Address: 10.80.0' as shop exec web -- nslookup web
 
 step "A grant on one system shows only that one, and its end closes a shell within 5 s"
 run acpctl user create support --service
@@ -109,6 +127,7 @@ done
 wait "${creations[@]}" || :
 run test "$(as tight -o json list | jq length)" = 5
 run test "$(grep --files-with-matches 'it needs 128 \?MiB of memory, and project tight uses 640 \?MiB of 640' creation-*.log | wc --lines)" = 25
+run exits 5 as tight system create more --memory 128MiB
 # ask KEY PATH [BODY]
 ask() {
     echo "Authorization: Bearer $(cat "$1.key")" >header
@@ -120,7 +139,7 @@ run not grep 'mark-\|tight' <(ask shop metrics)
 run acpctl project set tight --disk 10MiB
 run acpctl project set tight --uses image/box --memory 1GiB
 run prints 'a container needs one for its own files' \
-    ask tight v1/systems '{"name": "wild.tight", "spec": {"type": "container", "disks": {"root": {"image": "box"}}}}'
+    ask admin v1/systems '{"name": "wild.tight", "spec": {"type": "container", "disks": {"root": {"image": "box"}}}}'
 run as tight volume create default/one --size 8MiB
 run prints 'project tight uses 8' as tight volume create default/two --size 8MiB
 run as tight --yes volume delete default/one

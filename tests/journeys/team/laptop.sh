@@ -21,16 +21,22 @@ listen() {
     eventually grep 'leads to port' "tunnel-$3.log"
 }
 
+# connect HOST ADDRESS ROUTE: gives a host of the site a line to the nodes, on which they reach the address ROUTE.
+connect() {
+    local node
+    at "$1" ip link add cluster up type bridge
+    at "$1" ip address add "$2" peer 10.200.1.0/24 dev cluster
+    for node in n1 n2 n3; do
+        on $node ip link add "$1" up type veth peer name "to-$node" netns "${work##*/}-$1"
+        at "$1" ip link set "to-$node" master cluster up
+        on $node ip route add "$3" dev "$1"
+    done
+}
+
 # Gives the client a line to the nodes, on which only port 9943 is open, and installs the tools.
 connect_laptop() {
-    local node plugins=home/.terraform.d/plugins/acp.internal/acp/acp/0.1.0/linux_$(dpkg --print-architecture)
-    at client ip link add cluster up type bridge
-    at client ip address add 192.0.2.2 peer 10.200.1.0/24 dev cluster
-    for node in n1 n2 n3; do
-        on $node ip link add laptop up type veth peer name $node netns "${work##*/}-client"
-        at client ip link set $node master cluster up
-        on $node ip route add 192.0.2.2 dev laptop
-    done
+    local plugins=home/.terraform.d/plugins/acp.internal/acp/acp/0.1.0/linux_$(dpkg --print-architecture)
+    connect client 192.0.2.2 192.0.2.2
     at client nft 'table inet laptop { chain output { type filter hook output priority 0; oif cluster tcp dport != 9943 reject; }; }'
     fingerprint=$(acpctl -o json web | jq --exit-status --raw-output .fingerprint)
     mkdir -p home/.ssh home/team
