@@ -46,7 +46,7 @@ run exits 77 as shop set web --port 9000:80
 run grep 'acpctl project set shop --ports' exit.log
 run prints 'not among the hosts' as shop ingress create id --host id.corp.test --systems web
 run prints 'not among the subnets' as shop network create far --address 172.31.0.1/24
-run prints 'project shop has no pool mark-own' as shop set web --disk more,pool=mark-own,size=1MiB,mount=/more
+run prints 'project shop has no pool mark-own' as shop set web --disk more,pool=mark-own,size=32MiB,mount=/more
 run prints 'project shop still has' acpctl --yes project delete shop
 run prints 'needed by system "web.shop"' acpctl project set shop --uses repository/nas
 

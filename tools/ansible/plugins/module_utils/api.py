@@ -137,7 +137,8 @@ class Api:
             found = self.use_context([*command, program, *(["--context", context] if context else [])])
             variables, secret = {"ACP_CONTEXT": found["context"]}, secret or found["secret"]
         command += [f"{name}={value}" for name, value in variables.items() if value]
-        self.acpctl = [*command, program] if program and not key else None
+        # With a project, acpctl does not ask the cluster for that of the caller.
+        self.acpctl = [*command, program, "--project=default"] if program and not key else None
         self.key = secret.strip()
         # Otherwise the error of the HTTP client would contain the key.
         if not (self.key.isascii() and self.key.isprintable()):
