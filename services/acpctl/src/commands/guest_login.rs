@@ -7,7 +7,10 @@ use std::{
 
 use acp_base::{ByteSize, Code, Failure};
 use acp_core_storage::Reference;
-use acp_wire_model::Kind;
+use acp_wire_model::{
+    Kind,
+    project::{qualify, suffix},
+};
 use serde_json::{Value, json};
 
 use super::{guest::ssh, password};
@@ -17,7 +20,7 @@ use crate::{args::key_lines, error, secret, session::Session};
 const CLOUD_IMAGE_MIN: ByteSize = ByteSize::mib(128);
 
 /// Adds the login data to the spec of a new system. Returns `false` if the image of its disk `root` must be looked for.
-pub(super) async fn prepare(session: &Session, spec: &mut Value) -> Result<bool, Failure> {
+pub(super) async fn prepare(session: &Session, system: &str, spec: &mut Value) -> Result<bool, Failure> {
     if let Some(file) = spec["vm"]["cloud_init"]["password"].as_str().and_then(|text| text.strip_prefix('@')) {
         spec["vm"]["cloud_init"]["password"] = json!(password::hash(&secret::password(Path::new(file))?)?);
     }
@@ -30,10 +33,16 @@ pub(super) async fn prepare(session: &Session, spec: &mut Value) -> Result<bool,
         }
         return Ok(false);
     }
-    let image = match session.get(Kind::Image, name).await {
-        Err(failure) if failure.code == Code::NotFound => None,
-        found => Some(found?.spec),
+    let find = async |name: &str| match session.get(Kind::Image, name).await {
+        Err(failure) if failure.code == Code::NotFound => Ok(None),
+        found => found.map(|image| Some(image.spec)),
     };
+    // As in the cluster, a short name first means the image of the system's project.
+    let own = match suffix(system) {
+        Some(_) => find(&qualify(name, &session.acp().objects().project_of(system).await?.name)).await?,
+        None => None,
+    };
+    let image = if own.is_some() { own } else { find(name).await? };
     let is_usually_system = image.as_ref().is_some_and(|image| image["template"]["system_container"] == true);
     let has_command = ["command", "arguments"].iter().any(|field| !spec["container"][field].is_null());
     if spec["container"]["system_container"].as_bool().unwrap_or(is_usually_system && !has_command) {

@@ -77,7 +77,7 @@ pub(super) async fn run(
     spec["disks"]["root"]["image"] = json!(image);
     let acp = session.acp().clone();
     let launched = async {
-        guest_login::prepare(session, &mut spec).await?;
+        guest_login::prepare(session, name.as_str(), &mut spec).await?;
         let request = LaunchSystemRequest {
             delete_on_failure: true,
             protect: is_protected,

@@ -144,7 +144,7 @@ pub(super) async fn process_log(session: &mut Session, system: &Object, follow: 
 pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Failure> {
     match verb {
         Verb::Create { name, mut spec, is_waiting, is_started } => {
-            let has_image = guest_login::prepare(session, &mut spec).await?;
+            let has_image = guest_login::prepare(session, name.as_str(), &mut spec).await?;
             if is_started || !has_image {
                 let request =
                     LaunchSystemRequest { no_start: !is_started, ..super::run::request(session, name, spec)? };
