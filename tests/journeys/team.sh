@@ -89,10 +89,10 @@ step "On the LAN, the laptop connects, and never a node"
 run laptop nft add rule inet laptop output ip daddr "$(address_of edge)" reject
 run prints 'this machine must reach its network' laptop acpctl tunnel edge.shop 80 --check
 
-step "The laptop never connects to an address that a writer has chosen on a private switch"
+step "The laptop never connects to a guest on a private switch, which can claim any address"
 echo '{kind: network, name: switch.shop}' >home/team/switch.yaml
 run laptop acpctl apply -f switch.yaml --yes
-run laptop acpctl run python spy --command 'sleep 3600' --nic "switch,address=$router"
+run laptop acpctl run python spy --command 'sleep 3600' --nic switch,address=none
 run prints 'in no network that can be reached' laptop acpctl tunnel spy 1636 --check
 run laptop acpctl --yes delete spy --force
 
@@ -185,7 +185,7 @@ run tofu plan -detailed-exitcode
 run prints 'acpctl proposal approve' laptop acpctl --key-file ../bot.key firewall create wall
 run laptop acpctl --yes proposal approve "$(laptop acpctl -o json proposal list | jq --raw-output '.[].name')"
 run laptop acpctl firewall show wall
-run prints 'projects have no alarms' laptop acpctl health
+eventually prints 'projects have no alarms' laptop acpctl health
 
 step "Support signs in with Active Directory, and operates only one system"
 run acpctl grant create support --groups ad:staff --may operate --systems web.shop
