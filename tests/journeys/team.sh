@@ -194,6 +194,7 @@ run test "$(laptop acpctl -o json list | jq --raw-output '.[].name')" = web.shop
 run prints 'Debian' laptop acpctl logs web >/dev/null
 run prints 'needs the scope exec' laptop acpctl tunnel web 22 --check
 run refused 'no scope in its project' tofu plan
+run acpctl --yes grant delete support
 run laptop acpctl context use ci
 run prints 'write it in full' laptop ansible localhost -m acp.cluster.object -a 'kind=system name=app state=absent'
 run prints app.shop laptop ansible -i acp.yml project_shop --list-hosts
