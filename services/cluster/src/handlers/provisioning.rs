@@ -13,7 +13,7 @@ use super::App;
 
 /// The measurement of a pool on a node.
 #[derive(Debug)]
-struct Measured {
+struct PoolMeasurement {
     node: Name,
     stats: PoolStats,
     is_in_log: bool,
@@ -21,7 +21,7 @@ struct Measured {
 
 impl App {
     /// Returns the pools with a limit in which a patch sets the size of a system's disk.
-    async fn limited_pools(&self, uid: Uid, patch: &Value) -> Result<BTreeMap<Uid, Measured>, Failure> {
+    async fn limited_pools(&self, uid: Uid, patch: &Value) -> Result<BTreeMap<Uid, PoolMeasurement>, Failure> {
         let mut all = BTreeMap::new();
         let Some(disks) = patch.get("disks") else { return Ok(all) };
         let record = self.database.look(move |state| state.get(uid).cloned()).await?;
@@ -36,7 +36,7 @@ impl App {
                 && let Ok(stats) = serde_json::from_str::<PoolStats>(slot.data.text())
             {
                 let is_in_log = pool.runtime.capacity.0.get(node) == Some(&stats.capacity_bytes);
-                all.insert(pool.uid, Measured { node: node.clone(), stats, is_in_log });
+                all.insert(pool.uid, PoolMeasurement { node: node.clone(), stats, is_in_log });
             }
         }
         Ok(all)

@@ -100,7 +100,7 @@ async fn find_image(acp: &Connection, system: &Name, spec: &mut Value) -> Result
     let guess = nearest.map(|name| format!(" (the nearest name is {name})")).unwrap_or_default();
     let guess = match project.name.as_str() {
         acp_wire_model::project::DEFAULT => guess,
-        own => format!(" in project {own}{guess}; an admin can share one with --uses of acpctl project set"),
+        own => format!(" in project {own}{guess}; an admin can add one to the --uses of the project"),
     };
     Err(Failure::not_found(format!(
         "there is no image {text}{guess}; for a container from a registry, write {text}:latest; to list images: acpctl image search"
