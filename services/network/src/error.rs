@@ -10,7 +10,7 @@ use acp_io_netlink::{NetlinkError, TapError};
 const BUSY_MAX: Duration = Duration::from_secs(3);
 
 /// Maximum delay of this service's view of the objects: milliseconds, on a busy machine up to this value.
-const BEHIND_MAX: Duration = Duration::from_secs(1);
+const BEHIND_MAX: Duration = Duration::from_secs(3);
 
 /// Time for which a start waits for Open vSwitch. Its first check after a boot takes less.
 const SWITCH_MAX: Duration = Duration::from_secs(3);

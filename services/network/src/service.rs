@@ -28,6 +28,7 @@ use acp_wire_model::{
     system::{SystemState, SystemStatus},
     zone::{self, ZoneSpec},
 };
+use futures_util::FutureExt as _;
 use tokio::{
     sync::{mpsc, watch},
     time::Instant,
@@ -53,6 +54,9 @@ use crate::{
     switch::{Switch, sockets::VhostSockets},
     uplinks::{self},
 };
+
+/// Maximum number of changes of objects that are read before other events get their turn.
+const CHANGES_MAX: usize = 4_096;
 
 /// Time for which triggers are collected. A starting system changes its links several times within milliseconds.
 const GATHER: Duration = Duration::from_millis(20);
@@ -191,7 +195,11 @@ impl Service {
         loop {
             tokio::select! {
                 () = context.drain.cancelled() => return Ok(()),
-                _change = self.objects.next() => self.look_soon(),
+                _change = self.objects.next() => {
+                    // A pass can take a second. With one change between two passes, the copy would fall ever further behind.
+                    (0..CHANGES_MAX).map_while(|_| self.objects.next().now_or_never()).for_each(drop);
+                    self.look_soon();
+                }
                 () = self.guests.changed() => self.look_soon(),
                 is_open = inputs.monitor.changed() => {
                     if !is_open && context.drain.is_cancelled() {
