@@ -83,6 +83,18 @@ run not laptop curl --silent "http://$client:8003/"
 run prints 'cannot listen on port 8003' laptop acpctl tunnel app.shop 8080 --listen 8003
 run prints 'no program listens there' laptop acpctl tunnel app.shop 81 --check
 run grep --max-count 1 'closed, [0-9]* bytes sent' tunnel-8003.log
+
+step "A guest that claims the address of a neighbour does not lead a tunnel there"
+neighbour=198.18.8.77
+at router ip address add $neighbour/24 dev switch
+serve router socat TCP-LISTEN:8077,bind=$neighbour,fork /dev/null
+run at client socat /dev/null TCP:$neighbour:8077,retry=50,interval=0.1
+run laptop acpctl ssh debian@edge.shop "sudo ip address add $neighbour/32 dev lo && ping -c 1 -W 1 -I $neighbour 198.18.8.78; true"
+eventually prints "$neighbour" field edge.shop .stats.addresses
+run prints 'Connection refused' laptop acpctl tunnel edge.shop 8077 --check
+run laptop acpctl tunnel edge.shop 22 --check
+run prints 'the setting --subnet' acpctl tunnel edge.shop 22 --check
+run laptop acpctl ssh debian@edge.shop sudo ip address delete $neighbour/32 dev lo
 run grep --max-count 1 'tunnel requested.*app.shop.*8080.*deploy' lab/n*/log/network.log
 
 step "On the LAN, the laptop connects, and never a node"

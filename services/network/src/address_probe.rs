@@ -25,7 +25,7 @@ const ARP: [u8; 8] = [8, 6, 0, 1, 8, 0, 6, 4];
 pub(crate) async fn check(reply: &OpenTapReply, queues: &[OwnedFd]) -> Result<(), Failure> {
     let address = reply.guest.link.address.as_deref().and_then(|text| text.split('/').next()?.parse::<Ipv4Addr>().ok());
     let (Some(address), Ok(Mac(own)), Some(tap)) = (address, reply.mac.parse(), queues.first()) else { return Ok(()) };
-    let probe = [&[0; HEADER_BYTES][..], &[0xff; 6], &own, &ARP, &[0, 1], &own, &[0; 10], &address.octets()].concat();
+    let probe = [&[0; HEADER_BYTES][..], &probe(Mac(own), address)].concat();
     let mut pause = Backoff::new(ANSWER_TIME, ANSWER_TIME);
     for _probe in 0..PROBES {
         // The directory of a vhost-user interface carries no frames.
@@ -48,9 +48,18 @@ fn other_user(queue: &OwnedFd, address: Ipv4Addr, own: Mac) -> Option<Mac> {
     (0..FRAMES_MAX)
         .map_while(|_frame| {
             let length = rustix::io::read(queue, &mut buffer).ok()?;
-            let frame = buffer.get(HEADER_BYTES..length).filter(|frame| frame.len() >= 32).unwrap_or(&[0; 32]);
-            let is_about_it = frame[12..20] == ARP && frame[28..32] == address.octets();
-            Some(frame[22..28].try_into().ok().map(Mac).filter(|sender| is_about_it && *sender != own))
+            Some(user_of(buffer.get(HEADER_BYTES..length).unwrap_or_default(), address).filter(|user| *user != own))
         })
         .find_map(|sender| sender)
+}
+
+/// Returns the Ethernet frame that asks who has an address, without claiming one.
+pub(crate) fn probe(Mac(sender): Mac, address: Ipv4Addr) -> Vec<u8> {
+    [&[0xff; 6][..], &sender, &ARP, &[0, 1], &sender, &[0; 10], &address.octets()].concat()
+}
+
+/// Returns the sender of an Ethernet frame that claims this address.
+pub(crate) fn user_of(frame: &[u8], address: Ipv4Addr) -> Option<Mac> {
+    let is_claim = *frame.get(28..32)? == address.octets() && frame[12..20] == ARP;
+    frame[22..28].try_into().ok().map(Mac).filter(|_| is_claim)
 }

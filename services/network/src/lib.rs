@@ -13,6 +13,7 @@ mod guests;
 mod handlers;
 mod host_helper;
 mod host_network;
+mod lan_addresses;
 mod links;
 mod metrics;
 mod observe;

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use acp_base::{Code, Failure, Uid};
+use acp_base::{Code, Failure, Name, Uid};
 use acp_io_daemon::{Caller, Context, Full, Permit, Quota};
 use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
@@ -29,6 +29,8 @@ use tokio::{
     net::{TcpSocket, TcpStream},
     time::timeout,
 };
+
+use crate::lan_addresses::LanInterface;
 
 /// Maximum number of tunnels of a node. Each needs two descriptors and two buffers.
 const TUNNELS_MAX: usize = 256;
@@ -75,7 +77,7 @@ impl Tunnels {
                 "system {name} is not running on this node; to start it: acpctl start {name}"
             )));
         }
-        let (bridge, address) = self.address_of(&system).await?;
+        let (bridge, address) = self.address_of(&system, user.is_none()).await?;
         let connected = timeout(CONNECT_LIMIT, connect(&bridge, (address, port).into())).await;
         let guest = connected.unwrap_or_else(|_late| Err(io::ErrorKind::TimedOut.into())).map_err(|error| {
             let hint = match error.kind() {
@@ -100,33 +102,60 @@ impl Tunnels {
     }
 
     /// Returns the bridge and the address of the first interface in a network with a subnet.
-    async fn address_of(&self, system: &Object) -> Result<(String, IpAddr), Failure> {
+    async fn address_of(&self, system: &Object, is_for_admin: bool) -> Result<(String, IpAddr), Failure> {
         let spec: SystemSpec =
             system.spec_as().map_err(|error| Failure::internal(format!("system {}: {error}", system.name)))?;
-        let mut nics: Vec<_> = spec.nics.0.values().collect();
-        nics.sort_by_key(|nic| nic.slot);
-        let mut is_on_lan = false;
-        for (nic, network) in nics.iter().filter_map(|nic| Some((nic, nic.network.as_ref()?))) {
+        let mut nics: Vec<_> = spec.nics.0.iter().collect();
+        nics.sort_by_key(|(_name, nic)| nic.slot);
+        let mut on_lan = Vec::new();
+        for (name, nic, network) in nics.into_iter().filter_map(|(name, nic)| Some((name, nic, nic.network.as_ref()?)))
+        {
             let network = self.get(Kind::Network, network.as_str()).await?;
-            let spec = network.spec_as::<NetworkSpec>().ok();
-            is_on_lan |= spec.as_ref().is_some_and(NetworkSpec::is_physical);
-            if let Some(address) = spec.and_then(|spec| nic.routed_address(&spec)) {
-                return Ok((acp_core_network::bridge_link(network.uid), address));
+            let (bridge, Ok(spec)) = (acp_core_network::bridge_link(network.uid), network.spec_as::<NetworkSpec>())
+            else {
+                continue;
+            };
+            if let Some(address) = nic.routed_address(&spec) {
+                return Ok((bridge, address));
             }
+            // On a private switch, a writer can give a guest the address of any other host.
+            on_lan.extend(spec.is_physical().then_some((name, nic, spec, bridge)));
         }
-        // On a private switch, a writer can give a guest the address of any other host.
-        if !is_on_lan {
-            return Err(Failure::precondition(format!(
-                "system {0} is in no network that can be reached from outside; add one: acpctl set {0} --nic default",
-                system.name
-            )));
+        // The members of a project have less access than an admin, so they gain most from misleading one.
+        let needs_subnet = match system.name.rsplit_once('.').filter(|_| is_for_admin) {
+            Some((_name, project)) => {
+                !self.get(Kind::Project, project).await.is_err_and(|no| no.code == Code::NotFound)
+            }
+            None => false,
+        };
+        let mut found = Vec::new();
+        for (name, nic, network, bridge) in &on_lan {
+            let interface = LanInterface { nic, network, bridge, needs_subnet };
+            found.extend(interface.addresses(&observed(system, name)).await);
         }
-        // `acpctl` recognizes this text, and then connects to the guest itself.
-        Err(Failure::precondition(format!(
-            "system {0} has no address in a network of ACP; connect to it directly, or add one: acpctl set {0} --nic default",
-            system.name
-        )))
+        let usable: Vec<String> = found.iter().flatten().map(ToString::to_string).collect();
+        let remedy = format!("to go through its node, add an interface: acpctl set {} --nic default", system.name);
+        let name = &system.name;
+        Err(match found.into_iter().find_map(Result::err) {
+            _ if on_lan.is_empty() => Failure::precondition(format!(
+                "system {name} is in no network that can be reached from outside; {remedy}"
+            )),
+            // `acpctl` recognizes this text, and then connects to the guest itself.
+            _ if !usable.is_empty() => Failure::precondition(format!(
+                "system {name} has no address in a network of ACP; connect directly to {}; {remedy}",
+                usable.join(" or ")
+            )),
+            Some(reason) => Failure::unavailable(format!("cannot connect to {name}: {reason}; {remedy}")),
+            None => Failure::unavailable(format!("cannot connect to {name}: it has no address yet; {remedy}")),
+        })
     }
+}
+
+/// Returns the addresses that a guest was seen to use on one interface.
+fn observed(system: &Object, nic: &Name) -> Vec<IpAddr> {
+    let links = system.slots.iter().filter_map(|slot| slot.data["links"].as_array()).flatten();
+    let addresses = links.filter(|link| link["nic"] == nic.as_str()).filter_map(|link| link["addresses"].as_array());
+    addresses.flatten().filter_map(|address| address.as_str()?.parse().ok()).collect()
 }
 
 fn take_place(places: &Quota<Option<Uid>>, user: Option<Uid>) -> Result<Permit<Option<Uid>>, Failure> {

@@ -101,7 +101,8 @@ pub const DAEMONS: &[Daemon] = &[
         noun: "network",
         purpose: "bridges, network interfaces of systems, NAT, firewalls; one DHCP server per network",
         user: 4,
-        capabilities: &["CAP_NET_ADMIN"],
+        // Raw sockets: to ask a physical network who has an address.
+        capabilities: &["CAP_NET_ADMIN", "CAP_NET_RAW"],
         devices: &["/dev/net/tun"],
         // Lets dnsmasq reach its hosts files below this directory, but not list the directory.
         state_mode: "0711",

@@ -79,7 +79,7 @@ const EXPECTED: [ExpectedPrivileges; 22] = [
         has_given_up: true,
         ..daemon("storage-mount", STORAGE)
     },
-    ExpectedPrivileges { device: Some(TUN), capabilities: NET_ADMIN, ..daemon("network", NETWORK) },
+    ExpectedPrivileges { device: Some(TUN), capabilities: NET_ADMIN | NET_RAW, ..daemon("network", NETWORK) },
     ExpectedPrivileges { device: Some(KVM), ..daemon("hypervisor", HYPERVISOR) },
     daemon("hub", HUB),
     daemon("agent", AGENT),

@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-/// Configuration for cloud-init at the guest's first start. Everybody who can read specs can read it, except the
-/// password.
+/// Configuration for cloud-init at the guest's first start. The password and the user data are secrets.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]

@@ -12,7 +12,7 @@ use std::{
 
 use acp_base::{Code, Failure, Name};
 use acp_wire_api::network::{OpenTunnel, OpenTunnelRequest};
-use acp_wire_model::{Kind, Object};
+use acp_wire_model::Kind;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use serde_json::json;
 use tokio::{
@@ -21,11 +21,11 @@ use tokio::{
     time::timeout,
 };
 
-use super::{BUFFER_BYTES, pump, spec_of};
+use super::{BUFFER_BYTES, pump};
 use crate::{args::TunnelArgs, error, session::Session};
 
-/// Part of the node's answer for a guest that it does not connect to.
-const NOT_ROUTED: &str = "has no address in a network of ACP";
+/// In the node's answer for a guest that it does not connect to, this text comes before the addresses that it has checked.
+const NOT_ROUTED: &str = "has no address in a network of ACP; connect directly to ";
 
 /// Time limit for a guest on a physical network to accept the connection.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
@@ -61,36 +61,31 @@ async fn connect(session: &Session, name: &Name, port: u16) -> Result<Box<dyn St
     };
     match session.at_home(name, open).await {
         Ok((_acp, (_empty, stream))) => Ok(Box::new(stream)),
-        Err(failure) if failure.code == Code::FailedPrecondition && failure.message.contains(NOT_ROUTED) => {
-            Ok(Box::new(connect_directly(&session.get(Kind::System, name.as_str()).await?, port).await?))
-        }
-        Err(failure) => Err(failure),
+        Err(failure) => match failure.message.split_once(NOT_ROUTED).and_then(|(_name, rest)| rest.split_once("; ")) {
+            Some((addresses, remedy)) if failure.code == Code::FailedPrecondition => {
+                let stream = connect_directly(addresses, port).await.map_err(|errors| {
+                    Failure::unavailable(format!(
+                        "cannot connect to port {port} of {name}: {errors}; this machine must reach its network; {remedy}"
+                    ))
+                })?;
+                Ok(Box::new(stream))
+            }
+            Some(_) | None => Err(failure),
+        },
     }
 }
 
-/// Tries the assigned addresses of a guest, and then those that it was seen to use.
-async fn connect_directly(system: &Object, port: u16) -> Result<TcpStream, Failure> {
-    let (name, spec, view) = (&system.name, spec_of(system)?, acp_client::view(system));
-    let assigned = spec.nics.0.values().flat_map(|nic| nic.assigned_address().into_iter().chain(&nic.address6));
-    let observed = view["stats"]["addresses"].as_array().into_iter().flatten().filter_map(|address| address.as_str());
-    let addresses = assigned.map(String::as_str).chain(observed).filter_map(|address| address.parse::<IpAddr>().ok());
+/// Tries addresses like `192.0.2.1 or 2001:db8::1`. Fails with the error for each.
+async fn connect_directly(addresses: &str, port: u16) -> Result<TcpStream, String> {
     let mut errors = Vec::new();
-    for address in
-        addresses.filter(|address| !address.to_canonical().is_loopback() && !address.to_canonical().is_unspecified())
-    {
+    for address in addresses.split(" or ").filter_map(|address| address.parse::<IpAddr>().ok()) {
         let connected = timeout(CONNECT_LIMIT, TcpStream::connect((address, port))).await;
         match connected.unwrap_or_else(|_late| Err(io::ErrorKind::TimedOut.into())) {
             Ok(stream) if stream.set_nodelay(true).is_ok() => return Ok(stream),
             other => errors.extend(other.err().map(|error| format!("{address}: {error}"))),
         }
     }
-    let reason = match errors.is_empty() {
-        true => "it has no address yet".to_owned(),
-        false => format!("{}; this machine must reach its network", errors.join(", ")),
-    };
-    Err(Failure::unavailable(format!(
-        "cannot connect to port {port} of {name}: {reason}; to go through its node, add an interface: acpctl set {name} --nic default"
-    )))
+    Err(errors.join(", "))
 }
 
 /// Forwards each connection to a port on the loopback address, until the system or the permission is gone.
