@@ -16,6 +16,7 @@ mod foreign;
 mod header;
 mod inspect;
 mod layer_cleanup;
+pub mod mirror;
 mod pool;
 mod pool_file;
 mod raw;

@@ -1,5 +1,6 @@
-//! Tests of image inspection and of the clean-up of layers.
+//! Tests of image inspection, of the clean-up of layers, and of mirrors.
 
 mod fuzz;
 mod inspect;
+mod mirror;
 mod tidy;
