@@ -75,6 +75,10 @@ impl HostNetwork {
             confirmation: Arc::default(),
             links: watch::Sender::default(),
         };
+        // A helper that has died with its node would count as a failed service until the next request.
+        if let Ok(mut helper) = Arc::clone(&host.helper).try_lock_owned() {
+            context.spawn("removal of the previous helper", async move { drop(helper.stop().await) });
+        }
         for (job, _detail) in interrupted {
             let host = host.clone();
             context.spawn("rollback of a link", async move {
