@@ -211,7 +211,15 @@ impl Connection {
 }
 
 fn check(socket: &Path, whose: &str) -> Result<(), Failure> {
+    // The framework creates the sockets of all daemons that the roles of the node allow.
+    let is_withheld = || {
+        ["storage", "network", "hypervisor", "backup", "dns"].contains(&whose)
+            && socket.with_file_name("webapi.sock").exists()
+    };
     match socket.symlink_metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && is_withheld() => Err(Failure::unavailable(format!(
+            "{whose} does not run on this node, which is a witness or lacks the role; give this command on a server"
+        ))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Failure::unavailable(format!(
             "{whose} is not running: there is no socket {}; is the node up, and is this its run directory?",
             socket.display()

@@ -124,7 +124,10 @@ impl Objects<'_> {
     /// Nodes whose roles exclude the service are left out, because they never report.
     async fn online(self, owner: &str) -> Result<BTreeMap<Name, bool>, Failure> {
         let all = self.list(Kind::Node, Vec::new()).await?;
-        let names: Vec<Name> = all.into_iter().filter_map(|node| node.name.parse().ok()).collect();
+        // A witness that is offline has nothing to apply later.
+        let all =
+            all.into_iter().filter(|node| !node.runtime.is_witness || placement(owner) == Some(Placement::Single));
+        let names: Vec<Name> = all.filter_map(|node| node.name.parse().ok()).collect();
         if names.len() < 2 {
             return Ok(names.into_iter().map(|name| (name, true)).collect());
         }

@@ -9,6 +9,7 @@ mod join;
 mod leave;
 mod rejoin;
 mod request;
+mod witness;
 
 use std::{future::Future, net::SocketAddr, sync::Arc};
 
@@ -86,6 +87,7 @@ async fn joining_node(
     name: Option<Name>,
     address: SocketAddr,
     root_key_hash: Option<String>,
+    is_witness: bool,
 ) -> Result<Newcomer, Failure> {
     let failed = |error: PkiError| Failure::internal(sentence(&error));
     let request = node.identity.key.request().map_err(failed)?;
@@ -103,6 +105,7 @@ async fn joining_node(
         signing_request: acp_base::to_hex(request.der()),
         root_key_hash,
         systems: database::systems(node).await?,
+        witness: witness::describe(is_witness)?,
     })
 }
 

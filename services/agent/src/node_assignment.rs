@@ -88,8 +88,9 @@ fn awaited(directory: &Directory, name: &Name) -> BTreeMap<Name, Vec<BTreeSet<Na
 }
 
 fn withheld(directory: &Directory, name: &Name) -> Vec<Name> {
-    let named: BTreeSet<&Name> = directory.roles.iter().flat_map(|role| &role.units).collect();
-    named.into_iter().filter(|unit| !roles::runs(directory, name, unit)).cloned().collect()
+    let named = directory.roles.iter().flat_map(|role| role.units.clone());
+    let named: BTreeSet<Name> = named.chain(roles::SERVER_UNITS.iter().filter_map(|unit| unit.parse().ok())).collect();
+    named.into_iter().filter(|unit| !roles::runs(directory, name, unit)).collect()
 }
 
 /// Roles for which a node has been online since the client started to watch.

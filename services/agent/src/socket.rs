@@ -6,6 +6,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure};
+use acp_core_membership::roles::SERVER_UNITS;
 use acp_io_node_link::ConversationHeader;
 use acp_wire_api::{
     daemon::{ActFor, ActForRequest},
@@ -71,6 +72,13 @@ pub(crate) fn off(node: &Node, service: &str) -> Failure {
 /// Connects to a service of this node with the agent's own rights. Waits while the service is starting.
 pub(crate) async fn connect(node: &Node, service: &str, instance: Option<&str>) -> Result<LocalCall, Failure> {
     check(service, instance)?;
+    let is_witness = || node.member().and_then(|member| member.of(member.me)).is_some_and(|own| own.is_witness());
+    if SERVER_UNITS.contains(&service) && is_witness() {
+        return Err(Failure::precondition(format!(
+            "{} is a witness, which does not run {service}; choose a server",
+            node.name()
+        )));
+    }
     let run = &node.context.paths.run;
     let (path, peer) = match instance {
         None => (run.join(format!("{service}.sock")), service.to_owned()),

@@ -215,7 +215,8 @@ async fn listings<'a>(
     all: &'a [Series],
 ) -> Result<Vec<ReportedSeries<'a>>, Failure> {
     let (here, mut found) = (api.context.node(), Vec::new());
-    let mut nodes: Vec<Name> = api.list(Kind::Node).await?.iter().filter_map(|node| node.name.parse().ok()).collect();
+    let servers = api.list(Kind::Node).await?.into_iter().filter(|node| !node.runtime.is_witness);
+    let mut nodes: Vec<Name> = servers.filter_map(|node| node.name.parse().ok()).collect();
     let offline = if nodes.len() > 1 { api.offline().await } else { Vec::new() };
     nodes.retain(|node| !offline.contains(node) && repository.spec.nodes.as_ref().is_none_or(|all| all.contains(node)));
     nodes.sort();

@@ -334,6 +334,7 @@ mod tests {
             key: Digest::of(&[number]),
             root_key: None,
             systems: Vec::new(),
+            witness: None,
         };
         let (mut state, token, system) = (State::default(), Digest::of(b"t"), uid(100));
         apply(&mut state, Action::Genesis { cluster: uid(8), node: NODE, node_name: name("n1") });

@@ -259,6 +259,7 @@ fn add(view: &mut View, members: &Members, object: &Object) {
                     drained: spec.is_drained(),
                     is_going_down: spec.is_going_down(),
                     is_controller,
+                    is_witness: record.runtime.is_witness,
                     host: host(object, boot_now()),
                 },
             );
@@ -372,6 +373,7 @@ mod tests {
                 drained: false,
                 is_going_down: false,
                 is_controller: false,
+                is_witness: false,
                 host: Some(host),
             };
             view.set_node(name.parse().expect("a name"), node);

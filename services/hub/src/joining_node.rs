@@ -4,7 +4,7 @@ use acp_base::{Failure, from_hex};
 use acp_core_membership::{Digest, NewNode, RootKey};
 use acp_io_daemon::new_uid;
 use acp_io_pki::{Fingerprint, Request};
-use acp_wire_api::hub::Newcomer;
+use acp_wire_api::hub::{NewWitness, Newcomer};
 
 use crate::error::pki_failure;
 
@@ -27,8 +27,15 @@ impl VerifiedNewcomer {
         })?;
         let root_key = joining_node.root_key_hash.as_deref().map(root_key).transpose()?;
         let key = digest(request.key())?;
-        let Newcomer { uid, name, systems, .. } = joining_node;
-        Ok(Self { node: NewNode { uid, name, address, key, root_key, systems }, request })
+        let Newcomer { uid, name, systems, witness, .. } = joining_node;
+        let mut macs = witness.iter().flat_map(|witness| witness.macs.iter().enumerate());
+        if macs.any(|(index, mac)| index >= NewWitness::MACS_MAX || mac.len() != "52:54:00:00:00:00".len()) {
+            return Err(Failure::invalid(format!(
+                "node.witness.macs: give at most {} MAC addresses",
+                NewWitness::MACS_MAX
+            )));
+        }
+        Ok(Self { node: NewNode { uid, name, address, key, root_key, systems, witness }, request })
     }
 }
 

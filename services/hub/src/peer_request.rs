@@ -34,8 +34,10 @@ pub(crate) enum PeerRequest {
     },
     /// Return the current time according to a majority of the voters.
     Time,
-    /// Return the stored datagram keys. This is the only request that hubs other than the leader answer.
+    /// Return the stored datagram keys. Hubs other than the leader answer this too.
     Keys,
+    /// Confirm that this hub reaches all other voters. Hubs other than the leader answer this too.
+    Reach,
     /// Return the datagram keys for a member.
     SyncKeys {
         /// ID of the member.
@@ -64,7 +66,7 @@ pub(crate) enum PeerReply {
     Nodes(ListNodesReply),
     /// Answer to [`PeerRequest::Session`].
     Session(RenewSessionReply),
-    /// Answer to [`PeerRequest::Transfer`] and [`PeerRequest::Ring`].
+    /// Answer to [`PeerRequest::Transfer`], [`PeerRequest::Reach`] and [`PeerRequest::Ring`].
     Done,
     /// Answer to [`PeerRequest::Time`].
     Time(WallTime),

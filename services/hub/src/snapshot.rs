@@ -73,6 +73,10 @@ impl Snapshot {
         self.state.members().get(&node).is_some_and(|member| member.controller)
     }
 
+    pub(crate) fn is_witness(&self, node: Uid) -> bool {
+        self.state.members().get(&node).is_some_and(|member| member.is_witness())
+    }
+
     /// Returns whether this hub is no longer part of the control plane according to its log: it is not a controller and
     /// does not vote.
     pub(crate) fn is_dismissed(&self, status: &Status) -> bool {

@@ -29,6 +29,7 @@ use crate::{
     local_voter::{LocalVoter, blocking, no_log},
     log::Replica,
     orders::Orders,
+    peer_request::PeerRequest,
     presence::Presence,
     snapshot::Snapshot,
 };
@@ -62,6 +63,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Time for which a member is skipped after that, so that another one can become a voter.
 const PASSED_OVER: Duration = Duration::from_secs(30);
 
+/// Time for which a witness leads before each attempt to hand over. The previous leader may be about to go down.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(15);
+
 /// Adds and removes voters.
 #[derive(Debug)]
 pub(crate) struct Reconciler {
@@ -72,6 +76,8 @@ pub(crate) struct Reconciler {
     client: Client,
     /// Time since which this hub leads. Voters without any contact since then have been silent at least that long.
     leads_since: Option<Instant>,
+    /// Time at which this witness has last tried to hand over.
+    handover_tried: Option<Instant>,
     /// Members that could not become voters.
     failed: BTreeMap<Uid, FailingMember>,
     /// Voters that have lost their log.
@@ -112,7 +118,18 @@ impl Reconciler {
         client: Client,
     ) -> Self {
         let (failed, lost_logs, dismissed) = (BTreeMap::new(), LostLogs::default(), BTreeMap::new());
-        Self { local_voter, orders, replica, presence, client, leads_since: None, failed, lost_logs, dismissed }
+        Self {
+            local_voter,
+            orders,
+            replica,
+            presence,
+            client,
+            leads_since: None,
+            handover_tried: None,
+            failed,
+            lost_logs,
+            dismissed,
+        }
     }
 
     /// Runs until the daemon is drained.
@@ -147,7 +164,13 @@ impl Reconciler {
         self.failed.retain(|_, failed| failed.last.elapsed() < PASSED_OVER);
         let unheard = self.unheard(here, &status, &snapshot);
         self.lost_logs.ask(&self.client, &unheard).await;
-        let step = plan(&self.view(here, &status, &snapshot));
+        let view = self.view(here, &status, &snapshot);
+        if let Some(server) = view.better_leader()
+            && self.hand_over(server).await?
+        {
+            return Ok(true);
+        }
+        let step = plan(&view);
         let concerned = match &step {
             Step::Nothing => return Ok(false),
             Step::Dismiss(uid) if self.awaits_confirmation(*uid, &status) => return Ok(false),
@@ -170,6 +193,21 @@ impl Reconciler {
                 Err(failure)
             }
         }
+    }
+
+    /// Hands the leadership of this witness to a server, if that is due. Returns whether it did.
+    async fn hand_over(&mut self, server: Uid) -> Result<bool, Failure> {
+        if self.leading().min(self.handover_tried.map_or(Duration::MAX, |tried| tried.elapsed())) < HANDOVER_PAUSE {
+            return Ok(false);
+        }
+        self.handover_tried = Some(Instant::now());
+        // If the servers have lost each other, only this hub can renew the leases of both.
+        if self.local_voter.peers().ask(server, &PeerRequest::Reach, Instant::now() + UNHEARD_MAX).await.is_err() {
+            return Ok(false);
+        }
+        tracing::info!(%server, "this node is a witness: handing the leadership to a server");
+        let handed = self.local_voter.raft().ok_or_else(no_log)?.transfer(server).await;
+        handed.map(|()| true).map_err(|error| Failure::unavailable(sentence(&error)))
     }
 
     /// Opens the connections to all other voters. In an election, a voter asks all others at once and has no time to
@@ -206,6 +244,7 @@ impl Reconciler {
             lost_logs: self.lost_logs.found().union(&newcomers).copied().collect(),
             learners: learners.collect(),
             permanent_learners: permanent_learners(snapshot).collect(),
+            witnesses: snapshot.state.members().keys().copied().filter(|uid| snapshot.is_witness(*uid)).collect(),
         }
     }
 

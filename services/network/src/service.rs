@@ -451,7 +451,7 @@ impl Service {
             needs.map(|overlay| if overlay.encrypt { OverlayNeed::Tunnel } else { OverlayNeed::Addresses }).max();
         let need = need.unwrap_or(OverlayNeed::Nothing);
         self.need.send_if_modified(|known| std::mem::replace(known, need) != need);
-        let nodes = self.objects.objects().filter(|object| object.kind == Kind::Node);
+        let nodes = self.objects.objects().filter(|object| object.kind == Kind::Node && !object.runtime.is_witness);
         let nodes = nodes.filter_map(|node| Some((node.name.parse().ok()?, node.uid))).collect();
         desired.lead_overlays(self.context.node_uid(), &nodes, &self.ways.ways, &seen.observed);
     }

@@ -287,6 +287,10 @@ fn recovery(known: &RuleInput<'_>, node: &NodePresence, agent: Option<&Complaint
         _ if standing == Some(MemberLiveness::Isolated) => (String::new(), vec![remedy::connectivity()]),
         // Parking requires a quorum.
         _ if !known.degraded.is_empty() => (String::new(), Vec::new()),
+        _ if node.node.is_witness() && node.node.controller => (
+            "; start it, because without the witness the next failure of a server needs `recover node`".to_owned(),
+            Vec::new(),
+        ),
         _ => ("; start it, or park it if it should stay off".to_owned(), vec![remedy::park(name)]),
     }
 }

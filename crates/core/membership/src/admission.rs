@@ -72,6 +72,9 @@ impl State {
         if (&member.name, member.address) != (&node.name, node.address) {
             obstacles.push(Rejection::JoinedAs { name: member.name.clone(), address: member.address });
         }
+        if member.is_witness() != node.witness.is_some() {
+            obstacles.push(Rejection::WitnessRole);
+        }
         let renewed = self.keys.get(&root_key_name(&member.name)).zip(node.root_key);
         if let Some((key, wanted)) = renewed
             && key.digest != wanted.digest
@@ -95,6 +98,11 @@ impl State {
         }
         if node.systems.len() > SYSTEMS_MAX {
             obstacles.push(Rejection::SystemsMany { node: node.name.clone() });
+        }
+        if node.witness.is_some() {
+            obstacles
+                .extend(node.systems.first().map(|system| Rejection::WitnessWithSystem { system: system.clone() }));
+            obstacles.extend((self.voters_wanted == 1).then_some(Rejection::WitnessWithoutVote));
         }
         for (uid, member) in &self.members {
             obstacles.extend(obstacle(*uid, member, node));
@@ -196,7 +204,7 @@ impl State {
             checkpoint_key: String::new(),
             parked: false,
             domain: None,
-            roles: roles::of_newcomers(),
+            roles: if node.witness.is_some() { roles::of_witnesses() } else { roles::of_newcomers() },
         };
         self.members.insert(node.uid, member);
         self.revision += 1;

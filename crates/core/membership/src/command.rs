@@ -217,6 +217,9 @@ pub struct NewNode {
     /// Names of the systems that the node brings. The caller checks them for conflicts with existing systems.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub systems: Vec<Name>,
+    /// Present if it joins as a witness. The caller checks that it is no guest of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<acp_wire_api::hub::NewWitness>,
 }
 
 /// The API key of a node's root user.

@@ -44,6 +44,7 @@ impl State {
             key: revoked(uid),
             root_key: None,
             systems: Vec::new(),
+            witness: None,
         };
         Command::Init { cluster, name, authority, node }
     }
@@ -61,9 +62,10 @@ impl State {
         renamed.map(|(node, to)| Command::Rename { node, to }).collect()
     }
 
-    /// Gives the first host of a recovered site all roles that its lost members had.
+    /// Gives the first host of a recovered site all roles that its lost servers had.
     pub fn inherit_roles(&mut self, node: Uid) {
-        let roles: Vec<Name> = self.members.values().flat_map(|member| member.roles.clone()).collect();
+        let servers = self.members.values().filter(|member| !member.is_witness());
+        let roles: Vec<Name> = servers.flat_map(|member| member.roles.clone()).collect();
         self.members.entry(node).and_modify(|member| member.roles.extend(roles));
     }
 

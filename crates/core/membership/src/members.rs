@@ -42,8 +42,8 @@ impl State {
 
     pub(crate) fn park(&mut self, node: Uid, parked: bool) -> Result<Outcome, Rejection> {
         self.member(node)?;
-        // A parked controller is replaced by another member, so there must be another one that is not parked.
-        if parked && self.members.iter().all(|(uid, member)| *uid == node || member.parked) {
+        // A parked controller is replaced by another member, so there must be a server that is not parked.
+        if parked && self.members.iter().all(|(uid, member)| *uid == node || member.parked || member.is_witness()) {
             return Err(Rejection::LastUnparked { name: self.member(node)?.name.clone() });
         }
         self.change(node, |member| member.parked = parked)
@@ -79,6 +79,9 @@ impl State {
         self.cluster()?;
         if wanted > VOTERS_MAX || wanted.is_multiple_of(2) {
             return Err(Rejection::Voters { given: wanted });
+        }
+        if let Some(witness) = self.members.values().find(|member| member.is_witness() && wanted == 1) {
+            return Err(Rejection::WitnessNeedsVote { name: witness.name.clone() });
         }
         let same = std::mem::replace(&mut self.voters_wanted, wanted) == wanted;
         Ok(if same { Outcome::Unchanged } else { Outcome::Changed })

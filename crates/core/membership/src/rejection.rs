@@ -141,6 +141,41 @@ pub enum Rejection {
         /// Name of the role.
         name: Name,
     },
+    /// A member cannot become a witness, and a witness cannot become a server.
+    #[error("a node becomes a witness or a server when it joins; to change that, run on it: acpctl node leave")]
+    WitnessRole,
+    /// A witness cannot get other roles.
+    #[error("{name} is a witness, which only votes")]
+    Witness {
+        /// Name of the node.
+        name: Name,
+    },
+    /// A node with systems cannot become a witness.
+    #[error("a witness runs no systems, but this node has {system}; delete its systems, or join without --witness")]
+    WitnessWithSystem {
+        /// One of the systems.
+        system: Name,
+    },
+    /// The witness would fail together with the node that runs it.
+    #[error(
+        "this machine is the system {system} of the cluster, so it would fail together with its server; put the witness on a third \
+         machine"
+    )]
+    WitnessIsGuest {
+        /// Name of the system.
+        system: Name,
+    },
+    /// The cluster is limited to one voter.
+    #[error(
+        "a witness would have no vote, because the cluster is limited to one voter; first run there: acpctl cluster voters 3"
+    )]
+    WitnessWithoutVote,
+    /// A cluster with a witness cannot be limited to one voter.
+    #[error("with one voter, the witness {name} would have no vote; remove it first: acpctl node remove {name}")]
+    WitnessNeedsVote {
+        /// Name of the witness.
+        name: Name,
+    },
     /// There are too many roles.
     #[error("there are already {ROLES_MAX} roles, the maximum: empty one that is not needed first")]
     RolesFull,
@@ -264,6 +299,12 @@ impl Rejection {
             | Self::LastController { .. }
             | Self::LastUnparked { .. }
             | Self::Gone { .. }
+            | Self::WitnessRole
+            | Self::Witness { .. }
+            | Self::WitnessWithSystem { .. }
+            | Self::WitnessIsGuest { .. }
+            | Self::WitnessWithoutVote
+            | Self::WitnessNeedsVote { .. }
             | Self::OtherKey { .. } => Code::FailedPrecondition,
             Self::TokenUnknown | Self::TokenExpired | Self::TokenUsedUp => Code::PermissionDenied,
             Self::Address { .. }

@@ -1,9 +1,9 @@
 //! Roles: named sets of units. The units of a role run on the members that have the role. Units without a role run on
 //! all members.
 //!
-//! Two roles are built in. `compute` contains the hypervisor and the services that it needs; new members have it. A
+//! Three roles are built in. `compute` contains the hypervisor and the services that it needs; new members have it. A
 //! member without it runs no systems, but keeps its data. `controller` contains the monitor; the control plane assigns
-//! it to the controllers.
+//! it to the controllers. A node gets `witness` instead of `compute` when it joins, and keeps it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,9 @@ const COMPUTE_UNITS: [&str; 3] = ["hypervisor", "network", "storage"];
 
 /// Units of [`CONTROLLER`]. The hub is not among them: it runs on all nodes, because any node may become a controller.
 const CONTROLLER_UNITS: [&str; 2] = ["auth", "monitor"];
+
+/// Units that never run on a witness, whatever its other roles are.
+pub const SERVER_UNITS: [&str; 6] = ["backup", "dns", "hypervisor", "ingress", "network", "storage"];
 
 /// Definition of a role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +60,11 @@ pub(crate) fn of_newcomers() -> BTreeSet<Name> {
     BTreeSet::from([named(COMPUTE)])
 }
 
+/// Returns the roles of a new witness.
+pub(crate) fn of_witnesses() -> BTreeSet<Name> {
+    BTreeSet::from([named(api::WITNESS)])
+}
+
 /// Returns the roles of a member, including `controller`.
 pub(crate) fn shown(member: &Member) -> Vec<Name> {
     let given = member.controller.then(|| named(CONTROLLER));
@@ -70,6 +78,10 @@ fn named(text: &str) -> Name {
 
 /// Whether a member runs a unit, according to the roles in the directory.
 pub fn runs(directory: &api::Directory, node: &Name, unit: &Name) -> bool {
+    if SERVER_UNITS.contains(&unit.as_str()) && directory.nodes.iter().any(|one| one.name == *node && one.is_witness())
+    {
+        return false;
+    }
     let mut naming = directory.roles.iter().filter(|role| role.units.contains(unit)).peekable();
     naming.peek().is_none() || naming.any(|role| role.nodes.contains(node))
 }
@@ -86,6 +98,13 @@ impl State {
         self.cluster()?;
         if name.as_str() == CONTROLLER {
             return Err(Rejection::RoleGiven { name });
+        }
+        if name.as_str() == api::WITNESS {
+            return Err(Rejection::WitnessRole);
+        }
+        let is_named = |member: &&Member| nodes.iter().flatten().any(|node| *node == member.name);
+        if let Some(witness) = self.members.values().filter(is_named).find(|member| member.is_witness()) {
+            return Err(Rejection::Witness { name: witness.name.clone() });
         }
         let known = self.roles.get(&name);
         if known.is_none() && self.roles.len() >= ROLES_MAX {
@@ -142,7 +161,8 @@ impl State {
         };
         let units = CONTROLLER_UNITS.into_iter().map(named).collect();
         let given = (named(CONTROLLER), Role { units, ..Role::default() });
-        let roles: BTreeMap<Name, Role> = self.roles.clone().into_iter().chain([given]).collect();
+        let witness = self.members.values().any(Member::is_witness).then(|| (named(api::WITNESS), Role::default()));
+        let roles: BTreeMap<Name, Role> = self.roles.clone().into_iter().chain([given]).chain(witness).collect();
         let list = |names: BTreeSet<Name>| names.into_iter().collect();
         let described = roles.into_iter().map(|(name, role)| api::Role {
             nodes: having(&name),

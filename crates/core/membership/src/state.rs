@@ -151,6 +151,11 @@ pub struct Token {
 }
 
 impl Member {
+    /// Whether it only votes.
+    pub fn is_witness(&self) -> bool {
+        self.roles.iter().any(|role| role.as_str() == api::WITNESS)
+    }
+
     /// Returns the domain of the member.
     pub fn domain(&self) -> &str {
         self.domain.as_ref().map_or(api::DEFAULT_DOMAIN, Name::as_str)

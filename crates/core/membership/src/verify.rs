@@ -67,7 +67,9 @@ impl State {
     }
 
     fn has_roles(&self) -> bool {
-        self.members.values().flat_map(|member| &member.roles).all(|role| self.roles.contains_key(role))
+        let is_known =
+            |role: &acp_base::Name| self.roles.contains_key(role) || role.as_str() == acp_wire_api::hub::WITNESS;
+        self.members.values().flat_map(|member| &member.roles).all(is_known)
     }
 
     fn is_bounded(&self) -> bool {

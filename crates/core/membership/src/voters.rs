@@ -10,6 +10,7 @@
 //! - A change either replaces one voter, or only adds voters, or only removes voters.
 //! - The number of voters is odd, unless members are missing, or a voter has lost its log and is being restored.
 //! - Beside a single voter, one other member keeps the log as a learner, so that it can take over.
+//! - A witness votes only if no online server can have its vote.
 //! - If no member changes its state, the sequence of steps ends.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,8 @@ pub struct View {
     pub learners: BTreeMap<Uid, u64>,
     /// Controllers that the membership records as permanent learners.
     pub permanent_learners: BTreeSet<Uid>,
+    /// Members that run no systems.
+    pub witnesses: BTreeSet<Uid>,
 }
 
 /// Returns the next step.
@@ -104,6 +107,15 @@ pub fn plan(view: &View) -> Step {
 }
 
 impl View {
+    /// Returns the server to which a witness should hand the leadership.
+    ///
+    /// While a voter is missing, each entry needs the witness anyway. A second election would then only delay the failover.
+    pub fn better_leader(&self) -> Option<Uid> {
+        let is_due = self.witnesses.contains(&self.leader) && self.voters.iter().all(|uid| self.is_online(*uid));
+        let mut servers = self.voters.difference(&self.witnesses).copied();
+        servers.find(|uid| is_due && self.is_able(*uid))
+    }
+
     /// Returns the voters after the next change. They are the current ones if no change is necessary, or if none is
     /// safe.
     fn next(&self) -> BTreeSet<Uid> {
@@ -155,25 +167,26 @@ impl View {
 
     /// Returns the rank of a member; members with a lower rank are preferred as voters. The order is: the leader,
     /// online voters, voters that have just gone offline, other members (controllers and those with the smallest lag
-    /// first), lost voters, and parked members.
+    /// first), witnesses, lost voters, and parked members.
     fn rank(&self, uid: Uid) -> (u8, u64, Uid) {
-        let Some(member) = self.members.get(&uid) else { return (7, 0, uid) };
+        let Some(member) = self.members.get(&uid) else { return (8, 0, uid) };
         let behind = self.learners.get(&uid);
         let class = if member.parked {
-            6
+            7
         } else if uid == self.leader {
             0
         } else if self.voters.contains(&uid) {
             match (member.online, member.for_ms >= AWAY_MAX_MS) {
                 (true, _) => 1,
                 (false, false) => 2,
-                (false, true) => 5,
+                (false, true) => 6,
             }
         } else if member.prepared {
             3
         } else {
             4
         };
+        let class = if self.witnesses.contains(&uid) { class.max(5) } else { class };
         (class, behind.copied().unwrap_or(u64::MAX), uid)
     }
 
@@ -210,7 +223,9 @@ impl View {
             let has_log = member.prepared && self.learners.contains_key(uid);
             !self.voters.contains(uid) && !member.parked && !self.lost_logs.contains(uid) && (member.online || has_log)
         };
-        let best = self.members.iter().filter(is_suitable).min_by_key(|(_, member)| (!member.online, !member.prepared));
+        let rank =
+            |(uid, member): &(&Uid, &Candidate)| (!member.online, self.witnesses.contains(uid), !member.prepared);
+        let best = self.members.iter().filter(is_suitable).min_by_key(rank);
         best.map(|(uid, _)| *uid)
     }
 

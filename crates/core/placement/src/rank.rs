@@ -105,7 +105,7 @@ fn possible_nodes<'a>(view: &'a View, system: &System) -> Vec<&'a Name> {
                 })
                 && places.all(|nodes| nodes.contains(*node))
     };
-    view.nodes().map(|(name, _node)| name).filter(is_possible).collect()
+    view.nodes().filter(|(_name, node)| !node.is_witness).map(|(name, _node)| name).filter(is_possible).collect()
 }
 
 /// Returns the first node of a ranking, if it is suitable.
@@ -143,6 +143,7 @@ fn judge(
     (name, node, load): (&Name, &Node, Load),
 ) -> Result<Share, RejectReason> {
     match node {
+        Node { is_witness: true, .. } => return Err(RejectReason::Witness),
         Node { standing, .. } if *standing != NodeVerdict::Online => return Err(RejectReason::Away(*standing)),
         Node { parked: true, .. } => return Err(RejectReason::Parked(name.clone())),
         Node { is_going_down: true, .. } => return Err(RejectReason::GoingDown),

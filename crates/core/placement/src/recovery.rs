@@ -136,7 +136,15 @@ mod tests {
             let (standing, host) = (NodeVerdict::Online, Some(host));
             view.set_node(
                 name(node),
-                Node { standing, parked: false, drained: false, is_going_down: false, is_controller: true, host },
+                Node {
+                    standing,
+                    parked: false,
+                    drained: false,
+                    is_going_down: false,
+                    is_controller: true,
+                    is_witness: false,
+                    host,
+                },
             );
         }
         let mut spec = SystemSpec { memory_bytes: ByteSize::gib(1), ..SystemSpec::on(name("n1")) };

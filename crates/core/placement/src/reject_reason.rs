@@ -60,6 +60,8 @@ impl fmt::Display for Share {
 /// Reason why a node is not suitable. Its text follows the name of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RejectReason {
+    /// The node only votes.
+    Witness,
     /// The node is not online.
     Away(NodeVerdict),
     /// The node is parked. Contains its name for the command that ends this.
@@ -175,6 +177,7 @@ impl RejectReason {
 impl fmt::Display for RejectReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Witness => f.write_str("is a witness, which only votes"),
             Self::Away(standing) => write!(f, "is {}", standing.word()),
             Self::Parked(node) => write!(f, "is parked (acpctl node unpark {node})"),
             Self::GoingDown => f.write_str("is being upgraded, rebooted or shut down"),

@@ -31,6 +31,7 @@ fn node(gib: u64) -> Node {
         drained: false,
         is_going_down: false,
         is_controller: false,
+        is_witness: false,
         host: Some(host),
     }
 }

@@ -46,6 +46,8 @@ pub struct Node {
     pub is_going_down: bool,
     /// Whether the node runs the control plane.
     pub is_controller: bool,
+    /// Whether the node only votes.
+    pub is_witness: bool,
     /// Its resources; `None` if they have not been reported.
     pub host: Option<Host>,
 }

@@ -29,7 +29,15 @@ impl Cluster {
         let dir = PathBuf::from(format!("/tmp/acp-t-bench-{}-0", std::process::id()));
         let lab = Lab::plan(
             &dir,
-            Plan { nodes, domains: 1, voters: None, bin: bin.to_owned(), second_bin: None, machines: None },
+            Plan {
+                nodes,
+                domains: 1,
+                voters: None,
+                has_witness: false,
+                bin: bin.to_owned(),
+                second_bin: None,
+                machines: None,
+            },
         )?;
         let cluster = Self { dir, lab: Some(lab) };
         let lab = cluster.lab()?;

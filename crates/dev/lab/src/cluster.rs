@@ -45,7 +45,8 @@ impl Lab {
         }
         if !strangers.is_empty() {
             let token = token(first, strangers.len())?;
-            self.each(|member| if strangers.contains(&member.name) { join(member, first, &token) } else { Ok(()) })?;
+            let join = |member: &Member| join(member, first, &token, self.is_witness(member));
+            self.each(|member| if strangers.contains(&member.name) { join(member) } else { Ok(()) })?;
         }
         self.each(wait_heard)?;
         self.assign_domains(first)?;
@@ -121,9 +122,13 @@ fn token(first: &Member, nodes: usize) -> Result<String> {
 
 /// Lets a node join the cluster. The token is passed in the environment, because other users can read the arguments of
 /// commands.
-fn join(member: &Member, first: &Member, token: &str) -> Result<()> {
+fn join(member: &Member, first: &Member, token: &str, is_witness: bool) -> Result<()> {
     let mut command = node::acpctl_command(&member.layout, &["node", "join", &first.address().to_string()]);
-    let out = command.env("ACP_TOKEN", token).output().context("cannot run acpctl")?;
+    let out = command
+        .args(is_witness.then_some("--witness"))
+        .env("ACP_TOKEN", token)
+        .output()
+        .context("cannot run acpctl")?;
     if out.status.success() {
         return Ok(());
     }

@@ -39,6 +39,9 @@ pub struct Plan {
     /// Number of voters; `None` if the cluster decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<u8>,
+    /// Whether the last node is a witness.
+    #[serde(default)]
+    pub has_witness: bool,
     /// Directory with the programs of the nodes.
     pub bin: PathBuf,
     /// Directory with the programs of every second node, if these use another version.
@@ -52,6 +55,7 @@ pub struct Plan {
 impl Plan {
     fn check(&self) -> Result<()> {
         ensure!((1..=MEMBERS_MAX).contains(&self.nodes), "a lab has 1 to {MEMBERS_MAX} nodes");
+        ensure!(!self.has_witness || self.nodes > 1, "a witness needs a server");
         let domains = 1..=DOMAINS_MAX.min(self.nodes);
         ensure!(domains.contains(&self.domains), "{} nodes are in 1 to {} domains", self.nodes, domains.end());
         let odd = self.voters.is_none_or(|voters| [1, 3, VOTERS_MAX].contains(&voters) && voters <= self.nodes);
@@ -175,6 +179,16 @@ impl Lab {
         &self.members
     }
 
+    /// Returns the nodes that can run systems.
+    pub fn servers(&self) -> &[Member] {
+        &self.members[..self.members.len() - usize::from(self.record.plan.has_witness)]
+    }
+
+    /// Whether this node only votes.
+    pub fn is_witness(&self, member: &Member) -> bool {
+        self.servers().iter().all(|server| server.name != member.name)
+    }
+
     /// Returns the node with this name.
     pub fn member(&self, name: MemberName) -> Result<&Member> {
         let found = self.members.iter().find(|member| member.name == name);
@@ -217,6 +231,7 @@ impl Lab {
     /// Creates the objects that systems need on a running node, and imports the image from this file.
     pub fn equip(&self, member: &Member, image: &str) -> Result<()> {
         match self.machines() {
+            _ if self.is_witness(member) => Ok(()),
             None => objects::equip(&member.layout, image).map(drop),
             Some(machines) => node_vm::keep(machines, member, &["equip", image]),
         }

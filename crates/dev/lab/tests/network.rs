@@ -23,7 +23,15 @@ impl LabGuard {
     fn new(dir: &Path, nodes: u8, domains: u8) -> Result<Self> {
         let lab = Lab::plan(
             dir,
-            Plan { nodes, domains, voters: None, bin: dir.to_owned(), second_bin: None, machines: None },
+            Plan {
+                nodes,
+                domains,
+                voters: None,
+                has_witness: false,
+                bin: dir.to_owned(),
+                second_bin: None,
+                machines: None,
+            },
         )?;
         let wired = Self(Some(lab));
         wired.lab().wire()?;

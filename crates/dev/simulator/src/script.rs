@@ -35,6 +35,7 @@ fn joining_node(node: usize) -> NewNode {
         key: Digest::of(&[u8::try_from(node).unwrap_or_default()]),
         root_key: None,
         systems: Vec::new(),
+        witness: None,
     }
 }
 

@@ -325,6 +325,7 @@ impl World {
             members: (0..NODES).map(|number| (uid_of(number), candidate(number))).collect(),
             voters: sets[0].iter().map(|number| uid_of(*number)).collect(),
             lost_logs: BTreeSet::new(),
+            witnesses: BTreeSet::new(),
             learners: self.learners.iter().map(|number| (uid_of(*number), 0)).collect(),
             permanent_learners: self
                 .learners

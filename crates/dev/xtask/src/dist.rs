@@ -68,6 +68,9 @@ const FILES: [(&str, &str); 17] = [
     ("deploy/debian/conffiles", "DEBIAN/conffiles"),
 ];
 
+/// Dependencies that a witness does not need.
+const SERVER_PACKAGES: [&str; 3] = ["qemu-system-x86", "qemu-utils", "dnsmasq-base"];
+
 /// Directory of the manual, which `webapi` serves by default.
 const MANUAL: &str = "usr/share/doc/acp/html";
 
@@ -99,10 +102,14 @@ pub(crate) fn dist(options: &Dist) -> Result<()> {
     let book = docs::build(&programs)?;
     let package = out::step("package", |_note| pack(&programs, Some(book.as_path()), &version, &keys))?;
     out::line(format_args!("keep {}: upgrades accept only packages that are signed with its keys", keys.display()));
+    let witness = pack_witness(&version)?;
     if let Some(repository) = &options.repository {
-        out::step("repository", |_note| publish(&package, repository, &keys))?;
+        out::step("repository", |_note| {
+            [&witness, &package].iter().try_for_each(|one| publish(one, repository, &keys))
+        })?;
     }
     out::line(format_args!("install it with: apt install {}", package.display()));
+    out::line(format_args!("on a witness, add: {}", witness.display()));
     Ok(())
 }
 
@@ -195,9 +202,26 @@ fn control(tree: &Path, version: &str) -> Result<String> {
     let libc = output(&mut command("dpkg-query", &["--show", "--showformat=${Version}", "libc6"]))?;
     let libc = libc.split('-').next().unwrap_or_default();
     let text = fs::read_to_string(workspace().join("deploy/debian/control"))?;
-    let node = packages::NODE.join(", ");
+    // So servers and witnesses get the same file in an upgrade.
+    let or_witness = |package: &&str| match SERVER_PACKAGES.contains(package) {
+        true => format!("{package} | acp-witness"),
+        false => (*package).to_owned(),
+    };
+    let node = packages::NODE.iter().map(or_witness).collect::<Vec<_>>().join(", ");
     let known = [("{version}", version), ("{size}", size), ("{libc}", libc), ("{node}", &node)];
     Ok(known.into_iter().fold(text, |text, (word, value)| text.replace(word, value)))
+}
+
+/// Creates the package `acp-witness`. Its only file tells the node that the host is no server.
+fn pack_witness(version: &str) -> Result<PathBuf> {
+    let dir = workspace().join("target/dist");
+    let (tree, package) = (dir.join("witness"), dir.join(format!("acp-witness_{version}_all.deb")));
+    let control = fs::read_to_string(workspace().join("deploy/debian/control-witness"))?;
+    fs::write(made(&tree, "DEBIAN/control")?, control.replace("{version}", version))?;
+    fs::write(made(&tree, "usr/lib/acp/witness")?, "")?;
+    output(command("dpkg-deb", &["--root-owner-group", "--build"]).arg(&tree).arg(&package))?;
+    fs::remove_dir_all(&tree)?;
+    Ok(package)
 }
 
 #[cfg(test)]

@@ -33,8 +33,8 @@ pub(crate) struct Arguments {
 enum Action {
     /// Builds ACP and starts the nodes n1, n2 ... as one cluster. Each node has the demo image, a pool and a network.
     Up {
-        /// Number of nodes
-        #[arg(long, default_value_t = 3)]
+        /// Number of nodes, without the witness; 2 beside a witness
+        #[arg(long, default_value_t = 3, default_value_if("witness", "true", "2"))]
         nodes: u8,
         /// Number of domains over which the nodes are distributed
         #[arg(long, default_value_t = 1)]
@@ -42,6 +42,9 @@ enum Action {
         /// Number of voters: 1, 3 or 5 [default: the cluster decides]
         #[arg(long)]
         voters: Option<u8>,
+        /// Adds a witness as the last node
+        #[arg(long)]
+        witness: bool,
         /// Runs each node in a virtual machine with Debian's kernel, to test storage, networks and crashes that this
         /// host's kernel does not support
         #[arg(long)]
@@ -116,10 +119,16 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
     needs_root("a lab (namespaces, cgroups, users)")?;
     let dir = arguments.dir.unwrap_or_else(|| workspace().join("target/lab"));
     match arguments.action {
-        Action::Up { nodes, domains, voters, vm, devices, qemu, programs } => {
+        Action::Up { nodes, domains, voters, witness, vm, devices, qemu, programs } => {
+            let (nodes, has_witness) = (nodes.saturating_add(witness.into()), witness);
             let machines = if vm { Some(machines(devices)?) } else { None };
             let bin = programs.dir()?;
-            up(&dir, Plan { nodes, domains, voters, bin, second_bin: None, machines }, &programs, qemu.is_some())?;
+            up(
+                &dir,
+                Plan { nodes, domains, voters, has_witness, bin, second_bin: None, machines },
+                &programs,
+                qemu.is_some(),
+            )?;
         }
         Action::Inside { node, step } => inside(Lab::open(&dir)?.member(node)?, &step)?,
         Action::Exec { node, command } => return exec(&Lab::open(&dir)?, node, &command),
@@ -193,7 +202,7 @@ fn stands(dir: &Path, plan: &Plan) -> Result<bool> {
     if !lab.is_united()? {
         return Ok(false);
     }
-    lab.members().iter().try_fold(true, |all, member| Ok(all && objects::is_equipped(&member.layout)?))
+    lab.servers().iter().try_fold(true, |all, member| Ok(all && objects::is_equipped(&member.layout)?))
 }
 
 /// Creates the missing parts of the lab.

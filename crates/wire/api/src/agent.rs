@@ -143,6 +143,9 @@ pub struct JoinClusterRequest {
     /// As in [`InitClusterRequest`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_key_hash: Option<String>,
+    /// Whether it joins as a witness, which votes but runs no systems.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
 }
 
 impl std::fmt::Debug for JoinClusterRequest {
@@ -169,6 +172,9 @@ pub struct RequestJoinRequest {
     /// As in [`InitClusterRequest`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_key_hash: Option<String>,
+    /// As in [`JoinClusterRequest`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
     /// How long to wait for an operator, in milliseconds; at most an hour.
     pub wait_ms: u64,
 }

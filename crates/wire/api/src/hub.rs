@@ -302,6 +302,32 @@ pub struct Newcomer {
     /// Names of its systems, which must be free in the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub systems: Vec<Name>,
+    /// Present if it joins as a witness.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<NewWitness>,
+}
+
+/// A node that joins only to vote.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct NewWitness {
+    /// MAC addresses of its host in lower case, at most 64. They show whether it is a guest of this cluster.
+    pub macs: Vec<String>,
+}
+
+impl NewWitness {
+    /// Maximum number of MAC addresses.
+    pub const MACS_MAX: usize = 64;
+}
+
+/// Role of a witness.
+pub const WITNESS: &str = "witness";
+
+impl Member {
+    /// Whether it only votes.
+    pub fn is_witness(&self) -> bool {
+        self.roles.iter().any(|role| role.as_str() == WITNESS)
+    }
 }
 
 /// See [`InitCluster`] and [`Join`].

@@ -44,6 +44,9 @@ pub struct Runtime {
     /// Number of the turn in an upgrade that was the last maintenance of a node; absent: that was another maintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_upgrade_turn: Option<u64>,
+    /// Whether a node is a witness: it votes, but has no systems, pools or networks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_witness: bool,
     /// Whether the object is protected against deletion.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub protected: bool,

@@ -195,6 +195,9 @@ pub struct JoinArgs {
     /// Address at which other nodes reach this one [default: the one that this node uses to reach the member]
     #[arg(long, value_name = "IP[:PORT]")]
     pub address: Option<String>,
+    /// Join as a witness: a third vote for two servers, on a small machine that runs no systems
+    #[arg(long)]
+    pub witness: bool,
     /// Show what would happen and what prevents it, and change nothing; needs a token
     #[arg(long)]
     pub plan: bool,
@@ -218,6 +221,9 @@ pub struct RejoinArgs {
     /// Address at which other nodes reach this one [default: the one that this node uses to reach the member]
     #[arg(long, value_name = "IP[:PORT]")]
     pub address: Option<String>,
+    /// Return as a witness, after the node was removed
+    #[arg(long)]
+    pub witness: bool,
 }
 
 /// Number of hexadecimal digits of a SHA-256 fingerprint.

@@ -41,11 +41,15 @@ const COLUMNS: &[Column] = &[
 
 pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
     let members = session.call::<ListMembers>(AGENT, Empty {}).await?.nodes;
-    let names: Vec<Name> = members.into_iter().map(|member| member.name).collect();
+    let names: Vec<Name> = members.iter().map(|member| member.name.clone()).collect();
+    let is_server = |name: &Name| members.iter().any(|member| member.name == *name && !member.is_witness());
     let asked: Vec<(Name, Result<Domain, Failure>)> =
         stream::iter(names).map(|name| ask(session, name)).buffered(AT_ONCE).collect().await;
     let (mut rows, mut problems) = (Vec::new(), 0_usize);
-    let answering = asked.iter().filter(|(_name, answer)| answer.is_ok()).map(|(name, _answer)| probe(session, name));
+    let answering = asked
+        .iter()
+        .filter(|(name, answer)| answer.is_ok() && is_server(name))
+        .map(|(name, _answer)| probe(session, name));
     for blocked in stream::iter(answering).buffered(AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten() {
         problems += 1;
         error::say(&blocked);

@@ -162,7 +162,7 @@ async fn sign_in(server: &Server, user: Option<&str>) -> Result<Secret, Failure>
 /// Asks other nodes for their certificates, controllers first. So a node that is down locks nobody out.
 async fn other_servers(acp: &Connection) -> Vec<Server> {
     let mut nodes = acp.nodes().members().await.map(|members| members.nodes).unwrap_or_default();
-    nodes.sort_by_key(|node| !node.controller);
+    nodes.sort_by_key(|node| (node.is_witness(), !node.controller));
     let asked = nodes.iter().take(NODES_MAX).map(async |node| {
         let ip = node.address.parse::<SocketAddr>().ok()?.ip();
         let endpoint =

@@ -154,7 +154,8 @@ pub(super) async fn print(
 ) -> Result<u8, Failure> {
     // With --node, only that node is asked.
     let members = if session.acp().node().is_none() { session.acp().nodes().members().await.ok() } else { None };
-    let nodes: Vec<Name> = members.into_iter().flat_map(|members| members.nodes).map(|node| node.name).collect();
+    let servers = members.into_iter().flat_map(|members| members.nodes).filter(|node| !node.is_witness());
+    let nodes: Vec<Name> = servers.map(|node| node.name).collect();
     let offline = if nodes.len() > 1 { session.acp().nodes().offline().await } else { Vec::new() };
     let ([since_us, until_us], &LogOptions { tail, follow, .. }) =
         ([options.since, options.until].map(|time| time.map(|time| time.micros(now_ms()))), options);

@@ -94,7 +94,8 @@ async fn site(session: &mut Session, arguments: SiteArgs) -> Result<u8, Failure>
     }
     let (request, acp) = (RecoverSiteRequest { at, no_start }, session.patient());
     let count = async || {
-        let nodes = session.list(Kind::Node, Vec::new()).await?;
+        let mut nodes = session.list(Kind::Node, Vec::new()).await?;
+        nodes.retain(|node| !node.runtime.is_witness);
         let new = nodes.iter().filter(|node| node.spec[NOTES]["tags"][LOST_SITE].is_null()).count();
         Ok::<_, Failure>((u32::try_from(new).unwrap_or(u32::MAX), new < nodes.len()))
     };

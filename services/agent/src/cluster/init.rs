@@ -29,7 +29,7 @@ pub(crate) async fn init(node: Arc<Node>, request: InitClusterRequest) -> Result
     let root_key_hash = request.root_key_hash;
     let ask = hub::InitClusterRequest {
         cluster: request.name,
-        node: joining_node(&node, None, address, root_key_hash.clone()).await?,
+        node: joining_node(&node, None, address, root_key_hash.clone(), false).await?,
     };
     let mut terms = JoinTerms { me: ask.node.uid, address, root_key_hash, token: None, has_entered: true };
     let id = "init";
@@ -55,7 +55,7 @@ pub(crate) async fn introduce(node: Arc<Node>, request: IntroduceRequest) -> Res
     must_be_alone(&node).await?;
     check_hash(request.root_key_hash.as_ref())?;
     let address = address(&node, request.address.as_deref(), port(&node))?;
-    joining_node(&node, None, address, request.root_key_hash).await
+    joining_node(&node, None, address, request.root_key_hash, false).await
 }
 
 /// Returns the address for connections from other nodes: the requested one, otherwise the configured one, otherwise the

@@ -61,6 +61,7 @@ pub(crate) async fn join(node: Arc<Node>, request: JoinClusterRequest) -> Result
     check_hash(request.root_key_hash.as_ref())?;
     if let Some(member) = node.member()
         && member.token().await.as_ref() == Some(&token.hash)
+        && member.of(member.me).is_some_and(|own| own.is_witness()) == request.witness
     {
         return finish(&node, &member, request.root_key_hash.as_ref()).await;
     }
@@ -127,7 +128,8 @@ pub(super) async fn ask(
         dial_to_join(member, token.authority).await.map_err(|error| with_advice(error.failure(&at(member))))?;
     let address = own_address(node, &stream, request.address.as_deref(), port)?;
     let hub = converse(node, stream, member).await?;
-    let joining_node = joining_node(node, request.name.clone(), address, request.root_key_hash.clone()).await?;
+    let joining_node =
+        joining_node(node, request.name.clone(), address, request.root_key_hash.clone(), request.witness).await?;
     Ok(JoinAttempt { hub, joining_node, address })
 }
 

@@ -33,7 +33,8 @@ pub(crate) async fn rejoin(node: Arc<Node>, request: JoinClusterRequest) -> Resu
     }
     let named = request.address.clone().or_else(|| node.config.address.clone());
     let known = named.unwrap_or_else(|| before.address.clone());
-    let request = JoinClusterRequest { address: Some(known), ..request };
+    let witness = request.witness || before.of(before.me).is_some_and(|own| own.is_witness());
+    let request = JoinClusterRequest { address: Some(known), witness, ..request };
     let mut asking = ask(&node, &token, &request, port(&node)).await?;
     let (admitted, terms) = admit(&mut asking, token, request.root_key_hash).await?;
     if is_of_earlier_epoch(&admitted.directory, &before.directory()) {

@@ -90,7 +90,8 @@ impl PendingJoin {
         };
         let (stream, authority) = dialled.map_err(|error| error.failure(&at(member)))?;
         let address = own_address(node, &stream, request.address.as_deref(), port(node))?;
-        let joining_node = joining_node(node, request.name.clone(), address, request.root_key_hash.clone()).await?;
+        let joining_node =
+            joining_node(node, request.name.clone(), address, request.root_key_hash.clone(), request.witness).await?;
         Ok(Self { member, authority, first: Some(stream), joining_node, address, until })
     }
 

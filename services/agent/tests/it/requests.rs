@@ -14,6 +14,7 @@ use crate::world::{Host, LIMIT, cluster};
 
 async fn asking(host: &Host, through: &Host, fingerprint: Option<String>, wait: Duration) -> Replies<RequestJoin> {
     let request = RequestJoinRequest {
+        witness: false,
         name: None,
         member: through.ip.to_string(),
         fingerprint,

@@ -56,7 +56,8 @@ impl Program {
 
     async fn join(&self, member: &str, token: &str) -> Result<Name, Failure> {
         let (member, token) = (member.to_owned(), token.to_owned());
-        let request = JoinClusterRequest { member, token, name: None, address: None, root_key_hash: None };
+        let request =
+            JoinClusterRequest { member, token, name: None, address: None, root_key_hash: None, witness: false };
         self.agent().call::<api::JoinCluster>(request).await.map(|joined| joined.node.name)
     }
 

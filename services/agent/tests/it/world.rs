@@ -182,7 +182,14 @@ impl Host {
 
     pub(crate) fn joining(&self, through: &Self, token: &str) -> JoinClusterRequest {
         let (member, token) = (through.ip.to_string(), token.to_owned());
-        JoinClusterRequest { member, token, name: None, address: Some(self.ip.to_string()), root_key_hash: None }
+        JoinClusterRequest {
+            member,
+            token,
+            name: None,
+            address: Some(self.ip.to_string()),
+            root_key_hash: None,
+            witness: false,
+        }
     }
 
     pub(crate) async fn join(&self, through: &Self, token: &str) -> Result<JoinReply, Failure> {

@@ -60,6 +60,9 @@ impl App {
             !request.nodes.contains(node) && view.node(node).is_some_and(|node| node.standing == NodeVerdict::Online)
         };
         for repository in objects.iter().filter(|object| may_ask && object.kind == Kind::Repository) {
+            if view.node(&self.here()).is_some_and(|here| here.is_witness) {
+                return Err(Failure::precondition("a witness cannot read backups; give this command on a server"));
+            }
             let nodes: Vec<Name> = readers(repository).into_iter().filter(is_reader).collect();
             let Ok(repository) = repository.name.parse::<Name>() else { continue };
             for (system, all) in &mut copies {

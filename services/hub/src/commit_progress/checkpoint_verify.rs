@@ -51,6 +51,7 @@ mod tests {
             key: Digest::of(&[number]),
             root_key: None,
             systems: Vec::new(),
+            witness: None,
         }
     }
 

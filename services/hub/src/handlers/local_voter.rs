@@ -86,7 +86,7 @@ impl App {
 
     pub(super) async fn answer(&self, ask: PeerRequest) -> Result<PeerReply, Failure> {
         let deadline = Instant::now() + ASK_LIMIT;
-        if !self.local_voter.leads() && !matches!(ask, PeerRequest::Keys) {
+        if !self.local_voter.leads() && !matches!(ask, PeerRequest::Keys | PeerRequest::Reach) {
             return Err(not_leader());
         }
         match ask {
@@ -97,6 +97,7 @@ impl App {
                 self.leases.renew(self, node, request, deadline).await.map(PeerReply::Session)
             }
             PeerRequest::Transfer { to } => self.transfer_here(to).await.map(|()| PeerReply::Done),
+            PeerRequest::Reach => self.reach_voters(deadline).await.map(|()| PeerReply::Done),
             PeerRequest::Time => Ok(PeerReply::Time(self.time_here().await)),
             PeerRequest::Keys => Ok(PeerReply::Keys(self.keys.kept(self).await)),
             PeerRequest::SyncKeys { node, installed } => self.keys_for(node, installed).await.map(PeerReply::Keys),

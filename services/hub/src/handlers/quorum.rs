@@ -25,6 +25,11 @@ pub(super) async fn get(app: Arc<App>, _call: Call<api::GetQuorum>) -> Result<Qu
 pub(super) async fn transfer(app: Arc<App>, call: Call<api::Transfer>) -> Result<QuorumStatus, Failure> {
     let named = |name| app.snapshot().state.member_named(name).map_err(|rejection| rejected(&rejection));
     let to = call.request.to.as_ref().map(named).transpose()?;
+    if let Some(name) = call.request.to.as_ref().filter(|_| to.is_some_and(|to| app.snapshot().is_witness(to))) {
+        return Err(Failure::precondition(format!(
+            "{name} is a witness, which would hand the leadership back to a server"
+        )));
+    }
     let deadline = call.context.deadline;
     let before = app.local_voter.leader(deadline).await?.elsewhere;
     match before {
@@ -58,7 +63,7 @@ pub(super) async fn set_voters(
 }
 
 impl App {
-    /// Transfers the leadership if this hub has it: to the given voter, or to the one that is least behind.
+    /// Transfers the leadership if this hub has it: to the given voter, or to the server that is least behind.
     pub(crate) async fn transfer_here(&self, to: Option<Uid>) -> Result<(), Failure> {
         let raft = self.local_voter.raft().ok_or_else(no_log)?;
         let here = self.replica.here().ok_or_else(no_log)?;
@@ -67,8 +72,12 @@ impl App {
         }
         let nearest = || {
             let status = self.local_voter.status().borrow().clone();
-            let matched = |uid: &Uid| status.peers.get(uid).map_or(0, |peer| peer.matched);
-            status.voters.iter().copied().filter(|uid| *uid != here).max_by_key(matched)
+            let rank = |uid: &Uid| {
+                let peer = status.peers.get(uid);
+                let is_heard = peer.and_then(|peer| peer.heard).is_some_and(|heard| heard.elapsed() < HEARD_MAX);
+                (is_heard, !self.snapshot().is_witness(*uid), peer.map_or(0, |peer| peer.matched))
+            };
+            status.voters.iter().copied().filter(|uid| *uid != here).max_by_key(rank)
         };
         let alone = || Failure::precondition("there is no other voter that could become the leader");
         let to = to.or_else(nearest).ok_or_else(alone)?;
@@ -79,6 +88,18 @@ impl App {
             TransferError::NotElected { .. } => Failure::unavailable(format!("{} was not elected", name())),
             _ => Failure::new(Code::Unavailable, sentence(&error)),
         })
+    }
+
+    /// Fails unless every other voter answers this hub. A refusal is an answer too.
+    pub(super) async fn reach_voters(&self, deadline: tokio::time::Instant) -> Result<(), Failure> {
+        let voters = self.local_voter.status().borrow().voters.clone();
+        for voter in voters.into_iter().filter(|voter| Some(*voter) != self.replica.here()) {
+            let answer = self.local_voter.peers().ask(voter, &PeerRequest::Time, deadline).await;
+            if matches!(answer, Err(AskError::NotSent | AskError::Lost(_))) {
+                return Err(Failure::unavailable(format!("cannot reach the voter {voter}")));
+            }
+        }
+        Ok(())
     }
 
     /// Waits until this hub has received a message of the new leader. After the time limit, the last known leader is

@@ -37,6 +37,7 @@ impl Peer {
             signing_request: request(&self.key),
             root_key_hash: self.root_key_hash.clone(),
             systems: Vec::new(),
+            witness: None,
         }
     }
 

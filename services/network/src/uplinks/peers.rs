@@ -26,7 +26,8 @@ pub(super) async fn peers(client: &Client, network: Uid) -> Result<Vec<Peer>, Fa
     let is_on = |name: &Name| spec.nodes.as_ref().is_none_or(|nodes| nodes.contains(name));
     let request = ListRequest { kind: Some(Kind::Node), selectors: Vec::new(), min_index: None, local: Some(false) };
     let nodes = client.service("cluster").deadline(ANSWER_TIME_MAX).list(request).await?;
-    let nodes = nodes.into_iter().filter_map(|node| Some((node.name.parse::<Name>().ok()?, node)));
+    let servers = nodes.into_iter().filter(|node| !node.runtime.is_witness);
+    let nodes = servers.filter_map(|node| Some((node.name.parse::<Name>().ok()?, node)));
     let peer = |(name, node): (Name, Object)| Peer {
         is_there: node.slots.iter().any(|slot| slot.age_ms <= AGE_MAX_MS),
         status: said(&object, &name),

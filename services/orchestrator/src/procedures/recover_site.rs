@@ -42,8 +42,9 @@ pub(crate) async fn prepare(
     acp: Connection,
     RecoverSiteRequest { at, no_start }: RecoverSiteRequest,
 ) -> Result<Procedure, Failure> {
-    let (lost, hosts): (Vec<Object>, Vec<Object>) =
+    let (lost, mut hosts): (Vec<Object>, Vec<Object>) =
         acp.objects().list(Kind::Node, Vec::new()).await?.into_iter().partition(is_lost);
+    hosts.retain(|host| !host.runtime.is_witness);
     let (here, names) =
         (acp.here().await?, lost.iter().map(|node| to_name(&node.name)).collect::<Result<Vec<_>, _>>()?);
     let (mut plan, mut steps) = (Plan::default(), Vec::new());

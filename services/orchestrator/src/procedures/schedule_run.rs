@@ -32,7 +32,7 @@ pub(crate) async fn prepare(acp: Connection, request: RunScheduleRequest) -> Res
     let repository =
         if let Some(name) = &spec.backup { Some(objects.get(Kind::Repository, name.as_str()).await?) } else { None };
     let (offline, mut nodes) = (acp.nodes().offline().await, Vec::new());
-    for node in objects.list(Kind::Node, Vec::new()).await? {
+    for node in objects.list(Kind::Node, Vec::new()).await?.iter().filter(|node| !node.runtime.is_witness) {
         let node = to_name(&node.name)?;
         let has_it = |nodes: &Vec<serde_json::Value>| nodes.iter().any(|one| one == node.as_str());
         let has_repository =

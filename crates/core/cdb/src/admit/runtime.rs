@@ -29,7 +29,10 @@ pub(crate) fn complete(
     let Spec::System(spec) = &new.spec else {
         let mut others = Runtime { protected: false, ..new.runtime.clone() };
         match new.kind {
-            Kind::Node => (others.maintenance_failure, others.last_upgrade_turn) = (None, None),
+            Kind::Node => {
+                (others.maintenance_failure, others.last_upgrade_turn) = (None, None);
+                others.is_witness ^= old.is_some_and(|old| old.runtime.is_witness);
+            }
             Kind::Pool => (others.volumes, others.purged_early_ms, others.capacity) = Default::default(),
             _ => {}
         }

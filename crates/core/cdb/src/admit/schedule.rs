@@ -29,5 +29,6 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &ScheduleSpec) ->
         Some(Spec::Schedule(old)) => old.replicate.as_deref().unwrap_or_default(),
         _ => &[],
     };
+    nodes.iter().try_for_each(|node| super::refuse_witness(state, node))?;
     super::require_added_nodes(state, before, nodes)
 }

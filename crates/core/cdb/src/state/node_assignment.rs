@@ -130,7 +130,8 @@ impl State {
         let known = self.get(node).filter(|record| record.kind == Kind::Node);
         let keep = self.header.trash_keep_ms.map(|keep_ms| Action::TrashSettings { keep_ms });
         let describe = known.map(|record| {
-            let (patch, runtime) = (Value::clone(&record.value), Some(serde_json::json!(record.runtime)));
+            let runtime = acp_wire_model::runtime::Runtime { is_witness: false, ..record.runtime.clone() };
+            let (patch, runtime) = (Value::clone(&record.value), Some(serde_json::json!(runtime)));
             Action::Update { kind: Kind::Node, uid: node, patch, runtime, if_version: None }
         });
         let own = known.into_iter().flat_map(|known| self.on_node(&known.name));

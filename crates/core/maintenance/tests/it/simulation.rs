@@ -87,7 +87,15 @@ impl World {
             let (drained, is_going_down) = (spec.is_drained(), spec.is_going_down());
             view.set_node(
                 name(node),
-                Node { standing, parked: false, drained, is_going_down, is_controller: true, host: None },
+                Node {
+                    standing,
+                    parked: false,
+                    drained,
+                    is_going_down,
+                    is_controller: true,
+                    is_witness: false,
+                    host: None,
+                },
             );
         }
         view

@@ -64,7 +64,8 @@ fn view(nodes: &[(MaintenanceState, usize); NODES], hosts: &[Host; NODES]) -> Vi
     for (node, ((spec, _version), host)) in nodes.iter().zip(hosts).enumerate() {
         let standing = if host.is_off { NodeVerdict::Down } else { NodeVerdict::Online };
         let (drained, is_going_down, is_controller) = (spec.is_drained(), spec.is_going_down(), node < VOTERS);
-        let one = Node { standing, parked: false, drained, is_going_down, is_controller, host: None };
+        let one =
+            Node { standing, parked: false, drained, is_going_down, is_controller, is_witness: false, host: None };
         view.set_node(name(node), one);
     }
     view

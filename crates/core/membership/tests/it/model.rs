@@ -40,6 +40,7 @@ pub(crate) fn node(number: u16) -> NewNode {
         key: digest(&format!("key of n{number}")),
         root_key: None,
         systems: Vec::new(),
+        witness: None,
     }
 }
 

@@ -23,6 +23,7 @@ fn any_node() -> impl Strategy<Value = NewNode> {
         (FEW, prop::option::weighted(0.2, FEW), prop::option::weighted(0.2, FEW), prop::option::weighted(0.2, 0u16..6));
     (parts, prop::option::weighted(0.2, FEW), root_key).prop_map(
         |((number, uid_of, name_of, address_of), key_of, root)| NewNode {
+            witness: (number == 3).then(Default::default),
             uid: uid(u128::from(uid_of.unwrap_or(number))),
             name: name(&format!("n{}", name_of.unwrap_or(number))),
             address: match address_of {

@@ -47,7 +47,8 @@ fn view(conditions: &[Condition], voters: &BTreeSet<Uid>, wanted: u32) -> Option
     let leader = voters.iter().rfind(|voter| members.get(voter).is_some_and(|member| member.online));
     let leader = *leader?;
     let (voters, lost_logs, learners) = (voters.clone(), BTreeSet::new(), BTreeMap::new());
-    Some(View { wanted, leader, members, voters, lost_logs, learners, permanent_learners: BTreeSet::new() })
+    let (permanent_learners, witnesses) = Default::default();
+    Some(View { wanted, leader, members, voters, lost_logs, learners, permanent_learners, witnesses })
 }
 
 fn online(view: &View, voters: &BTreeSet<Uid>) -> usize {
@@ -213,6 +214,29 @@ fn the_second_of_two_nodes_is_a_permanent_learner() {
 }
 
 #[test]
+fn a_witness_votes_only_if_no_server_can() {
+    use Condition::{JustGone, Lost, Online, Parked};
+    // n3 is the witness, and leads.
+    let with_witness = |conditions: &[Condition], voters: &[u128]| {
+        let view = view(conditions, &voters.iter().copied().map(uid).collect(), 5).expect("a leader");
+        View { leader: uid(3), witnesses: [uid(3)].into(), ..view }
+    };
+    for (conditions, expected, leader) in [
+        (&[Online, Online, Online][..], &[1, 2, 3][..], Some(1)),
+        (&[Lost, Online, Online], &[1, 2, 3], None),
+        (&[Online, Online, Online, Online], &[1, 2, 4], Some(1)),
+        (&[Online, JustGone, Online, Online], &[1, 2, 4], None),
+        (&[Online, Lost, Online, Online], &[1, 3, 4], None),
+        (&[Parked, Online, Online], &[2], None),
+    ] {
+        let view = with_witness(conditions, &[1, 2, 3]);
+        assert_eq!(view.better_leader(), leader.map(uid), "{conditions:?}");
+        let expected: BTreeSet<Uid> = expected.iter().copied().map(uid).collect();
+        assert_eq!(rest(view).voters, expected, "{conditions:?}");
+    }
+}
+
+#[test]
 fn a_voter_that_lost_its_log_is_replaced_or_added_again() {
     let all = |count: u128| (1..=count).map(uid).collect::<BTreeSet<Uid>>();
     for count in [3, 5] {
@@ -266,10 +290,12 @@ fn larger_clusters_converge_despite_concurrent_changes(tier: Tier) {
         voters in prop::collection::btree_set((1..9_u128).prop_map(uid), 1..7),
         learners in prop::collection::btree_map((1..9_u128).prop_map(uid), 0..2_000_u64, 0..3),
         wanted in prop::sample::select(vec![1_u32, 3, 5]),
+        witnesses in prop::collection::btree_set((1..9_u128).prop_map(uid), 0..2),
         changes in prop::collection::vec((0..7_usize, prop::sample::select(ALL.to_vec())), 0..6)
     )| {
         let Some(mut view) = view(&conditions, &voters, wanted) else { return Ok(()) };
         view.learners = learners.into_iter().filter(|(uid, _)| !voters.contains(uid)).collect();
+        view.witnesses = witnesses;
         for (which, condition) in changes {
             let step = plan(&view);
             if !matches!(step, Step::AddLearner(_)) {

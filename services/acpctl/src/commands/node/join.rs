@@ -13,6 +13,7 @@ use super::{CANNOT, join_request};
 use crate::{
     args::{JoinArgs, RejoinArgs},
     commands::cluster::{AGENT, entered, is_root_here, root_key_of, root_key_to_enter_with},
+    error,
     output::to_value,
     root_key, secret,
     session::Session,
@@ -24,17 +25,27 @@ const HOW_TO_GIVE_ONE: &str =
 
 /// Joins a cluster, either with a token or with a join request.
 pub(super) async fn run(session: &mut Session, arguments: JoinArgs) -> Result<u8, Failure> {
-    let JoinArgs { member, token, name, address, plan, wait, fingerprint } = arguments;
+    let JoinArgs { member, token, name, address, witness, plan, wait, fingerprint } = arguments;
+    if witness {
+        error::say("a witness stores the secrets of the cluster, like every voter: protect this host like a server");
+    }
     let Some(token) = secret::token(token)? else {
         if plan {
             return Err(Failure::invalid(format!("a plan needs a token: {HOW_TO_GIVE_ONE}")));
         }
-        let request =
-            RequestJoinRequest { member, fingerprint, name, address, root_key_hash: None, wait_ms: wait.millis() };
+        let request = RequestJoinRequest {
+            member,
+            fingerprint,
+            name,
+            address,
+            root_key_hash: None,
+            witness,
+            wait_ms: wait.millis(),
+        };
         return join_request::run(session, request).await;
     };
     let before = session.call::<GetStatus>(AGENT, Empty {}).await?;
-    let request = JoinClusterRequest { member, token, name, address, root_key_hash: None };
+    let request = JoinClusterRequest { member, token, name, address, root_key_hash: None, witness };
     if plan {
         let is_root = is_root_here(session);
         let root_key_hash = is_root.then(|| root_key::draft(before.root_key_path.as_ref())).transpose()?;
@@ -51,19 +62,20 @@ pub(super) async fn run(session: &mut Session, arguments: JoinArgs) -> Result<u8
 
 /// Joins the cluster again of which this node was a member.
 pub(super) async fn again(session: &mut Session, arguments: RejoinArgs) -> Result<u8, Failure> {
-    let RejoinArgs { member, token, address } = arguments;
+    let RejoinArgs { member, token, address, witness } = arguments;
     let Some(token) = secret::token(token)? else {
         return Err(Failure::invalid(format!("a token is needed: {HOW_TO_GIVE_ONE}")));
     };
     let before = session.call::<GetStatus>(AGENT, Empty {}).await?;
     let root_key_hash = root_key_of(session, &before)?;
-    let request = JoinClusterRequest { member, token, name: None, address, root_key_hash };
+    let request = JoinClusterRequest { member, token, name: None, address, root_key_hash, witness };
     let joined = session.call::<Rejoin>(AGENT, request).await?;
     entered(session, &before, &joined, &format!("{} again", is_member(&joined)))
 }
 
 pub(super) fn is_member(joined: &JoinReply) -> String {
-    format!("node {} at {} is a member of cluster {}", joined.node.name, joined.node.address, joined.cluster.name)
+    let role = if joined.node.is_witness() { "witness" } else { "member" };
+    format!("node {} at {} is a {role} of cluster {}", joined.node.name, joined.node.address, joined.cluster.name)
 }
 
 fn show(session: &mut Session, plan: &JoinPlan) -> Result<u8, Failure> {

@@ -61,7 +61,8 @@ pub(super) async fn run(session: &mut Session, verb: LinkVerb) -> Result<u8, Fai
 
 async fn list(session: &mut Session, mut nodes: Vec<Name>) -> Result<u8, Failure> {
     if nodes.is_empty() {
-        nodes = session.list(Kind::Node, Vec::new()).await?.iter().filter_map(|node| node.name.parse().ok()).collect();
+        let all = session.list(Kind::Node, Vec::new()).await?;
+        nodes = all.iter().filter(|node| !node.runtime.is_witness).filter_map(|node| node.name.parse().ok()).collect();
     }
     let (mut rows, mut status) = (Vec::new(), crate::DONE);
     for node in &nodes {

@@ -140,6 +140,14 @@ export function useMembers(): Node[] {
   return useMemo(() => sorted(data?.items ?? []), [data]);
 }
 
+/** Whether a member can have systems, pools and networks. A witness only votes. */
+export const isServer = (member: Node): boolean => !member.roles?.includes("witness");
+
+export function useServers(): Node[] {
+  const members = useMembers();
+  return useMemo(() => members.filter(isServer), [members]);
+}
+
 /** Whether each voter is heard, in the order of their names. */
 export function useHeard(): boolean[] {
   const quorum = useQuorum();

@@ -3,7 +3,7 @@
 import { IconShield } from "@tabler/icons-react";
 import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback } from "react";
-import { useMembers } from "../../api/live";
+import { isServer, useMembers } from "../../api/live";
 import { placeOn, type Resource } from "../../api/resource";
 import { useResourcesAt } from "../../api/resources";
 import type { Node, Spec } from "../../api/schema";
@@ -64,13 +64,13 @@ export function NetworkPage() {
           <h1 className="say">
             {troubled
               ? `${Some(troubled, "network has", "networks have")} a problem.`
-              : `${some(networks.length, "network")} on ${some(members.length, "node")}`}
+              : `${some(networks.length, "network")} on ${some(members.filter(isServer).length, "node")}`}
           </h1>
           <p className="s2 small">
             {members.length > 1 && "Lines connect nodes whose guests reach each other directly. "}Circles show the
             number of systems.
           </p>
-          <Topology networks={networks} members={members} />
+          <Topology networks={networks} members={members.filter(isServer)} />
           <NewNetwork networks={networks} links={freeLinks} />
         </div>
         {members.length > 1 && <ConnectivityMatrix members={members} />}

@@ -92,6 +92,7 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
             isOn && stats.uptime_s && `up ${span(stats.uptime_s * 1000)}`,
             !isOn && member.for_ms && `for ${span(member.for_ms)}`,
             member.address,
+            node?.runtime.is_witness && "witness: votes, and runs no systems",
             host?.cpu_model !== "host" && host?.cpu_model,
             host?.kernel && `Linux ${host.kernel}`,
             stats.acp_version && `ACP ${stats.acp_version}`,

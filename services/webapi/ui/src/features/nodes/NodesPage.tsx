@@ -52,6 +52,11 @@ export function NodesPage() {
         {quorum &&
           `${quorum.leader ? `Leader: ${quorum.leader}` : "No leader"}; ${some(quorum.voters.length, "voter")}.`}
       </p>
+      {members.length === 2 && (
+        <p className="s2 small" style={{ marginBottom: 10 }}>
+          Failover needs a third vote. Join any small machine with <code>acpctl node join ADDRESS --witness</code>.
+        </p>
+      )}
       <div className="scroll" tabIndex={0}>
         <table className="nodes">
           <thead>
@@ -88,7 +93,7 @@ export function NodesPage() {
                     {isOn && node.stats.reboot_needed && <span title={node.stats.reboot_needed}>, reboot needed</span>}{" "}
                     <span className="s3">{member.for_ms && glyph !== "runs" ? span(member.for_ms) : ""}</span>
                   </td>
-                  <td className="r num">{on.get(member.name)?.length ?? 0}</td>
+                  <td className="r num">{node?.runtime.is_witness ? "witness" : (on.get(member.name)?.length ?? 0)}</td>
                   <td className="optional">
                     {isOn && (
                       <span className="row measure">

@@ -110,7 +110,7 @@ export function FirstRun() {
           <Ring heard={[true]} size={62} />
           <div>
             <h2 className="box-title">{cluster?.cluster ? "Single-node cluster" : "Single node"}</h2>
-            <p className="s2">With three nodes, the cluster keeps working if one of them fails.</p>
+            <p className="s2">With three nodes, or two and a witness, the cluster keeps working if one fails.</p>
           </div>
         </div>
         <div className="card stack">

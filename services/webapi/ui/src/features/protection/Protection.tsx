@@ -2,7 +2,7 @@
 
 import { Link } from "@tanstack/react-router";
 import { Fragment } from "react";
-import { useMembers } from "../../api/live";
+import { useServers } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
 import { useResources } from "../../api/resources";
 import { Head, Said, Time } from "../../components/basics";
@@ -19,7 +19,7 @@ import { backupSchedules, often } from "./schedule";
 
 export function Protection({ system }: { system: Resource<"system"> }) {
   const { name, spec } = system;
-  const members = useMembers();
+  const members = useServers();
   const { resources: repositories, ready } = useResources("repository");
   const snapshots = useSnapshots(name);
   const replicas = replicasOf(useReplicas(), system);

@@ -14,7 +14,7 @@ import { Link } from "@tanstack/react-router";
 import { useEffect, useState } from "react";
 import { may } from "../../api/action";
 import * as actions from "../../api/actions";
-import { useConnection, useMembers } from "../../api/live";
+import { useConnection, useServers } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
 import { useResource, useResourcesAt } from "../../api/resources";
 import { copyName } from "../../api/rights";
@@ -144,7 +144,7 @@ function Choice({
 }) {
   const { system: name, repository, days } = from;
   const { all, isPending, error, retry } = useBackups([from]);
-  const silent = silentNodes(useMembers());
+  const silent = silentNodes(useServers());
   const place = Math.max(
     0,
     all.findIndex((one) => one.id === id),
@@ -227,7 +227,7 @@ function Omissions({ system }: { system?: Resource<"system"> }) {
 /** Restores on a node that the user chooses. `system`: its node has failed; absent: it was deleted, or belongs to another cluster. */
 function OnNode({ system, copies, backup, done }: PlanProps & { system?: Resource<"system">; copies: Copies }) {
   const { system: name, repository, from, formerName } = copies;
-  const members = useMembers();
+  const members = useServers();
   const targets = restoreTargets(
     members.map((one) => one.name),
     silentNodes(members),

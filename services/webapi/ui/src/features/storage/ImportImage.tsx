@@ -4,7 +4,7 @@ import { NativeSelect, TextInput } from "@mantine/core";
 import { useEffect, useState } from "react";
 import { type Action, may, NO_QUORUM } from "../../api/action";
 import { useApi } from "../../api/client";
-import { useConnection, useMembers, useNoQuorum } from "../../api/live";
+import { useConnection, useNoQuorum, useServers } from "../../api/live";
 import { inWords } from "../../api/problem";
 import { post } from "../../api/request";
 import { useResources } from "../../api/resources";
@@ -91,7 +91,7 @@ export function Upload({ file, fault, send, done }: Uploaded) {
 }
 
 export function ImportImage({ done }: { done?: () => void }) {
-  const nodes = useMembers().filter((one) => memberStyle(one).glyph === "runs");
+  const nodes = useServers().filter((one) => memberStyle(one).glyph === "runs");
   const images = useResources("image").resources;
   const [url, setUrl] = useState("");
   const [own, setName] = useState<string>();

@@ -5,7 +5,7 @@ import { useState } from "react";
 import { may } from "../../api/action";
 import { copyVolume, createVolume, expandVolume, resetTpm } from "../../api/actions";
 import { refresh, useApi } from "../../api/client";
-import { useConnection, useMembers, useVolumes } from "../../api/live";
+import { useConnection, useServers, useVolumes } from "../../api/live";
 import { withPage } from "../../api/pageSecret";
 import { type NodeStatus, named, nodeOf, type Resource, splitVolume } from "../../api/resource";
 import { useResourcesAt } from "../../api/resources";
@@ -251,7 +251,7 @@ function VolumeMore({
 }) {
   const { pool, volume } = splitVolume(name);
   const { resources: pools } = useResourcesAt("pool");
-  const nodes = useMembers().map((one) => one.name);
+  const nodes = useServers().map((one) => one.name);
   const isAllowed = may(useConnection().identity?.scope, "write");
   const obstacle = useObstacle();
   return (

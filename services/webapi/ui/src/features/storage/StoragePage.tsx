@@ -5,7 +5,7 @@ import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router"
 import { useCallback, useState } from "react";
 import { may } from "../../api/action";
 import { change, deleteImage } from "../../api/actions";
-import { useConnection, useMembers } from "../../api/live";
+import { useConnection, useServers } from "../../api/live";
 import { named, nodeOf, placeOn, type Resource } from "../../api/resource";
 import { useResources, useResourcesAt } from "../../api/resources";
 import type { ImageFormat, Node } from "../../api/schema";
@@ -40,7 +40,7 @@ export function StoragePage() {
   const { name } = useParams({ strict: false });
   const { show } = useSearch({ strict: false }) as Search;
   const { resources: pools, ready } = useResourcesAt("pool");
-  const members = useMembers();
+  const members = useServers();
   const devices = useResources("device").resources;
   const navigate = useNavigate();
   const close = useCallback(() => void navigate({ to: "/storage" }), [navigate]);

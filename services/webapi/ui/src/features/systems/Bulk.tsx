@@ -4,7 +4,7 @@ import { NativeSelect, TextInput } from "@mantine/core";
 import { useState } from "react";
 import { type Action, may } from "../../api/action";
 import * as actions from "../../api/actions";
-import { useConnection, useMembers } from "../../api/live";
+import { useConnection, useServers } from "../../api/live";
 import { inWords } from "../../api/problem";
 import { named, nodeOf, type Resource } from "../../api/resource";
 import type { Scope } from "../../api/schema";
@@ -122,7 +122,7 @@ export function Bulk({ systems, clear }: { systems: Resource<"system">[]; clear:
   const [plan, setPlan] = useState<Plan>();
   const [outcome, setOutcome] = useState<Outcome>();
   const { identity } = useConnection();
-  const nodes = useMembers()
+  const nodes = useServers()
     .filter((one) => memberStyle(one).glyph === "runs")
     .map((one) => one.name);
   const keepMs = useKeepMs(systems.length > 0);

@@ -15,7 +15,7 @@ import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect, useLayoutEffect, useRef, useState } from "react";
 import type { Action } from "../../api/action";
 import { useApi } from "../../api/client";
-import { useMembers } from "../../api/live";
+import { useServers } from "../../api/live";
 import { useResources } from "../../api/resources";
 import { fullName, shortName } from "../../api/rights";
 import { ActionButton, useRun } from "../../components/ActionButton";
@@ -50,7 +50,7 @@ export function Create({ close }: { close: () => void }) {
   const allNetworks = useResources("network").resources;
   const { resources: allImages, ready } = useResources("image");
   const allFirewalls = useResources("firewall").resources;
-  const members = useMembers();
+  const members = useServers();
   const navigate = useNavigate();
   const nodes = members.filter((one) => memberStyle(one).glyph === "runs");
 

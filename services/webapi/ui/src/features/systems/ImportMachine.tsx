@@ -8,7 +8,7 @@ import { useNavigate } from "@tanstack/react-router";
 import { useEffect, useState } from "react";
 import * as actions from "../../api/actions";
 import { connection } from "../../api/connection";
-import { useMembers } from "../../api/live";
+import { useServers } from "../../api/live";
 import { inWords, statusOf } from "../../api/problem";
 import { placeOn, type Resource } from "../../api/resource";
 import { useResources } from "../../api/resources";
@@ -46,7 +46,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
   const allPools = useResources("pool").resources;
   const allNetworks = useResources("network").resources;
   const navigate = useNavigate();
-  const online = useMembers()
+  const online = useServers()
     .filter((one) => memberStyle(one).glyph === "runs")
     .map((one) => one.name);
   const [file, setFile] = useState(dropped);

@@ -6,7 +6,7 @@ import { Link } from "@tanstack/react-router";
 import { Fragment, useEffect, useState } from "react";
 import { moveTo } from "../../api/actions";
 import { planDetails } from "../../api/client";
-import { useMembers } from "../../api/live";
+import { useServers } from "../../api/live";
 import { inWords } from "../../api/problem";
 import { planPost } from "../../api/request";
 import { nodeOf, type Resource, statusOf } from "../../api/resource";
@@ -110,7 +110,7 @@ export function MovePlan({
   close: () => void;
 }) {
   const { name } = system;
-  const nodes = useMembers().filter((one) => one.name !== nodeOf(system) && memberStyle(one).glyph === "runs");
+  const nodes = useServers().filter((one) => one.name !== nodeOf(system) && memberStyle(one).glyph === "runs");
   const isAsked = (at: number) => at < ASKED_MAX || nodes[at]?.name === to;
   const plans = useQueries({
     queries: nodes.map((node, at) => ({
