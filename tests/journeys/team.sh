@@ -89,7 +89,8 @@ neighbour=198.18.8.77
 at router ip address add $neighbour/24 dev switch
 serve router socat TCP-LISTEN:8077,bind=$neighbour,fork /dev/null
 run at client socat /dev/null TCP:$neighbour:8077,retry=50,interval=0.1
-run laptop acpctl ssh debian@edge.shop "sudo ip address add $neighbour/32 dev lo && ping -c 1 -W 1 -I $neighbour 198.18.8.78; true"
+run laptop acpctl ssh debian@edge.shop "sudo ip address add $neighbour/32 dev lo &&
+    sudo ip route add 198.18.8.78 dev \$(ip -o route get $router | cut -d ' ' -f 3) src $neighbour && echo >/dev/udp/198.18.8.78/9"
 eventually prints "$neighbour" field edge.shop .stats.addresses
 run prints 'Connection refused' laptop acpctl tunnel edge.shop 8077 --check
 run laptop acpctl tunnel edge.shop 22 --check
