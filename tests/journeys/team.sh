@@ -83,19 +83,6 @@ run not laptop curl --silent "http://$client:8003/"
 run prints 'cannot listen on port 8003' laptop acpctl tunnel app.shop 8080 --listen 8003
 run prints 'no program listens there' laptop acpctl tunnel app.shop 81 --check
 run grep --max-count 1 'closed, [0-9]* bytes sent' tunnel-8003.log
-
-step "A guest that claims the address of a neighbour does not lead a tunnel there"
-neighbour=198.18.8.77
-at router ip address add $neighbour/24 dev switch
-serve router socat TCP-LISTEN:8077,bind=$neighbour,fork /dev/null
-run at client socat /dev/null TCP:$neighbour:8077,retry=50,interval=0.1
-run laptop acpctl ssh debian@edge.shop "sudo ip address add $neighbour/32 dev lo &&
-    sudo ip route add 198.18.8.78 dev \$(ip -o route get $router | cut -d ' ' -f 3) src $neighbour && echo >/dev/udp/198.18.8.78/9"
-eventually prints "$neighbour" field edge.shop .stats.addresses
-run prints 'Connection refused' laptop acpctl tunnel edge.shop 8077 --check
-run laptop acpctl tunnel edge.shop 22 --check
-run prints 'the setting --subnet' acpctl tunnel edge.shop 22 --check
-run laptop acpctl ssh debian@edge.shop sudo ip address delete $neighbour/32 dev lo
 run grep --max-count 1 'tunnel requested.*app.shop.*8080.*deploy' lab/n*/log/network.log
 
 step "On the LAN, the laptop connects, and never a node"
@@ -233,6 +220,18 @@ run prints '"changed": false' laptop ansible localhost -m acp.cluster.power -a '
 step "The container is replaced, and its pages stay"
 run prints '1 added, 0 changed, 1 destroyed' tofu apply -auto-approve -replace acp_system.app
 run test "$(laptop acpctl exec app.shop -- cat /srv/index.html)" = "app.shop: $motto"
+
+step "A guest that claims the address of a neighbour does not lead a tunnel there"
+neighbour=198.18.8.77
+at router ip address add $neighbour/24 dev switch
+serve router socat TCP-LISTEN:8077,bind=$neighbour,fork /dev/null
+run at client socat /dev/null TCP:$neighbour:8077,retry=50,interval=0.1
+run laptop acpctl ssh debian@edge.shop "sudo ip address add $neighbour/32 dev lo &&
+    sudo ip route add 198.18.8.78 dev \$(ip -o route get $router | cut -d ' ' -f 3) src $neighbour && echo >/dev/udp/198.18.8.78/9"
+eventually prints "$neighbour" field edge.shop .stats.addresses
+run prints 'Connection refused' laptop acpctl tunnel edge.shop 8077 --check
+run laptop acpctl tunnel edge.shop 22 --check
+run prints 'the setting --subnet' acpctl tunnel edge.shop 22 --check
 
 step "OpenTofu destroys everything. The recycle bin keeps the images that it needs, and their names are free"
 run says 'image debian.shop is kept as deleted-.*6 destroyed' tofu destroy -auto-approve
