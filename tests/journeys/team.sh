@@ -223,6 +223,7 @@ run test "$(laptop acpctl exec app.shop -- cat /srv/index.html)" = "app.shop: $m
 
 step "A guest that claims the address of a neighbour does not lead a tunnel there"
 neighbour=198.18.8.77
+run laptop nft insert rule inet laptop output ip daddr "$(address_of edge)" accept
 at router ip address add $neighbour/24 dev switch
 serve router socat TCP-LISTEN:8077,bind=$neighbour,fork /dev/null
 run at client socat /dev/null TCP:$neighbour:8077,retry=50,interval=0.1
