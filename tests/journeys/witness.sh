@@ -78,6 +78,13 @@ run on n3 acpctl --yes system delete own --purge
 run on n3 ip link set eth1 address "$(acpctl -o json show db | jq --raw-output .spec.nics.wire.mac)" down
 run prints 'this machine is the system db' join --witness
 
+step "A witness that joins later does not touch the networks of the cluster"
+run on n3 ip link set eth1 address 02:00:00:00:08:13
+run join --witness
+run not prints master on n3 ip link show eth1
+run not prints n3 on n3 acpctl -o json network show wire
+run on n3 acpctl --yes node leave
+
 step "Each server dies in turn while it leads, and a client writes"
 write() {
     local id

@@ -99,6 +99,14 @@ pub(crate) async fn enter(node: &Node, member: &Arc<Member>) -> Result<(), Failu
     if member.has_entered().await {
         return Ok(());
     }
+    if member.of(member.me).is_some_and(|own| own.is_witness()) {
+        // Otherwise they would take over the cards of this host for the cluster's networks, and mount its pools.
+        for service in ["backup", "hypervisor", "storage", "network", "dns"] {
+            if !socket::is_off(node, service).await {
+                return Err(Failure::unavailable(format!("the service {service} of this witness has not stopped yet")));
+            }
+        }
+    }
     let request = entering(&member.directory(), member.me)?;
     let mut cluster = socket::connect(node, CLUSTER, None).await?;
     point("agent.enter.before")?;

@@ -168,8 +168,8 @@ impl View {
     /// Returns the rank of a member; members with a lower rank are preferred as voters. The order is: the leader,
     /// online voters, voters that have just gone offline, other members (controllers and those with the smallest lag
     /// first), witnesses, lost voters, and parked members.
-    fn rank(&self, uid: Uid) -> (u8, u64, Uid) {
-        let Some(member) = self.members.get(&uid) else { return (8, 0, uid) };
+    fn rank(&self, uid: Uid) -> (u8, u8, u64, Uid) {
+        let Some(member) = self.members.get(&uid) else { return (8, 8, 0, uid) };
         let behind = self.learners.get(&uid);
         let class = if member.parked {
             7
@@ -186,8 +186,9 @@ impl View {
         } else {
             4
         };
-        let class = if self.witnesses.contains(&uid) { class.max(5) } else { class };
-        (class, behind.copied().unwrap_or(u64::MAX), uid)
+        // Among themselves, witnesses keep their order. Otherwise two would take the vote from each other in turn.
+        let group = if self.witnesses.contains(&uid) { class.max(5) } else { class };
+        (group, class, behind.copied().unwrap_or(u64::MAX), uid)
     }
 
     fn is_online(&self, uid: Uid) -> bool {

@@ -234,6 +234,8 @@ fn a_witness_votes_only_if_no_server_can() {
         let expected: BTreeSet<Uid> = expected.iter().copied().map(uid).collect();
         assert_eq!(rest(view).voters, expected, "{conditions:?}");
     }
+    let two = View { witnesses: [uid(2), uid(3)].into(), ..with_witness(&[Online; 4], &[1, 3, 4]) };
+    assert_eq!(rest(two).voters, [1, 3, 4].map(uid).into(), "a second witness does not take the vote");
 }
 
 #[test]
@@ -290,7 +292,7 @@ fn larger_clusters_converge_despite_concurrent_changes(tier: Tier) {
         voters in prop::collection::btree_set((1..9_u128).prop_map(uid), 1..7),
         learners in prop::collection::btree_map((1..9_u128).prop_map(uid), 0..2_000_u64, 0..3),
         wanted in prop::sample::select(vec![1_u32, 3, 5]),
-        witnesses in prop::collection::btree_set((1..9_u128).prop_map(uid), 0..2),
+        witnesses in prop::collection::btree_set((1..9_u128).prop_map(uid), 0..4),
         changes in prop::collection::vec((0..7_usize, prop::sample::select(ALL.to_vec())), 0..6)
     )| {
         let Some(mut view) = view(&conditions, &voters, wanted) else { return Ok(()) };

@@ -1,7 +1,7 @@
 //! The nodes of the cluster with their state and load, failover, and simulations.
 
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
-import { useMembers, useQuorum } from "../../api/live";
+import { isServer, useMembers, useQuorum } from "../../api/live";
 import { nodeOf, statusOf } from "../../api/resource";
 import { useResources } from "../../api/resources";
 import { Page } from "../../app/Page";
@@ -52,7 +52,7 @@ export function NodesPage() {
         {quorum &&
           `${quorum.leader ? `Leader: ${quorum.leader}` : "No leader"}; ${some(quorum.voters.length, "voter")}.`}
       </p>
-      {members.length === 2 && (
+      {members.length === 2 && members.every(isServer) && (
         <p className="s2 small" style={{ marginBottom: 10 }}>
           Failover needs a third vote. Join any small machine with <code>acpctl node join ADDRESS --witness</code>.
         </p>

@@ -2,7 +2,7 @@
 
 import { Link } from "@tanstack/react-router";
 import { cancelJob, unpark } from "../../api/actions";
-import { useConnection, useMembers, useQuorum } from "../../api/live";
+import { isServer, useConnection, useMembers, useQuorum } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
 import { useResources, useResourcesAt } from "../../api/resources";
 import type { Node, PlannedMove } from "../../api/schema";
@@ -60,7 +60,7 @@ export function OverviewPage() {
             {failure.lost ? <FailureReport failure={failure} /> : <Health systems={systems} members={members} />}
           </ErrorBoundary>
           <ErrorBoundary part="The map of systems">
-            <SystemsByNode systems={systems} members={members} failure={failure} />
+            <SystemsByNode systems={systems} members={members.filter(isServer)} failure={failure} />
           </ErrorBoundary>
         </div>
         <div>
