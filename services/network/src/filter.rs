@@ -14,8 +14,8 @@ use serde_json::Value;
 
 use crate::metrics;
 
-/// Time limit for nft. It needs milliseconds but may wait for the transaction of another nft process.
-const NFT_TIME_MAX: Duration = Duration::from_secs(5);
+/// Time limit for nft. It needs milliseconds, but an overloaded host that starts all its daemons has needed more than 5 s each time.
+const NFT_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Maximum number of attempts to set the table while another program changes it.
 const ATTEMPTS_MAX: u32 = 3;
