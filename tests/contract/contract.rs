@@ -134,7 +134,8 @@ const WITHOUT_PLAN: [(&str, &str); 9] = [
     (
         "their checks are not separate from their effect yet",
         "agent.InitCluster agent.LeaveCluster agent.Rejoin orchestrator.DiscardUpload cluster.Arm cluster.Disarm \
-        cluster.ConfirmNodeOff cluster.PromoteReplica cluster.TakeOverSystem cluster.Vouch",
+        cluster.ConfirmNodeOff cluster.PromoteMirror cluster.PromoteReplica cluster.TakeOverSystem cluster.Vouch \
+        storage.VerifyMirror",
     ),
 ];
 

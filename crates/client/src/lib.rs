@@ -31,6 +31,7 @@ pub mod import;
 mod jobs;
 mod leave;
 mod log_level;
+mod mirrors;
 mod nodes;
 mod object_view;
 mod objects;

@@ -25,7 +25,7 @@ const SELECTED_MAX: usize = 50;
 const DIGITS: usize = 32;
 
 /// Templates whose instances are named by the ID of an object, and the kind of the object.
-const SERVED: [(&str, Kind); 9] = [
+const SERVED: [(&str, Kind); 10] = [
     ("qemu", Kind::System),
     ("container", Kind::System),
     ("vmm", Kind::System),
@@ -35,6 +35,7 @@ const SERVED: [(&str, Kind); 9] = [
     ("storage-mount", Kind::Pool),
     ("thin-pool", Kind::Pool),
     ("block-pool", Kind::Pool),
+    ("mirror", Kind::Pool),
 ];
 
 /// Replaces object IDs with object names in the names of units and in their reasons.

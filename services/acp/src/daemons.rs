@@ -24,6 +24,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-hypervisor", acp_hypervisor::main),
     ("acp-import", acp_io_import::main),
     ("acp-ingress", acp_ingress::main),
+    ("acp-mirror", acp_storage::mirrors::helper::main),
     ("acp-monitor", acp_monitor::main),
     ("acp-network", acp_network::main),
     ("acp-orchestrator", acp_orchestrator::main),

@@ -40,7 +40,7 @@ pub use self::{
     aliases::command,
     apply::{ApplyArgs, Prune},
     backup::{
-        BackupName, BackupPattern, BackupVerb, FilesArgs, FilesSource, KitArgs, RecoverVerb, ReplicaVerb,
+        BackupName, BackupPattern, BackupVerb, FilesArgs, FilesSource, KitArgs, MirrorVerb, RecoverVerb, ReplicaVerb,
         RepositoryVerb, RestoreArgs, ScheduleVerb, SiteArgs, TestArgs,
     },
     cluster::ClusterVerb,
@@ -280,6 +280,9 @@ pub enum Command {
     /// Manage replicas: recent copies of systems on other nodes, named NODE/SYSTEM
     #[command(subcommand)]
     Replica(ReplicaVerb),
+    /// Manage mirrors: the two copies of systems with --copies 2
+    #[command(subcommand)]
+    Mirror(MirrorVerb),
     /// Bring systems back after a disaster
     #[command(subcommand)]
     Recover(RecoverVerb),

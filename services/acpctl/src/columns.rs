@@ -94,7 +94,7 @@ const REPLICA: Columns = &[
 ];
 
 /// Columns of lists whose items are no objects, by their commands.
-const LISTS: [(&str, Columns); 12] = [
+const LISTS: [(&str, Columns); 13] = [
     ("access list", &[("WHO", "/name"), ("SCOPE", "/scope"), ("SESSIONS", "/sessions"), ("WHY", "/reason")]),
     (
         "context list",
@@ -148,6 +148,16 @@ const LISTS: [(&str, Columns); 12] = [
     (
         "lease list",
         &[("SYSTEM", "/name"), ("NODE", "/node"), ("TERM", "/term"), ("INDEX", "/index"), ("ID", "/system")],
+    ),
+    (
+        "mirror list",
+        &[
+            ("SYSTEM", "/system"),
+            ("NODE", "/node"),
+            ("PARTNER", "/partner"),
+            ("STATE", "/state"),
+            ("DETAIL", "/detail"),
+        ],
     ),
     (
         "node requests",

@@ -24,6 +24,7 @@ pub(crate) mod login;
 mod logs;
 mod method;
 mod metrics;
+mod mirror;
 mod node;
 mod object;
 mod password;
@@ -103,6 +104,7 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Backup(BackupVerb::Files(arguments)) => backup::files::run(session, arguments).await,
         Command::Backup(BackupVerb::Test(arguments)) => backup::boot_test::run(session, arguments).await,
         Command::Replica(ReplicaVerb::Promote { name, no_start }) => replica::promote(session, name, no_start).await,
+        Command::Mirror(args::MirrorVerb::Promote { name }) => mirror::promote(session, name).await,
         Command::Recover(verb) => recover::run(session, verb).await,
         Command::System(verb) => system::run(session, verb).await,
         Command::Pipeline(verb) => pipeline::run(session, verb).await,

@@ -101,7 +101,7 @@ fn source(path: &[&str], arg: &Arg) -> Option<Source> {
     if let Some(long) = arg.get_long() {
         return match long {
             "image" | "cd" => Some(Source::Images),
-            "on" | "node" | "from-replica" => Some(Source::Objects(Kind::Node)),
+            "on" | "node" | "partner" | "from-replica" => Some(Source::Objects(Kind::Node)),
             "backup" => Some(Source::Objects(Kind::Repository)),
             "snapshot" => Some(Source::Snapshots),
             "network" | "pool" | "firewall" | "repository" => long.parse().ok().map(Source::Objects),

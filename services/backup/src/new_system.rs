@@ -246,7 +246,7 @@ pub(crate) async fn check_writer(
 pub(crate) async fn backed_up(repository: &Repository, backup: &StoredBackup) -> Result<(Object, SystemSpec), Failure> {
     let object: Object = from_file(SYSTEM_FILE, read(repository, &backup.id, SYSTEM_FILE).await?)?;
     let unreadable = |error| Failure::internal(format!("the spec in the backup cannot be read: {error}"));
-    let spec = object.spec_as().map_err(unreadable)?;
+    let spec = object.spec_as::<SystemSpec>().map_err(unreadable)?.without_mirror(object.runtime.mirror.as_ref());
     Ok((object, spec))
 }
 

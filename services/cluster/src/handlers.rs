@@ -18,6 +18,7 @@ mod log;
 mod lost_quorum;
 mod maintenance;
 mod mappings;
+mod mirrors;
 mod objects;
 mod placement;
 mod plan;
@@ -159,6 +160,9 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::JoinLog, _>(switch::enter);
     routes.once::<api::LeaveLog, _>(switch::part);
     routes.once::<api::ListLeases, _>(leases::list);
+    routes.once::<api::ListMirrors, _>(mirrors::list);
+    routes.once::<api::SetMirror, _>(mirrors::set);
+    routes.once::<api::PromoteMirror, _>(mirrors::promote);
     routes.once::<api::RankNodes, _>(placement::rank);
     routes.once::<api::WhatIf, _>(placement::ask_what_if);
     routes.once::<acp_wire_api::cluster::ListMisfits, _>(placement::list_misfits);

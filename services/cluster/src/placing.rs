@@ -24,6 +24,7 @@ use acp_wire_model::{
     entry::NodeVerdict,
     machine_type::MachineType,
     mapping::MappingStatus,
+    mirror::MirrorPhase,
     node::{NodeStats, NodeStatus},
     notes::Notes,
     object::Facet,
@@ -265,6 +266,15 @@ fn add(view: &mut View, members: &Members, object: &Object) {
             );
         }
         Spec::System(spec) => {
+            let behind = record.runtime.mirror.as_ref().filter(|mirror| mirror.phase != MirrorPhase::Both);
+            if let Some((mirror, partner)) = behind.zip(spec.partner.clone()) {
+                view.set_broken(
+                    Kind::Pool,
+                    &mirror.pool,
+                    partner,
+                    "its copy is not current (acpctl mirror list)".to_owned(),
+                );
+            }
             view.put(System { name, spec: Arc::new(spec.clone()), is_on: is_on(object, spec) });
         }
         _other => view.set_thing(record.kind, name, thing(object, record)),

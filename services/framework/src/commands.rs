@@ -227,6 +227,9 @@ impl Service {
         may(caller, &unit.template, name)?;
         let main = unit.main.as_ref().filter(|_main| unit.machine.has_process());
         let main = main.ok_or_else(|| Failure::precondition(format!("{name} has no process")))?;
+        if signal == Signal::KILL {
+            unit.group.kill();
+        }
         main.signal(signal).map_err(|error| Failure::internal(format!("cannot send a signal to {name}: {error}")))
     }
 
@@ -404,9 +407,10 @@ fn check_fd_names(template: &Template, names: &[String]) -> Result<(), Failure> 
 pub(crate) fn parse_signal(text: &str) -> Result<Signal, Failure> {
     match text {
         "HUP" => Ok(Signal::HUP),
+        "KILL" => Ok(Signal::KILL),
         "USR1" => Ok(Signal::USR1),
         "USR2" => Ok(Signal::USR2),
-        _ => Err(Failure::invalid(format!("signal: {text:?} is not one of HUP, USR1, USR2"))),
+        _ => Err(Failure::invalid(format!("signal: {text:?} is not one of HUP, KILL, USR1, USR2"))),
     }
 }
 

@@ -93,6 +93,9 @@ impl Handlers {
             this.tell(Message::ShutdownGuests { force: call.request.force, reply }).await?;
             answer.await.map_err(|_dropped| given_up())
         });
+        routes.once::<acp_wire_api::hypervisor::KillGuest, _>(|this, call| async move {
+            crate::guest::lease::kill(&this.context.client, call.request.system).await.map(|()| Empty {})
+        });
         routes.once::<RestartGuests, _>(|this, _call| async move {
             this.tell(Message::RestartGuests).await.map(|()| Empty {})
         });

@@ -46,7 +46,8 @@ use tokio::sync::{mpsc, watch};
 const COMMANDS_MAX: usize = 64;
 
 /// Object kinds that determine the bridges, taps, packet filters and DHCP servers, and the names of nodes in specs.
-const KINDS: [Kind; 6] = [Kind::Firewall, Kind::Ingress, Kind::Network, Kind::Node, Kind::System, Kind::Zone];
+const KINDS: [Kind; 7] =
+    [Kind::Firewall, Kind::Ingress, Kind::Network, Kind::Node, Kind::Pool, Kind::System, Kind::Zone];
 
 /// The daemon `acp-network`.
 #[derive(Debug)]

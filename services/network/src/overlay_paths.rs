@@ -12,7 +12,7 @@ use std::{
 };
 
 use acp_base::{Failure, Uid, sentence};
-use acp_core_network::{PeerAddresses, TUNNEL_LINK, TUNNEL_PREFIX};
+use acp_core_network::{PeerAddresses, TUNNEL_LINK, tunnel_address as inside};
 use acp_io_command::Command;
 use acp_io_daemon::{Context, Pace, Reconciler};
 use acp_io_netlink::Netlink;
@@ -219,13 +219,6 @@ impl PathFinder {
             Command::new("wg").args(arguments.iter().copied()).stdin(input).time_limit(WG_TIME_MAX).run_ok().await?;
         String::from_utf8(output.stdout).map_err(|_binary| Failure::internal("the output of wg is not valid text"))
     }
-}
-
-/// Returns a node's address inside the tunnel.
-fn inside(node: Uid) -> Ipv6Addr {
-    let [a, b, c, d] = TUNNEL_PREFIX;
-    let low = node.as_u128() & u128::from(u64::MAX);
-    (Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0).to_bits() | low).into()
 }
 
 /// Returns whether a text is a key: 32 bytes in Base64. Such a text cannot add a line to a configuration.

@@ -449,7 +449,9 @@ impl Service {
         let needs = desired.bridges.values().filter_map(|bridge| bridge.overlay.as_ref());
         let need =
             needs.map(|overlay| if overlay.encrypt { OverlayNeed::Tunnel } else { OverlayNeed::Addresses }).max();
-        let need = need.unwrap_or(OverlayNeed::Nothing);
+        let has_mirror =
+            self.objects.objects().any(|object| object.kind == Kind::Pool && object.spec["driver"] == "mirror");
+        let need = if has_mirror { OverlayNeed::Tunnel } else { need.unwrap_or(OverlayNeed::Nothing) };
         self.need.send_if_modified(|known| std::mem::replace(known, need) != need);
         let nodes = self.objects.objects().filter(|object| object.kind == Kind::Node && !object.runtime.is_witness);
         let nodes = nodes.filter_map(|node| Some((node.name.parse().ok()?, node.uid))).collect();

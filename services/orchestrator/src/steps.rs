@@ -54,6 +54,7 @@ pub(crate) enum Step {
     DeleteCopy(BackupTest),
     Migrate(Migration),
     Recover(Recovery),
+    PromoteMirror(Option<acp_wire_api::cluster::PromoteMirrorRequest>),
     RestoreRest(recover_site::Rest),
     RemoveLostNodes(Vec<Name>),
     /// With the advice for what is left.
@@ -87,6 +88,7 @@ impl fmt::Display for Step {
             Self::FinishUpdate(_) | Self::FinishRecovery(_) => "finish",
             Self::Recover(recovery) => return write!(f, "recover {}", recovery.row.name),
             Self::RestoreRest(rest) => return write!(f, "recover {}", rest.source.path()),
+            Self::PromoteMirror(_) => "take over mirror",
             Self::RemoveLostNodes(_) => "remove old nodes",
             Self::RunSchedule(_) => "run schedule",
             Self::RestoreCopy(_) => "restore copy",
@@ -130,6 +132,7 @@ impl Step {
             Self::DeleteCopy(test) => test.delete_copy(calls).await,
             Self::Migrate(migration) => migration.run(calls).await,
             Self::Recover(recovery) => recovery.run(calls).await,
+            Self::PromoteMirror(request) => crate::procedures::recover_mirrors::promote(calls, request.as_ref()).await,
             Self::FinishRecovery(next) => recover::finish(calls, next),
             Self::RestoreRest(rest) => rest.run(calls).await,
             Self::RemoveLostNodes(nodes) => recover_site::remove_nodes(calls, nodes).await,
@@ -174,6 +177,7 @@ impl Step {
             | Self::WaitForGuest(_)
             | Self::DeleteUpload(_)
             | Self::Recover(_)
+            | Self::PromoteMirror(_)
             | Self::RestoreRest(_)
             | Self::RemoveLostNodes(_)
             | Self::FinishRecovery(_)

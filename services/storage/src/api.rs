@@ -116,7 +116,12 @@ impl Api {
         self.synced_view().await?;
         let is_known = |view: &View| view.pools.get(name).is_none_or(|pool| !matches!(pool.status, Status::Starting));
         let view = self.wait_for(STARTING_LIMIT, is_known).await;
-        let view = view.ok_or_else(|| Failure::unavailable(format!("the pool {name} is still starting: try again")))?;
+        let view = view.ok_or_else(|| {
+            match self.look(|view| view.pools.get(name).is_some_and(PoolView::is_unmounted_mirror)) {
+                true => Failure::unavailable("its mirror is not available on this node; see: acpctl mirror list"),
+                false => Failure::unavailable(format!("the pool {name} is still starting: try again")),
+            }
+        })?;
         view.pools.get(name).cloned().ok_or_else(|| self.no_pool(name))
     }
 
@@ -142,6 +147,18 @@ impl Api {
             }
             Status::Starting => Err(Failure::unavailable(format!("the pool {name} is still starting: try again"))),
         }
+    }
+
+    /// Refuses a new volume in a mirror, which is deleted with its system.
+    pub(crate) fn check_not_mirror(&self, pool: &Name) -> Result<(), Failure> {
+        if self.look(|view| view.pools.get(pool).is_some_and(|pool| pool.kept.driver == PoolDriver::Mirror)) {
+            let text = format!(
+                "pool {} is a mirror, which only contains the disks of its system: choose another pool",
+                self.pool_name(pool)
+            );
+            return Err(Failure::precondition(text));
+        }
+        Ok(())
     }
 
     /// Returns a pool if it is ready, after a new scan.

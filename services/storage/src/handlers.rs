@@ -6,7 +6,8 @@ use acp_io_daemon::Router;
 use acp_wire_api::storage as wire;
 
 use crate::{
-    api::Api, catalogue, firmware, images, replicas, restore_points, sending, shares, snapshots, uploads, volumes,
+    api::Api, catalogue, firmware, images, mirrors, replicas, restore_points, sending, shares, snapshots, uploads,
+    volumes,
 };
 
 pub(crate) fn routes(router: &mut Router, api: &Api) {
@@ -45,6 +46,10 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<wire::CompleteReplica, _>(|own, call| replicas::complete(own.for_call(&call.context), call));
     routes.once::<wire::TrimReplica, _>(|own, call| replicas::trim(own.for_call(&call.context), call));
     routes.once::<wire::LeaveReplica, _>(|own, call| replicas::leave(own.for_call(&call.context), call));
+    routes.once::<wire::CheckMirror, _>(|own, call| mirrors::check(own.for_call(&call.context), call.request));
+    routes.once::<wire::VerifyMirror, _>(|own, call| {
+        mirrors::verification::start(own.for_call(&call.context), call.request)
+    });
     routes.planned::<wire::ImportImage, _>(|own, call| images::import(own.for_call(&call.context), call));
     routes.upgrade::<wire::UploadImage, _, _, _>(|own, call| images::upload(own.for_call(&call.context), call));
     routes.upgrade::<wire::UploadPart, _, _, _>(|own, call| ready(uploads::part(own.for_call(&call.context), call)));

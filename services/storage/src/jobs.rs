@@ -92,6 +92,9 @@ async fn resume_job(api: Api, job: JobHandle, detail: Value) {
             Ok(detail) => copy::resume(api, job, detail).await,
             Err(error) => job.finish(Err(unreadable(&error))),
         },
+        crate::mirrors::verification::VERIFY => {
+            job.finish(Err(Failure::unavailable("the storage service ended during the comparison: start again")));
+        }
         RECEIVE => {
             let text = "the storage service ended during the transfer of the volume, and the partial volume was \
                         deleted: start again";

@@ -11,6 +11,7 @@ mod identity;
 mod images;
 mod jobs;
 mod metrics;
+pub mod mirrors;
 mod persist;
 mod pool_monitor;
 mod replicas;
@@ -70,7 +71,9 @@ pub fn start(config: Config, context: &Context) -> Result<(), Fatal> {
     let (jobs, interrupted) = Jobs::open(&state.join("jobs"), Storage::NOUN, reporter.clone())?;
     let (view, seen) = watch::channel(View::default());
     let api = Api::new(config.clone(), context.clone(), jobs.clone(), records.clone(), seen);
-    let service = service::Service::new(config, context.clone(), reporter.clone(), records, view);
+    let (copies, reports) = watch::channel(std::collections::BTreeMap::new());
+    let service = service::Service::new(config, context.clone(), reporter.clone(), records, view, reports);
+    context.spawn("mirrors", mirrors::run(api.clone(), copies));
     context.tasks.spawn("service", service.run());
     context.spawn("devices", devices::run(api.clone(), reporter.clone()));
     context.spawn("shares", shares::run(api.clone(), reporter));

@@ -15,7 +15,7 @@ use acp_base::{Name, Uid};
 use acp_io_failpoint::point;
 use acp_io_state_file::Draft;
 
-use crate::users::User;
+use crate::{mirrors::CopyRecord, users::User};
 
 /// Maximum number of characters that an error message shows of an unknown file.
 const SHOWN_CHARS: usize = 40;
@@ -30,15 +30,21 @@ struct Paths {
     removals: PathBuf,
     images: PathBuf,
     users: PathBuf,
+    mirrors: PathBuf,
 }
 
 impl Records {
     /// Opens the records below the daemon's state directory, and creates missing directories.
     pub(crate) fn open(state: &Path) -> io::Result<Self> {
         let at = |name: &str| state.join(name);
-        let paths =
-            Paths { prepared: at("prepared"), removals: at("removals"), images: at("images"), users: at("users") };
-        for directory in [&paths.prepared, &paths.removals, &paths.images, &paths.users] {
+        let paths = Paths {
+            prepared: at("prepared"),
+            removals: at("removals"),
+            images: at("images"),
+            users: at("users"),
+            mirrors: at("mirrors"),
+        };
+        for directory in [&paths.prepared, &paths.removals, &paths.images, &paths.users, &paths.mirrors] {
             fs::create_dir_all(directory)?;
             remove_unfinished(directory)?;
         }
@@ -97,6 +103,20 @@ impl Records {
                 forget(&self.0.images, &name);
             }
         }
+    }
+
+    /// Returns the copies of mirrors on this node. Unreadable records are ignored.
+    pub(crate) fn mirrors(&self) -> Vec<CopyRecord> {
+        let entries = fs::read_dir(&self.0.mirrors).into_iter().flatten().flatten();
+        entries.filter_map(|entry| serde_json::from_slice(&fs::read(entry.path()).ok()?).ok()).collect()
+    }
+
+    pub(crate) fn set_mirror(&self, record: &CopyRecord) -> io::Result<()> {
+        write(&self.0.mirrors, &record.mirror.to_string(), &serde_json::to_string(record)?)
+    }
+
+    pub(crate) fn forget_mirror(&self, mirror: Uid) {
+        forget(&self.0.mirrors, &mirror.to_string());
     }
 
     /// Returns the system that uses each volume, or used it last. Unreadable records are ignored.

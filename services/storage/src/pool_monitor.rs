@@ -24,14 +24,14 @@ use crate::{
     Config, block_pool, metrics,
     persist::Records,
     thin_pool::{self, ThinSpace},
-    view::{SHORT_INTERVAL, View, id},
+    view::{PoolView, SHORT_INTERVAL, View, id},
     worker::Pool,
 };
 
 /// Returns the template of a pool's worker. Only workers that mount a file system have the capability to do so.
 pub(crate) const fn template(driver: PoolDriver) -> &'static str {
     match driver {
-        PoolDriver::Directory | PoolDriver::Lvm | PoolDriver::Rbd => "storage-worker",
+        PoolDriver::Directory | PoolDriver::Lvm | PoolDriver::Rbd | PoolDriver::Mirror => "storage-worker",
         PoolDriver::Btrfs | PoolDriver::Nfs | PoolDriver::Zfs | PoolDriver::LvmThin | PoolDriver::Cephfs => {
             "storage-mount"
         }
@@ -143,6 +143,12 @@ impl PoolMonitor {
         let mut pause = self.config.retry_pause();
         let (mut waiting, mut helper) = (Vec::new(), self.helper());
         loop {
+            while self.is_unmounted_mirror() {
+                // A failover must not wait for the start of the worker.
+                is_spawned = self.spawn_unit().await.is_ok();
+                waiting.clear();
+                waiting.extend(incoming.recv().await);
+            }
             let looked = self.look(&mut is_spawned, helper.as_mut()).await;
             let interval = match &looked {
                 Ok(scan) if scan.stats.free_bytes == 0 || self.may_purge_soon(scan) || self.is_new(&mut first) => {
@@ -176,6 +182,18 @@ impl PoolMonitor {
                 waiting.push(request);
             }
         }
+    }
+
+    fn is_unmounted_mirror(&self) -> bool {
+        self.view.borrow().pools.get(&id(self.pool.uid)).is_some_and(PoolView::is_unmounted_mirror)
+    }
+
+    /// Returns the free space of the local pool below a mirror, including its reserve.
+    fn space_below_mirror(&self) -> Option<u64> {
+        let view = self.view.borrow();
+        let local = view.pools.get(&view.mirrors.get(&self.pool.uid)?.system.mirror.local_pool)?;
+        let scan = crate::slots::ready_scan(&local.status)?;
+        Some(if scan.is_full { 0 } else { scan.stats.free_bytes + local.kept.reserve_bytes.0 })
     }
 
     /// Returns whether guests could fill the pool before the next regular scan, while its recycle bin could make room.
@@ -221,7 +239,8 @@ impl PoolMonitor {
         let reserved = self.view.borrow().reserved_in(self.pool.uid);
         let has_trash =
             self.view.borrow().pools.get(&id(self.pool.uid)).is_some_and(|pool| !pool.deleted.volumes.is_empty());
-        let request = ScanRequest { thin_free_bytes: thin.as_ref().map(|thin| thin.free_bytes), reserved, has_trash };
+        let thin_free_bytes = thin.as_ref().map(|thin| thin.free_bytes).or_else(|| self.space_below_mirror());
+        let request = ScanRequest { thin_free_bytes, reserved, has_trash };
         let scanned = worker.deadline(self.config.scan_limit()).call::<Scan>(request).await;
         let failure = match scanned {
             Ok(scan) => {
@@ -323,6 +342,7 @@ impl PoolMonitor {
                         "it has not answered for {limit} s; after the loss of a node, this can last a minute; otherwise {}",
                         block_pool::remedy(&self.pool)
                     ),
+                    PoolDriver::Mirror => format!("its writes have waited for {limit} s; see: acpctl mirror list"),
                     PoolDriver::Nfs => format!(
                         "{} has not answered for {limit} s: check that the server runs and can be reached from this \
                          node; guests wait for it and then continue by themselves",

@@ -159,6 +159,7 @@ pub(crate) async fn taken(
     if request.has_files {
         call.caller.check("for the disk of a container", Access { scope: Scope::Admin, callers: &[] })?;
     }
+    api.check_not_mirror(&request.pool)?;
     api.ready_pool(&request.pool).await?;
     Ok((Empty {}, move |stream| -> TransferFuture { Box::pin(receive_volume(api, request, stream)) }))
 }

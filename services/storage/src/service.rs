@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     Config, metrics,
+    mirrors::CopyReport,
     persist::Records,
     pool_monitor::{Finding, PoolMonitor, template},
     replicas,
@@ -39,6 +40,7 @@ pub(crate) struct Service {
     records: Records,
     slots: Slots,
     view: watch::Sender<View>,
+    copies: watch::Receiver<BTreeMap<Uid, CopyReport>>,
     state: View,
     /// Images that this node should no longer have, with the uids of their pools, while their files still exist: other nodes may still have
     /// to fetch them.
@@ -56,6 +58,7 @@ impl Service {
         reporter: Reporter,
         records: Records,
         view: watch::Sender<View>,
+        copies: watch::Receiver<BTreeMap<Uid, CopyReport>>,
     ) -> Self {
         Self {
             config,
@@ -63,6 +66,7 @@ impl Service {
             slots: Slots::new(reporter, Users::new(records.clone())),
             records,
             view,
+            copies,
             state: View::default(),
             leaving: BTreeMap::new(),
             monitors: BTreeMap::new(),
@@ -84,8 +88,15 @@ impl Service {
                     self.state.here = objects.here().cloned();
                     self.on_change(change, &findings);
                 }
-                change = elsewhere.next() => self.adopt_shared_identity(&change, elsewhere.here()),
-                change = systems.next() => self.use_volumes(&change),
+                change = elsewhere.next() => {
+                    self.adopt_shared_identity(&change, elsewhere.here());
+                    self.state.follow_remote_copies(&change);
+                }
+                change = systems.next() => {
+                    self.use_volumes(&change);
+                    self.state.follow_mirrors(&change);
+                }
+                Ok(()) = self.copies.changed() => self.follow_copies(),
                 Some(finding) = incoming.recv() => self.on_finding(finding),
             }
             self.view.send_replace(self.state.clone());
@@ -164,6 +175,26 @@ impl Service {
         }
     }
 
+    /// Takes over the reports of the mirrors. The files of one that is no longer mounted are forgotten.
+    fn follow_copies(&mut self) {
+        let (reports, mut changed) = (self.copies.borrow_and_update().clone(), Vec::new());
+        for (name, pool) in
+            self.state.pools.iter_mut().filter(|(_name, pool)| pool.copy.as_ref() != reports.get(&pool.uid))
+        {
+            let was_unmounted = pool.is_unmounted_mirror();
+            pool.copy = reports.get(&pool.uid).cloned();
+            if pool.is_unmounted_mirror() {
+                pool.status = Status::Starting;
+            }
+            changed.push((name.clone(), (was_unmounted && !pool.is_unmounted_mirror()).then(|| pool.monitor.clone())));
+        }
+        self.view.send_replace(self.state.clone());
+        for (name, mounted) in changed {
+            mounted.inspect(|monitor| monitor.suspect());
+            self.publish(&name);
+        }
+    }
+
     /// Takes over the identity of a shared pool's directory as other nodes report it.
     fn adopt_shared_identity(&mut self, change: &Change, here: Option<&Name>) {
         let Change::Put(object) = change else { return };
@@ -215,9 +246,13 @@ impl Service {
         };
         let (status, monitor) = (Status::Starting, monitor.start());
         let (growing, elsewhere, since, deleted) = Default::default();
-        let view = PoolView { uid, version, kept, status, growing, elsewhere, since, monitor, records, deleted };
+        let copy = self.copies.borrow().get(&uid).cloned();
+        let view = PoolView { uid, version, kept, status, growing, elsewhere, since, monitor, records, deleted, copy };
         self.monitors.insert(uid, removed);
-        self.state.pools.insert(name, view);
+        self.state.pools.insert(name.clone(), view);
+        if spec.driver == PoolDriver::Mirror {
+            self.publish(&name);
+        }
     }
 
     /// Builds the configuration of a pool's worker. A pool without a path gets a directory that is named by its uid, so that no pool uses the
@@ -288,7 +323,8 @@ impl Service {
 
     fn on_finding(&mut self, finding: Finding) {
         let here = self.here();
-        let pool = self.state.pools.iter_mut().find(|(_, pool)| pool.uid == finding.pool);
+        let pool =
+            self.state.pools.iter_mut().find(|(_, pool)| pool.uid == finding.pool && !pool.is_unmounted_mirror());
         if let Some((name, pool)) = pool {
             let name = name.clone();
             let result = finding.result.and_then(|scan| pool.strays(here.as_str(), &scan).map(|()| scan));

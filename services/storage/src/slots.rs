@@ -64,7 +64,11 @@ impl Slots {
     /// Publishes the status of a pool with its volumes and images.
     pub(crate) fn publish(&mut self, name: &Name, pool: &PoolView, images: &BTreeMap<Uid, ImageView>, node: &Name) {
         let reason = match &pool.status {
-            Status::Starting => return,
+            Status::Starting if pool.copy.is_none() => return,
+            Status::Starting => {
+                self.reporter.withdraw(Kind::Pool, pool.uid, Facet::Stats);
+                String::new()
+            }
             Status::Ready(scan) => {
                 self.reporter.put(
                     Kind::Pool,
@@ -213,7 +217,10 @@ fn pool_status(pool: &PoolView) -> PoolStatus {
     // The free space of a scan is the part above the reserve.
     let is_low = ready_scan(&pool.status)
         .is_some_and(|scan| scan.stats.free_bytes <= pool.kept.reserve_bytes.0 && !scan.is_read_only);
-    PoolStatus { state, reason, is_low, observed, path: pool.path(), identity, growing: pool.growing.clone() }
+    let of_copy = pool.copy.as_ref().map(|copy| copy.reason.clone());
+    let reason = if reason.is_empty() { of_copy.unwrap_or_default() } else { reason };
+    let mirror = pool.copy.as_ref().map(|copy| copy.status.clone());
+    PoolStatus { state, reason, is_low, observed, path: pool.path(), identity, growing: pool.growing.clone(), mirror }
 }
 
 /// Describes the problem of a read-only pool.
@@ -230,6 +237,7 @@ pub(crate) fn full(pool: &PoolView) -> String {
         PoolDriver::LvmThin => format!("its thin pool: lvextend --size +10G {}", ThinPool::of(&pool.kept)),
         PoolDriver::Lvm => "its LUN, and rescan that on each node".to_owned(),
         PoolDriver::Rbd => "its pool in Ceph, or the quota there".to_owned(),
+        PoolDriver::Mirror => "the local pool that stores it".to_owned(),
         _ => "its file system".to_owned(),
     };
     let warning = ready_scan(&pool.status).map(|scan| scan.warning.clone()).filter(|warning| !warning.is_empty());

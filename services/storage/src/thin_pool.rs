@@ -162,7 +162,7 @@ async fn reconcile(pool: &Pool, node: Uid, fitted_bytes: &mut Option<u64>) -> Re
 }
 
 /// Runs a tool, and returns its output.
-async fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
+pub(crate) async fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let command = Command::new(program).args(arguments).env("LVM_SUPPRESS_FD_WARNINGS", "1").time_limit(LIMIT);
     command.run_ok().await.map(|output| output.text()).map_err(|error| match error {
         ProcessError::Failed { .. } => {

@@ -9,9 +9,13 @@ use std::{
 
 use acp_base::{Name, Uid};
 use acp_wire_api::worker::{FileInfo, ScanReply};
-use acp_wire_model::{Kind, image::ImageSpec};
+use acp_wire_model::{Kind, image::ImageSpec, mirror::CopyStatus, pool::PoolDriver};
 
-use crate::{pool_monitor::PoolMonitorHandle, worker::Pool};
+use crate::{
+    mirrors::{CopyReport, DeclaredMirror},
+    pool_monitor::PoolMonitorHandle,
+    worker::Pool,
+};
 
 /// Scan interval for pools that are almost full, and for new shared pools while reports of the other nodes are missing.
 pub(crate) const SHORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -33,6 +37,12 @@ pub(crate) struct View {
     pub(crate) reserved: BTreeMap<Uid, Vec<(Name, Name)>>,
     /// All schedules.
     pub(crate) schedules: BTreeSet<Uid>,
+    /// Whether the systems of all nodes have been received once.
+    pub(crate) knows_all_systems: bool,
+    /// The systems of all nodes that have a mirror, by its ID.
+    pub(crate) mirrors: BTreeMap<Uid, Arc<DeclaredMirror>>,
+    /// Reports about the copies of this node's mirrors, by mirror and node.
+    pub(crate) remote_copies: BTreeMap<Uid, BTreeMap<String, CopyStatus>>,
 }
 
 /// The pools of this node by their current names.
@@ -104,6 +114,8 @@ pub(crate) struct PoolView {
     /// Its volumes on this node that are protected, or have their own place in the recycle bin.
     pub(crate) records: Vec<acp_wire_model::deletion::VolumeRecord>,
     pub(crate) deleted: DeletedVolumes,
+    /// For a mirror: its copy on this node.
+    pub(crate) copy: Option<CopyReport>,
 }
 
 /// The volumes of a pool that are in the recycle bin, alone or with their systems.
@@ -205,6 +217,11 @@ fn marked(identity: &str) -> Option<(u64, u64)> {
 }
 
 impl PoolView {
+    /// Returns whether it is a mirror whose files are on its other node, or not available yet. It stays `Starting` meanwhile.
+    pub(crate) fn is_unmounted_mirror(&self) -> bool {
+        self.kept.driver == PoolDriver::Mirror && self.copy.as_ref().is_none_or(|copy| !copy.is_mounted)
+    }
+
     /// Returns the path of the pool for messages.
     pub(crate) fn path(&self) -> String {
         self.kept.path.display().to_string()

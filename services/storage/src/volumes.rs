@@ -38,6 +38,7 @@ pub(crate) async fn create(api: Api, call: Call<CreateVolume>) -> Result<VolumeR
     api.ready_pool(&request.pool).await?;
     // The log checks the disks of systems.
     if !is_hypervisor(&call.caller) {
+        api.check_not_mirror(&request.pool)?;
         trash::check_present(&api, &request.pool, &request.volume)?;
     }
     let backing = backing(&api, &mut request).await?;
@@ -81,6 +82,7 @@ async fn backing(api: &Api, request: &mut CreateVolumeRequest) -> Result<Option<
 /// Clones a volume: a linked clone immediately, a full clone with a job.
 pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<PreparedCall<StartedJob>, Failure> {
     let mut request = call.request;
+    api.check_not_mirror(&request.pool)?;
     let pool = api.fresh_pool(&request.pool).await?;
     request.pool = api.pool_name(&request.pool);
     if pool.volume(&request.volume).is_none() {

@@ -15,6 +15,7 @@ mod images;
 mod inventory;
 mod layers;
 mod lock;
+mod mirror;
 mod provisioning;
 mod reservation;
 mod send;
@@ -199,6 +200,8 @@ impl Worker {
         routes.once::<api::Trust, _>(|own, call| answer(own.trust(call.request.file)));
         routes.once::<api::WriteFirmware, _>(|own, call| answer(own.write_firmware(call.request)));
         routes.once_fds::<api::OpenShare, _>(|own, call| answer(own.open_share(call.request)));
+        routes.once_fds::<api::OpenMirror, _>(|own, call| answer(own.open_mirror(call.request)));
+        routes.once::<api::RemoveMirror, _>(|own, call| answer(own.remove_mirror(call.request)));
         routes.once_fds::<api::Freeze, _>(|own, call| answer(own.freeze(call.request)));
         routes.once::<api::FreezeFiles, _>(|own, call| answer(own.freeze_files(call.request)));
         routes.once::<api::SetAside, _>(|own, call| answer(own.set_aside(call.request)));

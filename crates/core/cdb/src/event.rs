@@ -18,6 +18,7 @@ use acp_wire_model::{
     diff::{FieldChange, diff},
     entry::{Action, ArmingAct, Entry, LeaseAct, NodeVerdict},
     merge,
+    mirror::MirrorPhase,
     resource::CONCEALED,
     system::PowerIntent,
 };
@@ -62,10 +63,10 @@ fn as_attempt(text: &str) -> String {
     let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
     match verb {
         "created" | "changed" | "renamed" | "deleted" | "moved" | "undeleted" | "purged" | "removed" | "raised"
-        | "revoked" => {
+        | "revoked" | "promoted" => {
             format!("tried to {} {rest}", verb.trim_end_matches('d'))
         }
-        "protected" | "unprotected" | "requested" | "granted" => {
+        "protected" | "unprotected" | "requested" | "granted" | "recorded" => {
             format!("tried to {} {rest}", verb.trim_end_matches("ed"))
         }
         _ => text.to_owned(),
@@ -190,6 +191,18 @@ impl State {
                 (Some(_), PowerIntent::On) => format!("system {}: set to run", name(system)),
                 (Some(_), PowerIntent::Off) => format!("system {}: set to stay off", name(system)),
             },
+            Action::SetMirror { system, node, phase, .. } => match phase {
+                MirrorPhase::New | MirrorPhase::Both => {
+                    format!("recorded that both copies of system {} are current", name(system))
+                }
+                MirrorPhase::Sole => {
+                    format!("recorded that only the copy of system {} on {} is current", name(system), name(node))
+                }
+                MirrorPhase::Resync => format!("recorded that system {} is copied from {}", name(system), name(node)),
+            },
+            Action::PromoteMirror { system, node, .. } => {
+                format!("promoted the copy of system {} on {}, which may lack writes", name(system), name(node))
+            }
             Action::Rename { kind, uid, name: new } => format!("renamed {kind} {} to {new}", name(uid)),
             Action::Delete { kind, uid } => format!("deleted {kind} {}", name(uid)),
             Action::Deletion { kind, uid, volume, change } => {
@@ -315,9 +328,11 @@ fn subject(action: &Action) -> Option<(Kind, Uid)> {
         | Action::Delete { kind, uid }
         | Action::Deletion { kind, uid, .. }
         | Action::Note { kind, uid, .. } => (*kind, *uid),
-        Action::Lease { system, .. } | Action::Move { system, .. } | Action::Power { system, .. } => {
-            (Kind::System, *system)
-        }
+        Action::Lease { system, .. }
+        | Action::Move { system, .. }
+        | Action::Power { system, .. }
+        | Action::SetMirror { system, .. }
+        | Action::PromoteMirror { system, .. } => (Kind::System, *system),
         Action::Verdict { node, .. } | Action::Arming { act: ArmingAct::Vouch { node } } => (Kind::Node, *node),
         Action::Membership { command } => (Kind::Node, membership::node_named(command)?),
         Action::Account { user, .. } => (Kind::User, *user),

@@ -139,7 +139,7 @@ fn each_machine_of_a_collection_is_read_with_its_own_disks_and_processors() {
 /// Fields that no description fills, by their reasons.
 const UNMAPPED: [&str; 4] = [
     // They name objects or processors of this cluster.
-    "shares devices placement floating cpu_set cd boot firewall forwards aliases image snapshot",
+    "shares devices placement floating copies partner cpu_set cd boot firewall forwards aliases image snapshot",
     // They need the scope admin, or the guest decides.
     "trusted management default_route address address6",
     // ACP chooses them, or they are only for containers and jobs.

@@ -15,8 +15,8 @@ const NAMES_MAX: usize = 5;
 pub fn leaves(maintenance: &Maintenance, system: &System) -> bool {
     match maintenance.action {
         MaintenanceAction::Drain => true,
-        // A running container cannot be migrated.
-        _ if system.is_on && system.spec.is_container() => false,
+        // Neither can be migrated while it runs.
+        _ if system.is_on && (system.spec.is_container() || system.spec.wants_mirror()) => false,
         _ => system.spec.floating || (maintenance.move_all && system.is_on),
     }
 }

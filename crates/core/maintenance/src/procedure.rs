@@ -73,6 +73,9 @@ pub struct Facts<'a> {
     pub installation: &'a Installation,
 }
 
+/// Time for which a reboot waits until the partner of a mirror can take over.
+const RESYNC_LIMIT: Duration = Duration::from_secs(3_600);
+
 /// Next action of the node.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "there is one value at a time")]
@@ -131,6 +134,16 @@ pub fn next(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
                 && let Some(reason) = quorum_obstacle(facts.view, facts.node) =>
         {
             failed(&reason)
+        }
+        Some(_same)
+            if maintenance.step == MaintenanceStep::Migrate
+                && !maintenance.force
+                && let Some(system) = facts.view.syncing_from(facts.node) =>
+        {
+            match facts.waited < RESYNC_LIMIT {
+                true => Next::Wait,
+                false => failed(&format!("only this node has a current copy of {system}; see: acpctl mirror list")),
+            }
         }
         Some(_same) if maintenance.step == MaintenanceStep::Migrate => match facts.remaining {
             None => Next::Migrate,

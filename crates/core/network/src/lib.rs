@@ -54,7 +54,7 @@ pub use link::{
 pub use nft::{TABLE_FAMILY, TableContent, nft_document};
 pub use observed::{LinkKind, ObservedLink, ObservedRoute, ObservedState};
 pub use overlay::{
-    DesiredOverlay, OVERLAY_PORT, ObservedOverlay, PeerAddresses, TUNNEL_LINK, TUNNEL_PREFIX, overlay_mac,
+    DesiredOverlay, OVERLAY_PORT, ObservedOverlay, PeerAddresses, TUNNEL_LINK, overlay_mac, tunnel_address,
 };
 pub use ports::loopback_sysctl;
 pub use step::Step;

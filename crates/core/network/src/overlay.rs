@@ -32,7 +32,14 @@ pub const OVERLAY_PORT: u16 = 4789;
 pub const TUNNEL_LINK: &str = "acpw0";
 
 /// First half of the nodes' addresses inside the tunnel, from the range of unique local addresses (RFC 4193).
-pub const TUNNEL_PREFIX: [u16; 4] = [0xfd61, 0x6370, 0, 0];
+const TUNNEL_PREFIX: [u16; 4] = [0xfd61, 0x6370, 0, 0];
+
+/// Returns a node's address inside the tunnel.
+pub fn tunnel_address(node: Uid) -> Ipv6Addr {
+    let [a, b, c, d] = TUNNEL_PREFIX;
+    let low = node.as_u128() & u128::from(u64::MAX);
+    (Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0).to_bits() | low).into()
+}
 
 /// Overhead of VXLAN in bytes: headers of Ethernet, UDP, VXLAN, and IPv4 or IPv6.
 const HEADERS: (u32, u32) = (14 + 8 + 8 + 20, 14 + 8 + 8 + 40);

@@ -43,7 +43,9 @@ impl StorageServer {
             }
             PoolDriver::Cephfs | PoolDriver::Rbd => unknown(&CEPH_PORTS),
             PoolDriver::Lvm => unknown(&SAN_PORTS),
-            PoolDriver::Directory | PoolDriver::Btrfs | PoolDriver::Zfs | PoolDriver::LvmThin => Vec::new(),
+            PoolDriver::Directory | PoolDriver::Mirror | PoolDriver::Btrfs | PoolDriver::Zfs | PoolDriver::LvmThin => {
+                Vec::new()
+            }
         }
     }
 

@@ -86,7 +86,7 @@ impl System {
         SystemSpec::clone(&self.spec).names(&mut |kind, name| {
             needs.insert((kind, name.clone()));
         });
-        needs.retain(|(kind, _name)| *kind != Kind::Image);
+        needs.retain(|(kind, _name)| ![Kind::Image, Kind::Node].contains(kind));
         needs
     }
 }
@@ -213,6 +213,19 @@ impl View {
     /// Records that an object does not work on a node, with the reason.
     pub fn set_broken(&mut self, kind: Kind, name: &Name, node: Name, reason: String) {
         self.things.entry((kind, name.clone())).or_default().broken.insert(node, reason);
+    }
+
+    /// Returns a system of this node whose second copy is on an online node, but is not current yet.
+    pub fn syncing_from(&self, node: &Name) -> Option<&Name> {
+        let is_syncing = |system: &&System| {
+            let partner = system.spec.partner.as_ref();
+            let partner =
+                partner.filter(|partner| self.node(partner).is_some_and(|node| node.standing == NodeVerdict::Online));
+            let mut pools =
+                system.spec.disks.0.values().filter_map(|disk| self.thing(&(Kind::Pool, disk.place()?.0.clone())));
+            partner.is_some_and(|partner| pools.any(|pool| pool.broken.contains_key(partner)))
+        };
+        self.systems.values().filter(|system| system.spec.node == *node).find(is_syncing).map(|system| &system.name)
     }
 
     /// Adds a system on the node in its spec. It replaces a system with the same name.

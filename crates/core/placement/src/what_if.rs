@@ -166,6 +166,8 @@ pub(crate) fn tied(view: &View, system: &System) -> Option<&'static str> {
         Some("it is a pinned container, and only floating containers can be moved")
     } else if spec.is_container() && system.is_on {
         Some("it is a container, and a container can only be moved while it is off")
+    } else if system.is_on && spec.wants_mirror() {
+        Some("it has two copies, and can only be moved while it is off")
     } else if system.is_on && view.has_local_devices(system) {
         Some("it has PCI or USB devices, and can only be moved while it is off")
     } else {

@@ -6,7 +6,22 @@
 //! **Invariant**: a write is acknowledged when both copies have it, or after the log has recorded that only one copy counts. That
 //! entry and a failover compete in the log, and the first makes the second invalid.
 
-use acp_base::Uid;
+pub mod device;
+pub mod status;
+
+use acp_base::{ByteSize, Uid};
+use acp_wire_model::mirror::{MirrorPhase, SystemMirror};
+
+/// Maximum size of a copy. It determines the size of the metadata.
+pub const SIZE_MAX: ByteSize = ByteSize::gib(64 << 10);
+
+/// Returns the size of a mirror, such that its guest can overwrite all its disks after a snapshot with memory. `used` is the space of
+/// all files in it.
+pub fn size_for(disks: ByteSize, used: ByteSize, memory: ByteSize) -> ByteSize {
+    let step = ByteSize::gib(1).0;
+    let wanted = [disks, disks.max(used), memory].iter().fold(step, |sum, part| sum.saturating_add(part.0));
+    ByteSize(wanted.min(SIZE_MAX.0).next_multiple_of(step))
+}
 
 /// The copies that count, according to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +69,32 @@ pub enum MirrorError {
     NotCurrent,
 }
 
+impl MirrorState {
+    /// Returns the state of a mirror whose system is on this node. A new mirror counts as one whose partner is not current.
+    pub const fn of(phase: MirrorPhase, owner: Uid) -> Self {
+        match phase {
+            MirrorPhase::Both => Self::Both,
+            MirrorPhase::Sole => Self::Sole(owner),
+            MirrorPhase::New | MirrorPhase::Resync => Self::Resync(owner),
+        }
+    }
+
+    /// Returns the form in which the log stores it.
+    pub const fn phase(self) -> MirrorPhase {
+        match self {
+            Self::Both => MirrorPhase::Both,
+            Self::Sole(_) => MirrorPhase::Sole,
+            Self::Resync(_) => MirrorPhase::Resync,
+        }
+    }
+}
+
 impl MirrorRecord {
+    /// Returns the part of a mirror that the rules need.
+    pub const fn of(mirror: &SystemMirror) -> Self {
+        Self { owner: mirror.owner, state: MirrorState::of(mirror.phase, mirror.owner), version: mirror.version }
+    }
+
     /// Returns the record after `sender` has declared a state, which it has decided at `version`.
     ///
     /// # Errors

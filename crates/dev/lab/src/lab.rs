@@ -47,7 +47,7 @@ pub struct Plan {
     /// Directory with the programs of every second node, if these use another version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_bin: Option<PathBuf>,
-    /// Virtual machines for the nodes, one for each; `None` if they run on the kernel of this host.
+    /// Virtual machines for the nodes, one for each server; `None` if they run on the kernel of this host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machines: Option<Machines>,
 }
@@ -205,8 +205,7 @@ impl Lab {
     pub fn wire(&self) -> Result<()> {
         let fabric = self.fabric()?;
         fabric::ensure(&fabric, self.record.plan.domains)?;
-        let has_machines = self.machines().is_some();
-        self.members.iter().try_for_each(|member| fabric::connect(&fabric, member, has_machines))?;
+        self.members.iter().try_for_each(|member| fabric::connect(&fabric, member, self.machines(member).is_some()))?;
         self.each(|member| self.disturb_one(member))
     }
 
@@ -220,7 +219,7 @@ impl Lab {
     /// Starts a node without waiting until it is ready, because it may need other nodes for that.
     pub fn turn_on(&self, name: MemberName) -> Result<()> {
         let member = self.member(name)?;
-        let Some(machines) = self.machines() else {
+        let Some(machines) = self.machines(member) else {
             let options = Options { node: name.to_string(), host_network: false };
             return guard::ensure(&member.layout, &options).map(drop);
         };
@@ -230,15 +229,16 @@ impl Lab {
 
     /// Creates the objects that systems need on a running node, and imports the image from this file.
     pub fn equip(&self, member: &Member, image: &str) -> Result<()> {
-        match self.machines() {
+        match self.machines(member) {
             _ if self.is_witness(member) => Ok(()),
             None => objects::equip(&member.layout, image).map(drop),
             Some(machines) => node_vm::keep(machines, member, &["equip", image]),
         }
     }
 
-    fn machines(&self) -> Option<&Machines> {
-        self.record.plan.machines.as_ref()
+    /// A witness needs nothing of Debian's kernel, and emulating it would take a third of the processor time.
+    fn machines(&self, member: &Member) -> Option<&Machines> {
+        self.record.plan.machines.as_ref().filter(|_| !self.is_witness(member))
     }
 
     /// Kills one unit of a node, or all its processes at once, as in a power failure.
@@ -246,7 +246,7 @@ impl Lab {
         let layout = &self.member(name)?.layout;
         match unit {
             None => node::kill_everything(layout),
-            Some(unit) if self.machines().is_some() => node_vm::kill_unit(layout, unit),
+            Some(unit) if self.machines(self.member(name)?).is_some() => node_vm::kill_unit(layout, unit),
             Some(unit) => node::unit_process(layout, unit)?.signal(Signal::KILL),
         }
     }
@@ -256,7 +256,7 @@ impl Lab {
     pub fn command(&self, name: MemberName, words: &[String]) -> Result<Command> {
         let (program, arguments) = words.split_first().context("no command was given")?;
         let layout = &self.member(name)?.layout;
-        if self.machines().is_some() {
+        if self.machines(self.member(name)?).is_some() {
             ensure!(line::answers(layout), "the machine of {name} does not answer; is it on? `lab start {name}`");
             return Ok(line::command(layout, words.iter().map(String::as_str)));
         }
@@ -313,7 +313,7 @@ impl Lab {
     }
 
     fn disturb_one(&self, member: &Member) -> Result<()> {
-        let rules = self.record.disturbances.rules(member, &self.members, self.machines().is_some())?;
+        let rules = self.record.disturbances.rules(member, &self.members, self.machines(member).is_some())?;
         member.layout.namespace().run(|| fabric::run(Command::new("nft").args(["-f", "-"]), Some(&rules)))
     }
 
@@ -323,7 +323,7 @@ impl Lab {
         let forced = std::sync::Mutex::new(Vec::new());
         self.each(|member| {
             let mut found = Vec::new();
-            if let Some(machines) = self.machines().filter(|_machines| line::answers(&member.layout)) {
+            if let Some(machines) = self.machines(member).filter(|_machines| line::answers(&member.layout)) {
                 found.extend(node_vm::keep(machines, member, &["down"]).err().map(|error| format!("{error:#}")));
             }
             found.extend(guard::take_down(&member.layout)?);

@@ -272,7 +272,12 @@ mod tests {
             touch $root/$file $root/var/lib/acp/hub/authority.key
             script postrm purge
             cd $root && find var -type f";
-        for kept in ["storage/pools/7/volumes/web.qcow2", "storage/pools/7/shares/8/letter", "containers/9/written/a"] {
+        for kept in [
+            "storage/pools/7/volumes/web.qcow2",
+            "storage/pools/7/shares/8/letter",
+            "storage/pools/7/mirrors/8.data",
+            "containers/9/written/a",
+        ] {
             let left = staged(&format!("file=var/lib/acp/{kept}\n{purge}"));
             assert!(
                 left.ends_with(&format!("users acp-*, whose files may lie there.\nvar/lib/acp/{kept}\n")),

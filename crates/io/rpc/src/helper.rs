@@ -1,7 +1,7 @@
 //! Helpers: units that perform the privileged steps of a service. They answer one line of JSON with another one, and end
 //! when their connection closes.
 
-use std::{io, time::Duration};
+use std::{io, os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Code, Failure};
 use acp_wire_api::framework::SpawnUnitRequest;
@@ -48,12 +48,20 @@ impl HelperChannel {
 pub struct Helper {
     unit: Unit,
     channel: Option<HelperChannel>,
+    /// Further descriptors for the helper. Its arguments are their numbers.
+    files: Vec<OwnedFd>,
 }
 
 impl Helper {
     /// Selects the unit.
     pub const fn new(unit: Unit) -> Self {
-        Self { unit, channel: None }
+        Self { unit, channel: None, files: Vec::new() }
+    }
+
+    /// Passes open files to the helper. It gets their numbers as arguments.
+    #[must_use]
+    pub fn with_files(self, files: Vec<OwnedFd>) -> Self {
+        Self { files, ..self }
     }
 
     /// Sends a request, which must be idempotent. A helper that has ended is replaced.
@@ -96,8 +104,17 @@ impl Helper {
     async fn start(&mut self) -> Result<HelperChannel, Failure> {
         self.stop().await?;
         let (ours, theirs) = socket_pair()?;
-        let request = SpawnUnitRequest { fds: vec!["channel".to_owned()], ..SpawnUnitRequest::default() };
-        self.unit.spawn_fds(request, vec![theirs]).await?;
+        let (mut request, mut fds) =
+            (SpawnUnitRequest { fds: vec!["channel".to_owned()], ..SpawnUnitRequest::default() }, vec![theirs]);
+        for (number, file) in self.files.iter().enumerate() {
+            request.fds.push(format!("file{number}"));
+            request.arguments.push(format!("{{fd:file{number}}}"));
+            fds.push(
+                file.try_clone()
+                    .map_err(|error| Failure::unavailable(format!("cannot pass a file to a helper: {error}")))?,
+            );
+        }
+        self.unit.spawn_fds(request, fds).await?;
         Ok(HelperChannel::new(ours))
     }
 }

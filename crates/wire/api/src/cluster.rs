@@ -8,6 +8,7 @@ mod failover;
 mod history;
 mod log;
 mod maintenance;
+mod mirrors;
 mod placement;
 mod plan;
 mod recovery;
@@ -39,6 +40,7 @@ pub use maintenance::{
     CheckRebootRequest, Drain, DrainNodeRequest, GetDrainRequest, MaintenanceReply, RebootNodeRequest, RebootPlan,
     RemainingSystem, RestoreSystemRequest, UndrainNodeRequest,
 };
+pub use mirrors::{ListMirrorsReply, PromoteMirrorRequest, SetMirrorRequest};
 pub use placement::{
     AssignSystemRequest, ListMisfitsReply, Misfit, Outcome, PastMove, PlannedMove, RankNodesReply, RankNodesRequest,
     RankedNode, UnplaceableSystems, WhatIfReply, WhatIfRequest,
@@ -200,6 +202,13 @@ interface! {
     Once PrepareUpgrade(PrepareUpgradeRequest) -> HostPackages, Internal, ["cluster", "node"];
     /// Returns the node and the lease of each floating system.
     Once ListLeases(Empty) -> ListLeasesReply, Read, [], rows => GET listLeases "/leases" "lease list";
+    /// Returns the state of each system with two copies.
+    Once ListMirrors(Empty) -> ListMirrorsReply, Read, [], rows => GET listMirrors "/mirrors" "mirror list";
+    /// Records which copies of the mirror of a system on this node count.
+    Once SetMirror(SetMirrorRequest) -> Empty, Internal, ["storage"];
+    /// Lets a system continue from a copy that may lack writes, because the other node of its mirror is lost. If that node returns, its
+    /// own writes are set aside.
+    Once PromoteMirror(PromoteMirrorRequest) -> Empty, Admin, [], cluster => POST promoteMirror "/mirrors/promote";
     /// Returns entries of the log.
     Stream ReadLog(ReadLogRequest) -> ReadLogReply, Read, [], cluster;
     /// Recomputes the hash chain of the stored log and compares it.

@@ -40,7 +40,7 @@ interface! {
     /// Opens the files with the output of a container's unit, which need not exist any more. The reply has their file
     /// descriptors, the newest first.
     Once OpenOutput(UnitRequest) -> Empty, Internal, ["hypervisor"];
-    /// Sends a signal to a unit's main process (`HUP`, `USR1`, `USR2`).
+    /// Sends a signal to a unit's main process (`HUP`, `USR1`, `USR2`), or `KILL` to all its processes.
     Once SignalUnit(SignalUnitRequest) -> Empty, Internal, OWNERS;
     /// Changes the processor limits of running units, until the unit or the framework restarts. Other units are skipped.
     Once SetCpuLimits(SetCpuLimitsRequest) -> Empty, Internal, ["hypervisor"];
@@ -293,7 +293,7 @@ pub struct SetMemoryLimitRequest {
 pub struct SignalUnitRequest {
     /// The unit.
     pub name: String,
-    /// `HUP`, `USR1` or `USR2`.
+    /// `HUP`, `KILL`, `USR1` or `USR2`.
     pub signal: String,
 }
 

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 pub use self::output::{ReadOutputReply, ReadOutputRequest};
+pub use crate::storage::mirror::KillGuestRequest;
 use crate::{Empty, cluster::Retention, jobs::StartedJob};
 
 /// Name of the snapshot that is taken automatically before a revert. Later ones also have a number.
@@ -25,11 +26,11 @@ interface! {
     /// Virtual machines and containers of a node. Read them as objects of kind `system`.
     "acp.hypervisor";
     /// Starts a system. It also starts again with its node.
-    Once StartSystem(StartSystemRequest) -> StartedJob | Empty, Operate, ["backup", "cluster"], system name => POST startSystem "/systems/{name}/start" "system start";
+    Once StartSystem(StartSystemRequest) -> StartedJob | Empty, Operate, ["backup", "cluster", "storage"], system name => POST startSystem "/systems/{name}/start" "system start";
     /// Powers off a system at once, like pulling the plug. Data that the guest has not written to its disks is lost.
     Once StopSystem(SystemRequest) -> StartedJob | Empty, Operate, [], system name => POST stopSystem "/systems/{name}/stop" "system stop --force";
     /// Shuts down a system, by asking its guest to power off.
-    Once ShutdownSystem(ShutdownSystemRequest) -> StartedJob | Empty, Operate, ["cluster"], system name
+    Once ShutdownSystem(ShutdownSystemRequest) -> StartedJob | Empty, Operate, ["cluster", "storage"], system name
         => POST shutdownSystem "/systems/{name}/shutdown" "system stop";
     /// Restarts a system, by asking its guest to shut down. A system that is off is started.
     Once RestartSystem(ShutdownSystemRequest) -> StartedJob | Empty, Operate, [], system name
@@ -62,7 +63,7 @@ interface! {
     /// Migrates a system with its disks to another node. A running guest is migrated live.
     Once MoveSystem(MoveSystemRequest) -> StartedJob | CheckMoveReply, Write, ["cluster"], system name => POST moveSystem "/systems/{name}/move" "system move";
     /// Moves a disk of a system to another pool, with its snapshots. A running guest continues.
-    Once MoveDisk(MoveDiskRequest) -> StartedJob | Empty, Write, [], system name => POST moveDisk "/systems/{name}/move-disk" "system move-disk";
+    Once MoveDisk(MoveDiskRequest) -> StartedJob | Empty, Write, ["storage"], system name => POST moveDisk "/systems/{name}/move-disk" "system move-disk";
     /// Switches the SATA disks of a running system to virtio with its next restart. Fails unless its guest has a working
     /// virtio driver.
     Once AdaptSystem(SystemRequest) -> AdaptSystemReply, Write, [], system name => POST adaptSystem "/systems/{name}/adapt" "system adapt";
@@ -99,6 +100,8 @@ interface! {
     Once ShutdownGuests(ShutdownGuestsRequest) -> ShutdownGuestsReply, Internal, ["cluster"];
     /// Starts the guests again that [`ShutdownGuests`] has shut down, unless the host is shutting down.
     Once RestartGuests(Empty) -> Empty, Internal, ["cluster"];
+    /// Kills the guest of a system whose mirror this node has lost. Does not wait for its end, which needs its I/O to complete.
+    Once KillGuest(KillGuestRequest) -> Empty, Internal, ["storage"];
     /// Returns the capabilities and the load of the node.
     Once GetNode(Empty) -> GetNodeReply, Read, [], node => GET getHost "/host";
 }

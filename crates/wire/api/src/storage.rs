@@ -4,6 +4,7 @@ mod export;
 mod firmware;
 mod image;
 mod layer;
+pub(crate) mod mirror;
 
 use std::time::Duration;
 
@@ -25,9 +26,10 @@ pub use image::{
 };
 pub use layer::{
     CompleteReplicaRequest, CopyLayersRequest, FrozenLayer, LeaveReplicaRequest, ListLayersReply, ListLayersRequest,
-    NameSnapshotReply, NameSnapshotRequest, OPEN_LAYER_MAX, OpenLayerReply, OpenLayerRequest, SetBaseRequest,
-    TrimReplicaRequest, WriteLayerRequest,
+    NameSnapshotReply, NameSnapshotRequest, OPEN_LAYER_MAX, OpenLayerReply, OpenLayerRequest, OpenMemoryRequest,
+    SetBaseRequest, TrimReplicaRequest, WriteLayerRequest,
 };
+pub use mirror::{CheckMirrorReply, CheckMirrorRequest, VerifyMirrorRequest};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -126,6 +128,11 @@ interface! {
     Once TrimReplica(TrimReplicaRequest) -> Empty, Internal, ["backup", "node"];
     /// Keeps the layers of a system that has left this node as a replica, if its new node has their restore point too.
     Once LeaveReplica(LeaveReplicaRequest) -> Empty, Internal, ["hypervisor"];
+    /// Says whether this node could store a copy of a mirror.
+    Once CheckMirror(CheckMirrorRequest) -> CheckMirrorReply, Internal, ["cluster", "node"];
+    /// Compares the two copies of a system while it runs. The job fails if they differ.
+    Once VerifyMirror(VerifyMirrorRequest) -> StartedJob, Write, [], system name
+        => POST verifyMirror "/systems/{name}/verify-mirror" "mirror verify";
     /// Imports an image: from `url`, by name from the node's catalogue, or from a snapshot. A call on the same node can also
     /// contain a file descriptor. The job detects the format, rejects invalid images and those that refer to files outside
     /// the pool, and declares the image at its end.
@@ -418,20 +425,6 @@ pub struct FreezeVolumeRequest {
 /// Whether a number has its default.
 pub(crate) const fn is_zero(number: &u32) -> bool {
     *number == 0
-}
-
-/// See [`OpenMemory`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct OpenMemoryRequest {
-    /// The pool.
-    pub pool: Name,
-    /// The volume with which the memory is stored.
-    pub volume: Name,
-    /// The snapshot.
-    pub snapshot: Name,
-    /// The system of the snapshot. The volume may have been the disk of another system before.
-    pub system: Uid,
 }
 
 /// See [`DeleteSnapshot`].

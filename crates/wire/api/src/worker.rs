@@ -1,5 +1,7 @@
 //! `acp.storage.worker`: worker process of one pool. Only the storage service calls it.
 
+mod other_files;
+
 use acp_base::{ByteSize, Uid};
 use acp_wire_model::{
     image::DiskFormat,
@@ -8,6 +10,7 @@ use acp_wire_model::{
     snapshot::Label,
     system::{Firmware, VolumeOwner},
 };
+pub use other_files::{OpenMirrorReply, OpenMirrorRequest, OpenShareRequest, RemoveMirrorRequest};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -40,6 +43,11 @@ interface! {
     /// Opens a share, and creates or enlarges it if necessary: its directory, or the file with its file system if it
     /// has a size. The reply contains the file descriptor.
     Once OpenShare(OpenShareRequest) -> Empty, Internal, ["storage"];
+    /// Opens the data and the metadata of a mirror's copy, and creates or enlarges them if necessary. The reply contains both file
+    /// descriptors.
+    Once OpenMirror(OpenMirrorRequest) -> OpenMirrorReply, Internal, ["storage"];
+    /// Deletes the copy of a mirror.
+    Once RemoveMirror(RemoveMirrorRequest) -> Empty, Internal, ["storage"];
     /// Opens a file with UEFI variables or a TPM next to a volume, for writing. The reply contains the file descriptor.
     Once OpenFirmware(OpenFirmwareRequest) -> Empty, Internal, ["storage"];
     /// Returns the UEFI variables and the TPM state of a volume or of one of its layers.
@@ -118,17 +126,6 @@ pub struct OpenRequest {
     /// The system that uses the volume from now on; absent: its recorded owner does not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<VolumeOwner>,
-}
-
-/// See [`OpenShare`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct OpenShareRequest {
-    /// Id of the share.
-    pub share: Uid,
-    /// Size limit; absent: the space of the pool.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub size_bytes: Option<ByteSize>,
 }
 
 /// A file with the properties in its header and inode.

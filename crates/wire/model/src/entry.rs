@@ -151,6 +151,26 @@ pub enum Action {
         /// The reason, as a sentence.
         reason: String,
     },
+    /// Records which copies of a system's mirror count.
+    SetMirror {
+        /// The system.
+        system: Uid,
+        /// The node of the system. If it differs, the entry is rejected.
+        node: Uid,
+        /// Expected version of the mirror.
+        version: u64,
+        /// The copies that count.
+        phase: crate::mirror::MirrorPhase,
+    },
+    /// Assigns a system to one of the nodes of its mirror, whose copy alone counts from now on, even if it lacks writes.
+    PromoteMirror {
+        /// The system.
+        system: Uid,
+        /// The node.
+        node: Uid,
+        /// Expected version of the mirror.
+        version: u64,
+    },
     /// Enables or disables failover.
     Arming {
         /// The change.
@@ -227,6 +247,8 @@ impl Action {
             | Self::Note { .. }
             | Self::Move { .. }
             | Self::Power { .. }
+            | Self::SetMirror { .. }
+            | Self::PromoteMirror { .. }
             | Self::Arming { .. }
             | Self::Reserve { .. }
             | Self::Batch { .. }

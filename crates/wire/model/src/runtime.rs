@@ -10,6 +10,7 @@ use zlink::introspect::Type;
 use crate::{
     Kind,
     deletion::{Deletion, VolumeRecord},
+    mirror::SystemMirror,
     resource::Named,
     section::is_default,
     system::{PowerIntent, SystemSpec},
@@ -38,6 +39,9 @@ pub struct Runtime {
     /// By disk: the pool with an unused copy of its volume, which a move of the disk still has to delete.
     #[serde(default, skip_serializing_if = "Named::is_empty")]
     pub stale_copies: Named<Name>,
+    /// For a system with two copies: its mirror.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<SystemMirror>,
     /// Failure of the last maintenance of a node. The next maintenance or `node undrain` removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_failure: Option<String>,
@@ -79,6 +83,10 @@ impl Runtime {
     pub fn names(&mut self, each: &mut dyn FnMut(Kind, &mut Name)) {
         self.previous_image.iter_mut().for_each(|image| each(Kind::Image, image));
         self.stale_copies.0.values_mut().for_each(|pool| each(Kind::Pool, pool));
+        if let Some(mirror) = &mut self.mirror {
+            each(Kind::Pool, &mut mirror.pool);
+            each(Kind::Pool, &mut mirror.local_pool);
+        }
         for created in &mut self.created_volumes {
             if let Some((Ok(mut pool), volume)) = created.split_once('/').map(|(pool, volume)| (pool.parse(), volume)) {
                 each(Kind::Pool, &mut pool);

@@ -159,9 +159,21 @@ pub enum ReplicaVerb {
     },
 }
 
+/// Commands for mirrors. Others are declared with their methods.
+#[derive(Clone, Debug, Subcommand)]
+pub enum MirrorVerb {
+    /// Let a system continue from a copy that may lack writes, because its other node is lost
+    ///
+    /// If the quorum was lost with that node, as in a cluster of two, this node first takes over as the only voter.
+    Promote {
+        /// The copy
+        #[arg(value_name = "NODE/SYSTEM", value_parser = replica_name)]
+        name: (Name, Name),
+    },
+}
+
 fn replica_name(text: &str) -> Result<(Name, Name), String> {
-    let (node, system) =
-        text.split_once('/').ok_or_else(|| format!("replicas are named NODE/SYSTEM, like n2/{text}"))?;
+    let (node, system) = text.split_once('/').ok_or_else(|| format!("write NODE/SYSTEM, like n2/{text}"))?;
     Ok((part("node", node)?, part("system", system)?))
 }
 

@@ -22,7 +22,7 @@ pub(crate) const RUN: &str = include_str!("help/run.txt");
 pub(crate) const GROUPS: [(&str, &str); 9] = [
     ("Systems", "run list show start stop restart set delete undelete clone move system"),
     ("Inside a system", "shell ssh console exec cp logs tunnel"),
-    ("Data", "snapshot backup recover export import protect unprotect trash repository schedule replica"),
+    ("Data", "snapshot backup recover export import protect unprotect trash repository schedule replica mirror"),
     ("Storage and images", "image registry pool volume share device mapping"),
     ("Networks", "network firewall zone ingress issuer certificate"),
     ("Monitoring", "health top history metrics why what-if alarm mute rule element pipeline source event job"),

@@ -41,7 +41,8 @@ pub(super) async fn run(session: &mut Session, verb: RecoverVerb) -> Result<u8, 
     let (request, acp) = (RecoverNodeRequest { name: name.clone(), systems, on, no_start }, session.patient());
     let plan = acp.service(ORCHESTRATOR)?.plan::<RecoverNode>(request.clone()).await?;
     let found = plan.details::<RecoverNode>()?;
-    let lines: Vec<String> = found.systems.iter().map(describe).collect();
+    let mirrors = plan.effects.iter().filter(|effect| effect.contains(" from its copy on ")).cloned();
+    let lines: Vec<String> = mirrors.chain(found.systems.iter().map(describe)).collect();
     plan.warnings.iter().for_each(|warning| say(&format!("note: {warning}")));
     if is_plan || lines.is_empty() {
         let text = if lines.is_empty() { format!("node {name} has no system to recover") } else { lines.join("\n") };

@@ -64,7 +64,7 @@ pub(super) async fn promote(
 }
 
 /// Lists the nodes that must be off: that of the system, and without a quorum all other voters. Says what a takeover does.
-async fn lost_nodes(session: &Session, source: &str) -> Vec<Name> {
+pub(super) async fn lost_nodes(session: &Session, source: &str) -> Vec<Name> {
     let mut lost = BTreeSet::from([source.to_owned()]);
     // The plan fails if there is a quorum.
     if let Ok(plan) = session.acp().quorum().recover(true).await {

@@ -155,6 +155,9 @@ pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Fail
             }
             let is_placed = spec["node"].is_null();
             let written = declare::declare(session, Kind::System, &name, spec, is_waiting).await?;
+            if is_waiting {
+                super::mirror::wait(session, &name, &written.spec).await?;
+            }
             per_node::note_overcommit(session, &written.spec).await;
             // Name the node if the cluster has chosen it.
             let place = written.spec["node"].as_str().filter(|_| is_placed).map(|node| format!(" on {node}"));
@@ -172,6 +175,9 @@ pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Fail
                     Value::Null
                 };
                 let (written, done) = declare::change(session, Kind::System, name, &patch, is_waiting).await?;
+                if is_waiting {
+                    super::mirror::wait(session, name, &patch).await?;
+                }
                 if patch.get("disks").is_some() {
                     per_node::note_overcommit(session, &written.spec).await;
                 }

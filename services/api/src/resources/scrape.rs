@@ -195,6 +195,12 @@ async fn cluster_state(call: &Call, lines: &mut Lines) -> Result<(), Failure> {
     }
     lines.put_known(&table::SCORE, &[], score.ok().map(|score| score.score));
     all(Kind::Pool).await?.iter().for_each(|pool| rows::pool(lines, pool));
+    for mirror in
+        ask("cluster").call::<cluster::ListMirrors>(Empty {}).await.into_iter().flat_map(|reply| reply.mirrors)
+    {
+        let is_protected = mirror.state == acp_wire_model::mirror::MirrorHealth::Protected;
+        lines.put(&table::MIRROR_PROTECTED, &[("system", mirror.system.as_str())], u8::from(is_protected));
+    }
     for certificate in all(Kind::Certificate).await? {
         let expiry = certificate.spec["expires_ms"].as_u64().map(seconds);
         lines.put_known(&table::CERTIFICATE_EXPIRY, &[("certificate", &certificate.name)], expiry);

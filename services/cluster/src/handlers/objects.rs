@@ -267,6 +267,7 @@ impl App {
             self.database.look(move |state| state.check_volume_users(&asked, is_job)).await??;
         }
         self.check_mapping(action).await?;
+        self.check_mirror(action).await?;
         self.check_project(action).await?;
         self.keeps_an_admin(caller, action).await?;
         self.check_login(caller, action).await?;

@@ -154,6 +154,7 @@ impl App {
                 .check(before.as_ref().map(|old| &old.spec), after.as_ref().map(|new| &new.spec))?;
         }
         self.check_mapping(action).await?;
+        self.check_mirror(action).await?;
         self.check_project(action).await?;
         let asked = step.spec.as_ref().filter(|asked| kind == Kind::System && asked["node"].is_null());
         let placed = asked.filter(|_| step.action == PlanAction::Create && !self.peers.borrow().is_alone());

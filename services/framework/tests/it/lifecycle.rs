@@ -192,8 +192,8 @@ async fn units_are_signalled_on_request() {
     let request = |signal: &str| SignalUnitRequest { name: "script@h".into(), signal: signal.into() };
     node.call::<SignalUnit>(request("HUP")).await.expect("it is signalled");
     node.wait_log("script@h", "up\nhup\n").await;
-    let refused = node.call::<SignalUnit>(request("KILL")).await.expect_err("not this one");
-    assert_eq!(refused.message, "signal: \"KILL\" is not one of HUP, USR1, USR2");
+    let refused = node.call::<SignalUnit>(request("STOP")).await.expect_err("not this one");
+    assert_eq!(refused.message, "signal: \"STOP\" is not one of HUP, KILL, USR1, USR2");
 }
 
 #[tokio::test]

@@ -60,6 +60,19 @@ pub(crate) async fn end(client: &Client, template: &'static str, uid: Uid) -> Re
     Unit::new(client, template, uid.simple()).remove().await
 }
 
+/// Kills a guest, if there is one, without waiting for its end.
+pub(crate) async fn kill(client: &Client, uid: Uid) -> Result<(), Failure> {
+    for template in [crate::names::QEMU, crate::names::CONTAINER] {
+        match Unit::new(client, template, uid.simple()).signal("KILL").await {
+            Err(failure) if !matches!(failure.code, acp_base::Code::NotFound | acp_base::Code::FailedPrecondition) => {
+                return Err(failure);
+            }
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
 /// Failure of a start that got no lease.
 pub(crate) fn not_granted(reason: &str) -> Failure {
     let reason = if reason.is_empty() { "the control plane does not answer" } else { reason };

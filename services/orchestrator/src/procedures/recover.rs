@@ -58,24 +58,35 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
     let RecoverNodeRequest { name: node, systems: filter, on, no_start } = request;
     let selectors = filter.as_deref().map(|filter| conditions(Kind::System, filter)).transpose()?;
     let mut systems = acp.objects().list(Kind::System, selectors.unwrap_or_default()).await?;
+    let is_paired = |system: &&Object| [&system.spec["node"], &system.spec["partner"]].contains(&&node.as_str().into());
+    let mirrored: Vec<Object> =
+        systems.iter().filter(|system| system.runtime.mirror.is_some()).filter(is_paired).cloned().collect();
     systems.retain(|system| system.spec["node"] == node.as_str());
+    let has_target = on.is_some();
     let mut found = find_copies(&acp, vec![node.clone()], &systems, on).await?;
     if !acp.nodes().offline().await.contains(&node) {
         return Err(Failure::precondition(format!(
             "node {node} is not known to be offline; to move its systems without losing data: acpctl node drain {node}; to see what a \
              recovery would do: acpctl what-if lose {node}"
         )));
-    } else if let Some(filter) = filter.filter(|_| systems.is_empty()) {
+    } else if let Some(filter) = filter.filter(|_| systems.is_empty() && mirrored.is_empty()) {
         return Err(Failure::not_found(format!("no system of node {node} matches {filter}")));
     }
     let (mut plan, mut steps) = (Plan::default(), Vec::new());
+    if !mirrored.is_empty() && (no_start || has_target) {
+        return Err(Failure::invalid(format!(
+            "{} has two copies, so it starts on its other node: leave it out with --systems, or omit --on and --no-start",
+            mirrored[0].name
+        )));
+    }
+    super::recover_mirrors::add_steps(&acp, &node, &mirrored, &mut plan, &mut steps).await?;
     let objects =
         add_steps(&Copies::new(&acp, None).await?, &mut found, (&systems, no_start), &mut plan, &mut steps).await?;
     let status = acp.call::<GetStatus>("cluster", Empty {}).await?;
     plan.warnings.extend(
         (!status.degraded.is_empty()).then(|| format!("there is no quorum, so {} becomes the only voter", status.node)),
     );
-    let floating = systems.iter().filter(|system| system.spec["floating"] == true);
+    let floating = systems.iter().filter(|system| system.spec["floating"] == true && system.runtime.mirror.is_none());
     plan.warnings.extend(
         floating.map(|one| format!("{} is floating, and fails over by itself; see: acpctl ha status", one.name)),
     );

@@ -262,7 +262,7 @@ impl Device {
                 .is_some_and(|(number, source)| is_part(number) || is_part(source) || is_part(&zpool_part(source))),
             PoolDriver::Zfs => is_part(&zpool_part(&pool.path.to_string_lossy())),
             PoolDriver::LvmThin => is_part(&crate::thin_pool::ThinPool::of(pool).device()),
-            PoolDriver::Nfs | PoolDriver::Cephfs | PoolDriver::Rbd => false,
+            PoolDriver::Nfs | PoolDriver::Cephfs | PoolDriver::Rbd | PoolDriver::Mirror => false,
         }
     }
 

@@ -37,7 +37,7 @@ type Spare = BTreeMap<(Uid, Name), Instant>;
 pub(super) async fn remove(api: Api) {
     let is_known = |view: &View| {
         let mut pools = view.pools.values();
-        view.is_synced && pools.all(|pool| !matches!(pool.status, Status::Starting))
+        view.is_synced && pools.all(|pool| !matches!(pool.status, Status::Starting) || pool.is_unmounted_mirror())
     };
     let mut reconciler = api.context.reconciler("unneeded files of images", Pace::every(LOOK_PAUSE));
     let mut spare = Spare::new();

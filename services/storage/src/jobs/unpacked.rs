@@ -76,6 +76,11 @@ pub(crate) async fn forget(api: &Api, pool: &Name, image: Uid) {
 
 /// Unpacks the file of an image. Returns whether it starts an init system.
 pub(super) async fn try_out(api: &Api, pool: &Name, image: Uid) -> Result<bool, Failure> {
+    unpack(api, pool, image, image).await
+}
+
+/// Does the same in a unit that is named after `user`, so that several users can unpack one image at the same time.
+pub(crate) async fn unpack(api: &Api, pool: &Name, image: Uid, user: Uid) -> Result<bool, Failure> {
     // A node without Podman can still keep images for others.
     if !has_podman() {
         return Ok(false);
@@ -83,7 +88,7 @@ pub(super) async fn try_out(api: &Api, pool: &Name, image: Uid) -> Result<bool, 
     let mut fds = open(api, pool, image).await?;
     let ((answer, far), (_ended, owner)) = (socket_pair()?, socket_pair()?);
     fds.extend([far, owner]);
-    let unit = Unit::new(&api.context.client, "pull", image.simple());
+    let unit = Unit::new(&api.context.client, "pull", user.simple());
     unit.remove().await?;
     // A cancelled job drops the sender.
     let ((_in_use, unused), own) = (oneshot::channel::<()>(), unit.clone());

@@ -1,6 +1,6 @@
 //! Validation of floating systems, which may run on several nodes.
 //!
-//! **Invariant**: everything that a floating system writes is in a shared pool. Every node can reach it there, and the
+//! **Invariant**: everything that a floating system writes is in a shared pool, or in its mirror. Every node can reach it there, and the
 //! storage locks out a node that writes too late.
 
 use acp_base::Name;
@@ -10,7 +10,7 @@ use super::{Subject, share};
 use crate::{refusal::Refusal, spec::Spec, state::State};
 
 pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &SystemSpec) -> Result<(), Refusal> {
-    if !spec.floating {
+    if !spec.floating || spec.wants_mirror() {
         return Ok(());
     }
     if spec.is_container() {
@@ -67,7 +67,7 @@ fn shared(state: &State) -> String {
     let pools = state.objects(Kind::Pool).filter(|pool| is_shared(state, &pool.name));
     let pools: Vec<&str> = pools.map(|pool| pool.name.as_str()).collect();
     match pools.is_empty() {
-        true => "there is no shared pool yet: `acpctl pool create nas --driver nfs --source SERVER:/PATH`".to_owned(),
+        true => "there is no shared pool yet; to fail over without one, use `--copies 2`".to_owned(),
         false => format!("shared pools: {}", pools.join(", ")),
     }
 }

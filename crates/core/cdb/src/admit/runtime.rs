@@ -26,6 +26,11 @@ pub(crate) fn complete(
     if let Some(patch) = patch {
         new.runtime = patched(state, &new.runtime, patch).map_err(|refusal| refusal.at("runtime"))?;
     }
+    if let (Some(Spec::System(before)), Spec::System(after)) = (old.map(|old| &old.spec), &new.spec)
+        && before.node != after.node
+    {
+        super::mirror::follow_move(state, before, &mut new, false)?;
+    }
     let Spec::System(spec) = &new.spec else {
         let mut others = Runtime { protected: false, ..new.runtime.clone() };
         match new.kind {
@@ -82,10 +87,13 @@ pub(crate) fn complete(
 }
 
 /// Applies a patch. References can be names or IDs; the result contains names.
-fn patched(state: &State, runtime: &Runtime, patch: &Value) -> Result<Runtime, Refusal> {
-    let mut value = json!(runtime);
+fn patched(state: &State, old: &Runtime, patch: &Value) -> Result<Runtime, Refusal> {
+    let mut value = json!(old);
     merge(&mut value, patch);
     let mut runtime: Runtime = acp_base::lenient::read(&value).map_err(|error| Refusal::invalid(error.to_string()))?;
+    if runtime.mirror != old.mirror {
+        return Err(Refusal::invalid("a patch cannot change a mirror"));
+    }
     let mut missing = None;
     runtime.names(&mut |kind: Kind, name| match state.find(kind, name.as_str()) {
         Some(record) => name.clone_from(&record.name),

@@ -58,7 +58,8 @@ impl State {
             return Err(Refusal::new(Code::NotFound, format!("no system with the uid {system}")));
         };
         let name = record.name.as_str();
-        if !spec.floating {
+        // A guest whose mirror was removed keeps its lease until it ends.
+        if !spec.floating && self.lease(system).is_none_or(|lease| lease.holder != Some(node)) {
             return Err(Refusal::precondition(format!(
                 "system {name:?} is pinned to node {} and needs no lease",
                 spec.node

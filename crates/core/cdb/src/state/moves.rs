@@ -59,12 +59,15 @@ impl State {
         // Only the node changes; addresses and slots are kept.
         let spec = admit::admit(self, Subject { uid: system, name: &old.name, old: Some(&spec) }, spec.clone())?;
         let value = keep_unknown(asked, spec.to_value());
+        let mut new = moved(value, spec);
+        if let Spec::System(before) = &old.spec {
+            admit::mirror::follow_move(self, before, &mut new, is_migration)?;
+        }
         if is_leased {
             self.give_lease(system, to);
         } else if old.runtime.is_on() {
             self.note_start_elsewhere(system);
         }
-        let mut new = moved(value, spec);
         if replica.is_some() && matches!(&old.spec, Spec::System(spec) if !spec.is_container()) {
             // The disks go back in time. The step is larger than the number of reverts that the lost node may not have reported.
             new.runtime.disk_generation = Some(new.runtime.disk_generation.unwrap_or_default() + (1 << 32));
@@ -137,6 +140,9 @@ impl State {
         let mut spec = Value::clone(&old.value);
         if old.nodes.is_on(target) {
             return spec;
+        }
+        if spec["partner"] == json!(target) {
+            spec["partner"] = spec["node"].take();
         }
         spec["node"] = json!(target);
         let mut is_of_image = false;

@@ -90,7 +90,15 @@ impl State {
         let owner = if kind.is_in_project() { self.project_of(name) } else { DEFAULT };
         let is_common =
             matches!((kind, name), (Kind::Node, _) | (Kind::Pool, DEFAULT) | (Kind::Issuer, DEFAULT_ISSUER));
+        // Admission checks that it is the mirror of the system itself.
+        let is_mirror = kind == Kind::Pool
+            && self.find(kind, name).is_some_and(|pool| {
+                admit::mirror::is_mirror(pool) && {
+                    self.users_of(pool).iter().any(|user| self.project_of(user.known_name().as_str()) == project)
+                }
+            });
         owner == project
+            || is_mirror
             || is_common
             || self.project(project).is_some_and(|spec| spec.uses.contains(&format!("{kind}/{name}")))
     }

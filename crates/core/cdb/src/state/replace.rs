@@ -39,6 +39,10 @@ impl State {
         for path in server_set.iter().filter(|path| !KEPT_BY_RULES.contains(path)) {
             keep(&old.value, &mut asked, &path.split('.').collect::<Vec<_>>());
         }
+        // After a failover, a manifest names the present node as the partner.
+        if old.runtime.mirror.is_some() && asked["partner"] == old.value["node"] && asked["node"] == old.value["node"] {
+            asked["partner"] = old.value["partner"].clone();
+        }
         let asked = admit::above_template(self, self.read_for(kind, &old.name, &asked, Some(&old.spec))?, asked);
         let mut known = old.spec.to_value();
         known[NOTES] = old.value[NOTES].clone();

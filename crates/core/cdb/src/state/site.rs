@@ -87,7 +87,7 @@ impl State {
             self.objects(Kind::Node).filter(|node| node.uid != first).map(|node| node.name.clone()).collect();
         let is_shared = |pool: &&std::sync::Arc<Record>| matches!(&pool.spec, Spec::Pool(spec) if spec.shared || spec.driver.is_remote());
         let shared: BTreeSet<Name> = self.objects(Kind::Pool).filter(is_shared).map(|pool| pool.name.clone()).collect();
-        let mut changes = Vec::new();
+        let mut changes = self.remove_mirrors();
         for record in Kind::DECLARED.iter().flat_map(|kind| self.records(*kind)).collect::<Vec<_>>() {
             let (mut spec, name) = (record.spec.clone(), &record.name);
             if let (Home::Nodes(nodes), false) = (spec.home(), record.kind == Kind::Image) {

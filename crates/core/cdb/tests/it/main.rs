@@ -13,6 +13,7 @@ mod ids;
 mod leases;
 mod log;
 mod machines;
+mod mirrors;
 mod moves;
 mod notes;
 mod own;

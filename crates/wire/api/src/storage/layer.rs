@@ -175,3 +175,17 @@ pub struct CopyLayersRequest {
     /// Whether a guest writes to the volume. If so, the top layer of the copy stays empty, and QEMU has to fill it.
     pub is_running: bool,
 }
+
+/// See [`OpenMemory`](super::OpenMemory).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct OpenMemoryRequest {
+    /// The pool.
+    pub pool: Name,
+    /// The volume with which the memory is stored.
+    pub volume: Name,
+    /// The snapshot.
+    pub snapshot: Name,
+    /// The system of the snapshot. The volume may have been the disk of another system before.
+    pub system: Uid,
+}

@@ -8,7 +8,7 @@ use super::{value_name, visible};
 const WRITTEN: &str = include_str!("examples.txt");
 
 /// Usual names of objects, by the group of their commands.
-const NAMES: [(&str, &str); 26] = [
+const NAMES: [(&str, &str); 27] = [
     ("project", "shop"),
     ("proposal", "p3f9a1.shop"),
     ("node", "n2"),
@@ -21,6 +21,7 @@ const NAMES: [(&str, &str); 26] = [
     ("repository", "nas"),
     ("backup", "nas/web"),
     ("replica", "n2/web"),
+    ("mirror", "web"),
     ("snapshot", "web/snap1"),
     ("schedule", "nightly"),
     ("service", "storage"),

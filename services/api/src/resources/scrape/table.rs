@@ -47,6 +47,7 @@ table! {
     SYSTEM_HEALTHY "acp_system_healthy" "1 if the health check of a running container passes.";
     POOL_USED "acp_pool_used_bytes" "Used space of a pool on a node.";
     POOL_SIZE "acp_pool_size_bytes" "Size of a pool on a node.";
+    MIRROR_PROTECTED "acp_mirror_protected" "1 if the second copy of a system could take over.";
     BACKUP_SUCCESS "acp_backup_last_success_timestamp_seconds" "Time of the newest scheduled backup; 0: never.";
     BACKUP_INTERVAL "acp_backup_interval_seconds" "Interval of the schedule, while a new backup is expected.";
     REPLICA_SUCCESS "acp_replica_last_success_timestamp_seconds" "Time of the replica on a node; 0: never.";

@@ -48,7 +48,9 @@ pub(crate) fn mount(pool: &Pool, node: Option<Uid>) -> Result<OwnedFd, WorkerErr
         PoolDriver::Zfs => zfs::mount(&pool),
         PoolDriver::Cephfs => ceph::mount(&pool),
         PoolDriver::LvmThin => xfs(&ThinPool::of(&pool).device()),
-        PoolDriver::Lvm | PoolDriver::Rbd => Err(WorkerError::Defect("only its server mounts this pool".to_owned())),
+        PoolDriver::Lvm | PoolDriver::Rbd | PoolDriver::Mirror => {
+            Err(WorkerError::Defect("only its server mounts this pool".to_owned()))
+        }
         PoolDriver::Btrfs | PoolDriver::Directory => btrfs(&pool, node),
     });
     mounted.ok_or_else(|| WorkerError::Defect("the thread that may mount is gone".to_owned()))?
@@ -59,7 +61,7 @@ pub(crate) fn how_to_remove(pool: &Pool, file: &str) -> String {
     let is_thin = pool.driver == PoolDriver::LvmThin;
     let source = if is_thin { ThinPool::of(pool).device() } else { pool.path.display().to_string() };
     match pool.driver {
-        PoolDriver::Directory | PoolDriver::Nfs | PoolDriver::Lvm | PoolDriver::Rbd => {
+        PoolDriver::Directory | PoolDriver::Mirror | PoolDriver::Nfs | PoolDriver::Lvm | PoolDriver::Rbd => {
             format!("remove {source}/{file}")
         }
         PoolDriver::Btrfs | PoolDriver::LvmThin => {

@@ -11,6 +11,7 @@ import { upper } from "../../lib/format";
 import { hasVolumes, isRestoring } from "../../lib/states";
 import { placing } from "../systems";
 import { type Destination, destinationsOf } from "./backups";
+import { MirrorRow } from "./Mirror";
 import { ReplicaActions, ReplicaAge, ReplicaProblem, useReplicas } from "./ReplicaList";
 import { replicasOf } from "./replicas";
 import { NewestSnapshots, useSnapshots } from "./Snapshots";
@@ -66,6 +67,7 @@ export function Protection({ system }: { system: Resource<"system"> }) {
             </dd>
           </>
         )}
+        <MirrorRow system={system} />
         {replicas.map((replica) => (
           <Fragment key={replica.name}>
             <dt>Replica</dt>

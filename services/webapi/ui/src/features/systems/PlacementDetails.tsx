@@ -21,7 +21,8 @@ const FLOATS = "start on another node";
 export const placing = (system: Resource<"system">): Question =>
   ask({
     title: "Edit placement",
-    about: "The system stays where it is now. To start on another node, its disks have to be in a shared pool.",
+    about:
+      "The system stays where it is now. To start on another node, its disks have to be in a shared pool, or have a second copy.",
     fields: {
       failed: { label: "If the node fails", choices: [WAITS, FLOATS], value: system.spec.floating ? FLOATS : WAITS },
       antiAffinity: {

@@ -1,0 +1,128 @@
+//! State of a DRBD device, from the text of `/proc/drbd` (DRBD 8.4).
+
+use acp_base::ByteSize;
+
+use super::{Connection, DiskState, MirrorRole};
+
+/// State of a device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeviceState {
+    /// State of the local copy.
+    pub disk: DiskState,
+    /// State of the connection.
+    pub connection: Connection,
+    /// Whether this node is the primary.
+    pub is_primary: bool,
+    /// Whether all I/O waits.
+    pub is_suspended: bool,
+    /// Whether the copies are being compared.
+    pub is_verifying: bool,
+    /// Data that is known to differ between the copies.
+    pub out_of_sync: ByteSize,
+}
+
+impl DeviceState {
+    /// State of a device that does not exist.
+    pub const ABSENT: Self = Self {
+        disk: DiskState::Diskless,
+        connection: Connection::StandAlone,
+        is_primary: false,
+        is_suspended: false,
+        is_verifying: false,
+        out_of_sync: ByteSize(0),
+    };
+
+    /// Finds a device by its minor number.
+    pub fn parse(text: &str, minor: u32) -> Self {
+        let start = format!("{minor}: ");
+        let mut lines = text.lines().map(str::trim_start).skip_while(|line| !line.starts_with(&start));
+        let (states, counters) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+        let pair = |key| value(states, key)?.split_once('/');
+        let (Some(connection), Some(roles), Some(disks)) = (value(states, "cs:"), pair("ro:"), pair("ds:")) else {
+            return Self::ABSENT;
+        };
+        let is_connected = ["Connected", "Sync", "PausedSync", "StartingSync", "Verify", "WFBitMap", "WFSyncUUID"]
+            .iter()
+            .any(|start| connection.starts_with(start));
+        Self {
+            disk: disk(disks.0),
+            connection: match connection {
+                "StandAlone" => Connection::StandAlone,
+                _ if is_connected => {
+                    Connection::Connected { partner: disk(disks.1), is_partner_primary: roles.1 == "Primary" }
+                }
+                _ => Connection::Connecting,
+            },
+            is_primary: roles.0 == "Primary",
+            is_suspended: states.rsplit(' ').next().is_some_and(|flags| flags.starts_with('s')),
+            is_verifying: connection.starts_with("Verify"),
+            out_of_sync: ByteSize(
+                value(counters, "oos:").and_then(|kib| kib.parse::<u64>().ok()).unwrap_or_default() << 10,
+            ),
+        }
+    }
+
+    /// Returns the state of the other copy, if it is connected.
+    pub const fn partner(self) -> Option<DiskState> {
+        match self.connection {
+            Connection::Connected { partner, .. } => Some(partner),
+            Connection::StandAlone | Connection::Connecting => None,
+        }
+    }
+
+    /// Whether both copies are connected and up to date.
+    pub fn is_in_sync(self) -> bool {
+        self.disk == DiskState::UpToDate && self.partner() == Some(DiskState::UpToDate)
+    }
+
+    /// Returns the role of this node.
+    pub const fn role(self) -> MirrorRole {
+        match self.is_primary {
+            false => MirrorRole::Secondary,
+            true if self.is_suspended || self.partner().is_some() => MirrorRole::Primary,
+            true => MirrorRole::Alone,
+        }
+    }
+}
+
+fn value<'a>(line: &'a str, key: &str) -> Option<&'a str> {
+    line.split(' ').find_map(|word| word.strip_prefix(key))
+}
+
+/// States in which a disk comes or goes count as no disk.
+fn disk(text: &str) -> DiskState {
+    match text {
+        "UpToDate" => DiskState::UpToDate,
+        "Consistent" => DiskState::Consistent,
+        "Outdated" => DiskState::Outdated,
+        "Inconsistent" => DiskState::Inconsistent,
+        _ => DiskState::Diskless,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "version: 8.4.11 (api:1/proto:86-101)
+ 1: cs:Unconfigured
+41: cs:SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----
+    ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:2048
+4001: cs:WFConnection ro:Primary/Unknown ds:UpToDate/DUnknown C s---d-
+    ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:0
+4002: cs:StandAlone ro:Primary/Unknown ds:UpToDate/DUnknown   r-----
+    ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:4
+";
+
+    #[test]
+    fn a_primary_is_alone_only_when_its_io_goes_on_without_a_partner() {
+        let [syncing, frozen, alone] = [41, 4001, 4002].map(|minor| DeviceState::parse(TEXT, minor));
+        assert_eq!(
+            [syncing, frozen, alone].map(DeviceState::role),
+            [MirrorRole::Primary, MirrorRole::Primary, MirrorRole::Alone]
+        );
+        assert_eq!((syncing.partner(), syncing.out_of_sync), (Some(DiskState::Inconsistent), ByteSize::mib(2)));
+        assert_eq!((frozen.connection, alone.connection), (Connection::Connecting, Connection::StandAlone));
+        assert_eq!([1, 2].map(|minor| DeviceState::parse(TEXT, minor)), [DeviceState::ABSENT; 2]);
+    }
+}

@@ -1,0 +1,86 @@
+//! Keeps the files of a copy large enough, and attached to DRBD.
+
+use std::time::{Duration, Instant};
+
+use acp_base::{ByteSize, Failure};
+use acp_core_storage::mirror::{Connection, DiskState, SIZE_MAX, size_for};
+use acp_wire_api::worker::{OpenMirror, OpenMirrorRequest};
+
+use super::{
+    DeclaredMirror,
+    copy::{MirrorCopy, SLOW_PACE},
+    helper::Operation,
+};
+use crate::{slots::ready_scan, view::View};
+
+/// Pause before a disk that has failed is attached again, and between two checks of the files.
+const CHECK_EVERY: Duration = Duration::from_secs(30);
+
+pub(super) async fn run(copy: &MirrorCopy) {
+    let mut last = None;
+    while let Some(declared) = copy.declared() {
+        copy.note("files", &reconcile(copy, &declared, &mut last).await);
+        copy.pause(SLOW_PACE).await;
+    }
+}
+
+/// Returns the size that a mirror needs, as far as this node knows its volumes.
+pub(super) fn wanted_size(view: &View, declared: &DeclaredMirror) -> ByteSize {
+    let (spec, mirror) = (&declared.system.spec, &declared.system.mirror);
+    let size = |disk: &acp_wire_model::system::DiskSpec| {
+        let (pool, volume) = disk.place()?;
+        disk.size_bytes
+            .max(view.pools.get(pool).and_then(|pool| pool.volume(volume)).map(|info| info.virtual_size_bytes))
+    };
+    let disks = spec.disks.0.values().filter_map(size).fold(0, |sum: u64, size| sum.saturating_add(size.0));
+    let stats = view.pools.get(&mirror.pool).and_then(|pool| ready_scan(&pool.status)).map(|scan| &scan.stats);
+    let used = stats.map_or(0, |stats| stats.volumes_bytes + stats.snapshots_bytes + stats.images_bytes);
+    size_for(ByteSize(disks), ByteSize(used), spec.memory_bytes)
+}
+
+/// `last` is the time at which the files were last opened.
+async fn reconcile(copy: &MirrorCopy, declared: &DeclaredMirror, last: &mut Option<Instant>) -> Result<(), Failure> {
+    let (api, device, pool) = (&copy.api, copy.devices.state(), &declared.system.mirror.local_pool);
+    if copy.state.lock().has_diverged {
+        tracing::warn!(system = %declared.system.name, "setting aside a copy that a takeover has superseded");
+        copy.devices.call(&mut copy.helper("attach"), Operation::Remove).await?;
+        copy.remove_files(true).await?;
+        (copy.state.lock().has_diverged, *last) = (false, None);
+        return Ok(());
+    }
+    let other = copy.other_copy(declared).map(|other| other.size_bytes.min(SIZE_MAX));
+    let size_bytes = api.look(|view| wanted_size(view, declared)).max(other.unwrap_or_default());
+    let (is_detached, is_due) =
+        (device.disk == DiskState::Diskless, last.is_none_or(|last| last.elapsed() >= CHECK_EVERY));
+    if is_detached && !is_due {
+        return Err(Failure::unavailable(format!(
+            "its copy in pool {pool} cannot be used, and is tried again; see `dmesg`"
+        )));
+    } else if !is_due && size_bytes <= copy.devices.file_size() {
+        return Ok(());
+    }
+    let local = api.ready_pool(pool).await?;
+    if is_detached && ready_scan(&local.status).is_some_and(|scan| scan.is_full || scan.is_read_only) {
+        return Err(Failure::unavailable(format!("pool {pool} is full or read-only; see: acpctl pool show {pool}")));
+    }
+    let epoch = copy.epoch().await?;
+    copy.save(|record| (record.epoch, record.local_pool) = (epoch, crate::view::id(local.uid)))?;
+    let request = OpenMirrorRequest { mirror: copy.devices.mirror, size_bytes };
+    let (opened, files) = api.await_reply(pool, api.worker(pool).call_fds::<OpenMirror>(request, Vec::new())).await?;
+    copy.state.lock().superseded = opened.superseded.iter().map(|file| format!("{}/{file}", local.path())).collect();
+    *last = Some(Instant::now());
+    // A primary without a disk can only take one while its partner has the data.
+    let operation = match is_detached {
+        true if device.is_primary && !matches!(device.connection, Connection::Connected { .. }) => return Ok(()),
+        true => Operation::Attach,
+        false if opened.size_bytes > copy.devices.file_size() => Operation::Enlarge,
+        false => return Ok(()),
+    };
+    let mut helper = copy.helper("attach").with_files(files);
+    let result = copy.devices.call(&mut helper, operation).await;
+    copy.changed.notify_waiters();
+    if result.is_err() {
+        *last = None;
+    }
+    helper.stop().await.and(result)
+}

@@ -1,0 +1,240 @@
+//! Performs the steps of [`next_step`]: connects and disconnects the copies, changes the role of this node, and tells the log.
+
+use std::time::{Duration, Instant};
+
+use acp_base::{Failure, Uid};
+use acp_core_storage::mirror::{
+    Connection, DiskState, MirrorFacts, MirrorRecord, MirrorRole, MirrorState, MirrorStep, Progress,
+    device::DeviceState, next_step,
+};
+use acp_io_failpoint::point;
+use acp_io_rpc::Helper;
+use acp_wire_api::{
+    cluster::{SetMirror, SetMirrorRequest},
+    hypervisor::{KillGuest, KillGuestRequest},
+};
+use acp_wire_model::mirror::{MirrorPhase, SystemMirror};
+
+use super::{
+    DeclaredMirror,
+    copy::{FAST_PACE, MirrorCopy, SLOW_PACE},
+    helper::{Devices, Operation},
+};
+
+/// Time limit for an entry. Guests may be waiting for it, so it is rather sent again.
+const ENTRY_LIMIT: Duration = Duration::from_secs(5);
+
+/// Time for which the previous node may still be the primary: after a migration, and after a failover.
+const HANDOVER_MAX: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(2)];
+
+/// Time after which an attempt to connect is given up. Only under `Sole` could this node start alone after a reboot.
+const CONNECT_MAX: Duration = Duration::from_secs(30);
+
+/// First and longest pause before the next attempt.
+const RETRY_MIN: Duration = Duration::from_secs(10);
+const RETRY_MAX: Duration = Duration::from_secs(600);
+
+/// Time after which a connection counts as stable, so that the next attempt needs no pause.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
+
+/// Interval at which the packet filter of a waiting port is loaded again, in case an operator has flushed all rules.
+const FILTER_EVERY: Duration = Duration::from_secs(60);
+
+struct Replication<'a> {
+    copy: &'a MirrorCopy,
+    helper: Helper,
+    progress: Progress,
+    /// The connection and the version of the mirror, and the time since which both are unchanged.
+    unchanged: (std::mem::Discriminant<Connection>, u64, Instant),
+    /// Time since which the copies are connected.
+    connected: Option<Instant>,
+    /// Whether this node has given up connecting, until it goes on alone again.
+    has_given_up: bool,
+    /// Time before which the copies do not connect again, and the next pause.
+    retry: (Instant, Duration),
+    /// Whether the last attempt to connect would have kept diverged data.
+    was_careful: bool,
+}
+
+pub(super) async fn run(copy: &MirrorCopy) {
+    let mut replication = Replication {
+        copy,
+        helper: copy.helper("device"),
+        progress: Progress::Started,
+        unchanged: (std::mem::discriminant(&Connection::StandAlone), 0, Instant::now()),
+        connected: None,
+        has_given_up: false,
+        retry: (Instant::now(), Duration::ZERO),
+        was_careful: false,
+    };
+    while let Some(declared) = copy.declared() {
+        // The rules need the record from before the state of DRBD.
+        let stepped = replication.step(&declared, copy.devices.state()).await;
+        copy.note("replication", &stepped);
+        match stepped {
+            Ok(true) => copy.changed.notify_waiters(),
+            Ok(false) => copy.pause(FAST_PACE).await,
+            Err(_reported) => copy.pause(SLOW_PACE).await,
+        }
+    }
+}
+
+impl Replication<'_> {
+    /// Returns whether there was something to do.
+    async fn step(&mut self, declared: &DeclaredMirror, device: DeviceState) -> Result<bool, Failure> {
+        let (copy, mirror) = (self.copy, &declared.system.mirror);
+        let other = if mirror.owner == copy.here { mirror.partner } else { Some(mirror.owner) };
+        self.observe(mirror, device);
+        // What DRBD says about a former partner must not count for the new one.
+        if device.connection != Connection::StandAlone && copy.devices.peer() != other {
+            return self.call(Operation::Disconnect).await;
+        }
+        if device.connection == Connection::Connecting && self.unchanged.2.elapsed() > FILTER_EVERY {
+            self.unchanged.2 = Instant::now();
+            self.call(Operation::Filter).await?;
+        }
+        let step = match mirror.phase {
+            MirrorPhase::New => return self.create(declared, device, other).await,
+            _ => next_step(&self.facts(declared, device)),
+        };
+        copy.state.lock().is_deposed = step == MirrorStep::Depose;
+        let is_taken = matches!(device.connection, Connection::Connected { is_partner_primary: true, .. });
+        match step {
+            MirrorStep::Wait => return Ok(false),
+            MirrorStep::Disconnect
+                if is_taken && self.unchanged.2.elapsed() < HANDOVER_MAX[usize::from(!mirror.is_handed_over)] =>
+            {
+                return Ok(false);
+            }
+            MirrorStep::Disconnect => self.call(Operation::Disconnect).await?,
+            MirrorStep::Connect { discards } => return self.connect(mirror, device, other, discards).await,
+            MirrorStep::Flush => {
+                self.call(Operation::Flush).await?;
+                self.progress = Progress::Flushed;
+                true
+            }
+            MirrorStep::Propose(state) => self.propose(declared, state.phase()).await?,
+            MirrorStep::Promote => self.call(Operation::Promote).await?,
+            MirrorStep::GoOnAlone => {
+                self.call(Operation::GoOnAlone).await?;
+                (self.progress, self.has_given_up) = (Progress::Idle, false);
+                self.retry = (Instant::now() + self.retry.1, (self.retry.1 * 2).clamp(RETRY_MIN, RETRY_MAX));
+                true
+            }
+            MirrorStep::Depose => return self.depose(declared.uid, device).await,
+        };
+        tracing::info!(system = %declared.system.name, ?step, "performed a step of a mirror");
+        Ok(point("storage.mirror.stepped").map(|()| true)?)
+    }
+
+    fn observe(&mut self, mirror: &SystemMirror, device: DeviceState) {
+        let now = (std::mem::discriminant(&device.connection), mirror.version);
+        if now != (self.unchanged.0, self.unchanged.1) {
+            self.unchanged = (now.0, now.1, Instant::now());
+        }
+        self.connected = device.partner().map(|_| self.connected.unwrap_or_else(Instant::now));
+        if self.connected.is_some_and(|since| since.elapsed() > STABLE_AFTER) {
+            self.retry.1 = Duration::ZERO;
+        }
+        self.was_careful &= device.partner().is_none();
+        self.has_given_up |= device.role() == MirrorRole::Alone
+            && device.connection == Connection::Connecting
+            && self.unchanged.2.elapsed() > CONNECT_MAX;
+    }
+
+    fn facts(&self, declared: &DeclaredMirror, device: DeviceState) -> MirrorFacts {
+        let (copy, mirror) = (self.copy, &declared.system.mirror);
+        let mut record = MirrorRecord::of(mirror);
+        // The entry `Both` ends the doubt.
+        if mirror.is_forced && mirror.phase == MirrorPhase::Both && mirror.owner == copy.here && device.is_in_sync() {
+            record.state = MirrorState::Resync(copy.here);
+        }
+        // DRBD goes on by itself if the partner was known to be behind. The log has to be told as well.
+        let must_tell = self.has_given_up || mirror.phase == MirrorPhase::Both;
+        let is_accepted = mirror.is_forced && mirror.phase == MirrorPhase::Sole && device.disk == DiskState::Outdated;
+        let is_ready = |other: acp_wire_model::mirror::CopyStatus| {
+            other.version == mirror.version && other.is_attached && other.size_bytes >= copy.devices.file_size()
+        };
+        MirrorFacts {
+            here: copy.here,
+            record,
+            disk: if is_accepted { DiskState::Consistent } else { device.disk },
+            connection: device.connection,
+            role: if must_tell && device.is_primary { MirrorRole::Primary } else { device.role() },
+            progress: self.progress,
+            is_partner_attached: Instant::now() >= self.retry.0 && copy.other_copy(declared).is_some_and(is_ready),
+        }
+    }
+
+    /// Makes two empty copies equal without copying them. The mirror has no data yet, so every step can be repeated.
+    async fn create(
+        &mut self,
+        declared: &DeclaredMirror,
+        device: DeviceState,
+        other: Option<Uid>,
+    ) -> Result<bool, Failure> {
+        let mirror = &declared.system.mirror;
+        match (device.connection, device.disk, device.partner()) {
+            (Connection::StandAlone, ..) => self.connect(mirror, device, other, false).await,
+            _ if mirror.owner != self.copy.here => Ok(false),
+            (_, DiskState::Inconsistent, Some(DiskState::Inconsistent)) => self.call(Operation::SkipFirstSync).await,
+            _ if !device.is_in_sync() => Ok(false),
+            _ if !device.is_primary => self.call(Operation::Promote).await,
+            _ if self.copy.state.lock().is_formatted => self.propose(declared, MirrorPhase::Both).await,
+            _ => Ok(false),
+        }
+    }
+
+    async fn connect(
+        &mut self,
+        mirror: &SystemMirror,
+        device: DeviceState,
+        other: Option<Uid>,
+        discards: bool,
+    ) -> Result<bool, Failure> {
+        let is_careful = discards && mirror.is_forced;
+        // DRBD has refused the other copy, and this one has changes of its own.
+        self.copy.state.lock().has_diverged |=
+            is_careful && std::mem::take(&mut self.was_careful) && device.out_of_sync.0 > 0;
+        let is_ready = device.disk != DiskState::Diskless && !self.copy.state.lock().has_diverged;
+        let Some(peer) = other.filter(|_| is_ready) else { return Ok(false) };
+        if !Devices::has_tunnel(self.copy.here) {
+            return Err(Failure::unavailable(
+                "the encrypted link acpw0 is not up yet; see: acpctl service log network",
+            ));
+        }
+        self.call(Operation::Connect { here: self.copy.here, peer, discards: discards && !is_careful }).await?;
+        (self.progress, self.was_careful) = (Progress::Idle, is_careful);
+        // DRBD can give up at once.
+        Ok(false)
+    }
+
+    async fn propose(&mut self, declared: &DeclaredMirror, phase: MirrorPhase) -> Result<bool, Failure> {
+        let (api, mirror) = (&self.copy.api, &declared.system.mirror);
+        // After a failure, the entry may still be on its way, as after a restart.
+        self.progress = Progress::Started;
+        let request = SetMirrorRequest { system: declared.uid, version: mirror.version, phase };
+        let sent = api.cluster().deadline(ENTRY_LIMIT).call::<SetMirror>(request).await;
+        sent.map_err(|failure| failure.context("cannot record the state of the mirror"))?;
+        let version = |view: &crate::view::View| view.mirrors.get(&mirror.uid).map(|now| now.system.mirror.version);
+        let seen = api.wait_for(ENTRY_LIMIT, |view| version(view) != Some(mirror.version)).await;
+        if seen.is_some_and(|view| version(&view) == Some(mirror.version + 1)) {
+            self.progress = if phase == MirrorPhase::Sole { Progress::Granted } else { Progress::Idle };
+        }
+        Ok(true)
+    }
+
+    /// Gives up the role of the primary. Waiting writes complete when I/O resumes, so the guest must be dead by then.
+    async fn depose(&mut self, system: Uid, device: DeviceState) -> Result<bool, Failure> {
+        if device.is_suspended {
+            self.copy.api.context.client.service("hypervisor").call::<KillGuest>(KillGuestRequest { system }).await?;
+            self.call(Operation::Disconnect).await?;
+            self.call(Operation::Resume).await?;
+        }
+        if self.copy.devices.is_mounted() { Ok(false) } else { self.call(Operation::Demote).await }
+    }
+
+    async fn call(&mut self, operation: Operation) -> Result<bool, Failure> {
+        self.copy.devices.call(&mut self.helper, operation).await.map(|()| true)
+    }
+}
