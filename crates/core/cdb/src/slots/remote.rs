@@ -60,6 +60,14 @@ impl Slots {
     /// Stores a slot from another node. If it is rejected, nothing changes.
     pub(crate) fn hear(&mut self, state: &State, heard: RemoteSlot) -> Result<RemoteSlotOutcome, Refusal> {
         let RemoteSlot { origin, slot: SlotId { kind, uid, reporter, facet }, value } = heard;
+        // A new node can have the name of a removed one, whose slots are gone.
+        if self
+            .reporters
+            .get(&reporter)
+            .is_some_and(|old| old.origin.is_some_and(|by| by != origin) && old.slots.is_empty())
+        {
+            self.reporters.remove(&reporter);
+        }
         let known = self.reporters.get_key_value(&reporter).map(|(name, known)| (Arc::clone(name), known.origin));
         if known.as_ref().is_some_and(|(_, by)| *by != Some(origin)) {
             return Err(Refusal::precondition(format!("{reporter} is a reporter on another node")));
