@@ -91,7 +91,11 @@ impl Worker {
         }
         let chain = inventory.files.check_write(&top)?;
         let format = chain.0[0].1;
-        if inventory.files.get(&frozen).is_some() {
+        // A revert is repeated if the lease was too short for its second half.
+        let is_begun = request.onto.is_some()
+            && request.label.as_ref().is_some_and(|label| inventory.labels.get(&frozen) == Some(label))
+            && chain.0.get(1).is_some_and(|(below, _format)| *below == frozen);
+        if inventory.files.get(&frozen).is_some() && !is_begun {
             return Err(WorkerError::Exists { place: frozen, difference: "and each freeze makes a new one".into() });
         }
         let bases = chain.0.iter().filter(|(place, _)| inventory.is_only_base(place)).count();
@@ -123,13 +127,16 @@ impl Worker {
         let firmware = blocking(stage).await?;
         // Without a file that depends on it, the frozen layer would be removed before it gets its label. Only a full chain has no room for
         // such a file.
-        let (at_once, then) = if is_full { (revert_to.unwrap_or(present), None) } else { (present, revert_to) };
+        let (at_once, then) =
+            if is_full && !is_begun { (revert_to.unwrap_or(present), None) } else { (present, revert_to) };
         let until = request.until_ms.map(BootInstant::from_millis);
-        let mut staged = new_top(&directory, at_once).await?;
-        staged.set_until(until);
-        point("storage-worker.freeze.staged")?;
-        let places = (top.clone(), frozen.clone());
-        blocking(move || staged.put_above(&places.0, &places.1, format)).await?;
+        if !is_begun {
+            let mut staged = new_top(&directory, at_once).await?;
+            staged.set_until(until);
+            point("storage-worker.freeze.staged")?;
+            let places = (top.clone(), frozen.clone());
+            blocking(move || staged.put_above(&places.0, &places.1, format)).await?;
+        }
         if let Some(label) = &request.label {
             let (directory, frozen, label) = (directory.clone(), frozen.clone(), label.clone());
             blocking(move || directory.write_label(&frozen, &label)).await?;

@@ -97,6 +97,22 @@ async fn a_volume_is_reverted_and_unneeded_layers_are_merged() {
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn a_revert_continues_after_its_first_half() {
+    let rig = Rig::start();
+    rig.create("a", Some(SIZE)).await.expect("made");
+    let top = rig.file("volumes/a.qcow2");
+    for (layer, name) in [(1, "one"), (2, "before")] {
+        write(&top, u8::try_from(layer).expect("small"));
+        rig.client().call::<api::Freeze>(freeze(layer, None, Some(name))).await.expect("frozen");
+    }
+    rig.client().call::<api::Freeze>(freeze(2, Some(1), Some("other"))).await.expect_err("it is another revert");
+    rig.client().call::<api::Freeze>(freeze(2, Some(1), Some("before"))).await.expect("reverted");
+    holds(&top, 1);
+    holds(&rig.file("volumes/a@00000002.qcow2"), 2);
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_volume_is_unchanged_after_a_failed_revert() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
