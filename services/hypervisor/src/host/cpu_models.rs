@@ -5,6 +5,9 @@ use acp_io_command::Command;
 use acp_wire_model::cpu_model::CpuModel;
 use serde_json::{Value, json};
 
+/// Time limit of the probe. It runs while the host boots, and without its result no running guest can move here.
+const PROBE_LIMIT: std::time::Duration = std::time::Duration::from_secs(120);
+
 /// Result of the probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BestModel {
@@ -25,6 +28,7 @@ pub(crate) async fn probe(qemu: &str, accelerator: Accelerator) -> Option<BestMo
         .args(["-name", "acp-probe", "-machine", "q35", "-accel", accelerator.name(), "-m", "32M", "-S"])
         .args(["-nodefaults", "-no-user-config", "-display", "none", "-qmp", "stdio"])
         .stdin(commands.concat())
+        .time_limit(PROBE_LIMIT)
         .run_ok()
         .await;
     let text = output.inspect_err(|error| tracing::warn!(%error, "cannot list the CPU features")).ok()?.text();
