@@ -78,6 +78,8 @@ pub(crate) struct Reconciler {
     leads_since: Option<Instant>,
     /// Time at which this witness has last tried to hand over.
     handover_tried: Option<Instant>,
+    /// Time at which this leader has last seen each voter offline.
+    last_missed: BTreeMap<Uid, Instant>,
     /// Members that could not become voters.
     failed: BTreeMap<Uid, FailingMember>,
     /// Voters that have lost their log.
@@ -126,6 +128,7 @@ impl Reconciler {
             client,
             leads_since: None,
             handover_tried: None,
+            last_missed: BTreeMap::new(),
             failed,
             lost_logs,
             dismissed,
@@ -165,7 +168,10 @@ impl Reconciler {
         let unheard = self.unheard(here, &status, &snapshot);
         self.lost_logs.ask(&self.client, &unheard).await;
         let view = self.view(here, &status, &snapshot);
-        if let Some(server) = view.better_leader()
+        self.last_missed.retain(|uid, _time| view.voters.contains(uid));
+        let missed = view.members.iter().filter(|(_uid, member)| !member.online);
+        self.last_missed.extend(missed.map(|(uid, _member)| (*uid, Instant::now())));
+        if let Some(server) = view.better_leader(|uid| self.last_missed.get(&uid).copied())
             && self.hand_over(server).await?
         {
             return Ok(true);

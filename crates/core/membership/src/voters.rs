@@ -110,10 +110,11 @@ impl View {
     /// Returns the server to which a witness should hand the leadership.
     ///
     /// While a voter is missing, each entry needs the witness anyway. A second election would then only delay the failover.
-    pub fn better_leader(&self) -> Option<Uid> {
+    /// `last_missed` orders the servers by the time at which they were last offline: one that has just booted may be too busy to renew leases.
+    pub fn better_leader<T: Ord>(&self, last_missed: impl Fn(Uid) -> T) -> Option<Uid> {
         let is_due = self.witnesses.contains(&self.leader) && self.voters.iter().all(|uid| self.is_online(*uid));
-        let mut servers = self.voters.difference(&self.witnesses).copied();
-        servers.find(|uid| is_due && self.is_able(*uid))
+        let servers = self.voters.difference(&self.witnesses).copied();
+        servers.filter(|uid| is_due && self.is_able(*uid)).min_by_key(|uid| last_missed(*uid))
     }
 
     /// Returns the voters after the next change. They are the current ones if no change is necessary, or if none is

@@ -230,10 +230,12 @@ fn a_witness_votes_only_if_no_server_can() {
         (&[Parked, Online, Online], &[2], None),
     ] {
         let view = with_witness(conditions, &[1, 2, 3]);
-        assert_eq!(view.better_leader(), leader.map(uid), "{conditions:?}");
+        assert_eq!(view.better_leader(|_uid| ()), leader.map(uid), "{conditions:?}");
         let expected: BTreeSet<Uid> = expected.iter().copied().map(uid).collect();
         assert_eq!(rest(view).voters, expected, "{conditions:?}");
     }
+    let whole = with_witness(&[Online; 3], &[1, 2, 3]);
+    assert_eq!(whole.better_leader(|server| server == uid(1)), Some(uid(2)), "the first one has just returned");
     let two = View { witnesses: [uid(2), uid(3)].into(), ..with_witness(&[Online; 4], &[1, 3, 4]) };
     assert_eq!(rest(two).voters, [1, 3, 4].map(uid).into(), "a second witness does not take the vote");
 }
