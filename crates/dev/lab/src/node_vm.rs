@@ -30,6 +30,8 @@ const MEMORY_MIB: u32 = 1_536;
 const DISK_BYTES: u64 = 16 << 30;
 /// Kernel parameters: the machine ends after a panic, and features that are slow on an emulated processor are off.
 const KERNEL: &str = "console=ttyS0 quiet panic=-1 nokaslr norandmaps mitigations=off tsc=reliable clocksource=tsc intel_iommu=on iommu=pt";
+/// Processor without the features that slow an emulator down. With `erms`, memory is copied byte by byte.
+const PROCESSOR: &str = "max,erms=off,la57=off,smap=off,pku=off,mpx=off";
 /// Devices for passthrough: two NVMe disks, a card with two network interfaces, two cards in one IOMMU group, and two USB devices.
 const DEVICES: [&str; 13] = [
     "pcie-root-port,id=first,chassis=1,addr=0x10",
@@ -168,7 +170,7 @@ fn qemu(machines: &Machines, member: &Member, files: &Path) -> Command {
     let of = |name: &str| machines.boot.join(name);
     let mut command = Command::new("qemu-system-x86_64");
     // Use one processor: with two, a KVM guest inside the machine can stop one of them permanently.
-    command.args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-cpu", "max", "-smp", "1"]);
+    command.args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-cpu", PROCESSOR, "-smp", "1"]);
     command.args(["-accel", "tcg", "-machine", "q35,memory-backend=memory", "-m"]).arg(MEMORY_MIB.to_string());
     command.arg("-object").arg(format!("memory-backend-memfd,id=memory,size={MEMORY_MIB}M,share=on"));
     command.arg("-kernel").arg(of("vmlinuz")).arg("-initrd").arg(of("initrd")).arg("-append").arg(format!(
