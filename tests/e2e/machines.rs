@@ -31,6 +31,7 @@ cases! {
     }
     slow {
         a_tpm_follows_its_disk: tpm_everywhere;
+        a_running_tpm_follows_a_disk_move: || run_in(Cluster::with_nodes(1)?, live_disk_move);
         tpm_and_uefi_variables_survive_a_failover: floating;
         processors_and_memory_are_added_to_a_running_guest: grows;
         a_migration_keeps_the_time_zone_and_the_watchdog: clock_and_watchdog;
@@ -191,6 +192,20 @@ fn migrations(cluster: &Cluster) -> Result<()> {
     has(cluster, "pc", 5)?;
     run(cluster, "system revert pc one")?;
     has(cluster, "pc", 1)
+}
+
+/// The TPM of a running guest changes its file with the boot disk, and stays where it is if the move fails.
+fn live_disk_move(cluster: &Cluster) -> Result<()> {
+    run(cluster, "pool create other; system create pc --on n1 --image demo --firmware uefi --tpm --start")?;
+    store(cluster, "pc", 1)?;
+    run(cluster, "system move-disk pc root other")?;
+    has(cluster, "pc", 1)?;
+    store(cluster, "pc", 2)?;
+    Failpoints::open(cluster.layout(NodeId::N1))?.arm("hypervisor.move-disk.flushed", Mode::Error, 1)?;
+    says(cluster, "system move-disk pc root default", "was not moved")?;
+    store(cluster, "pc", 3)?;
+    run(cluster, "system stop --force pc; system start pc")?;
+    has(cluster, "pc", 3)
 }
 
 fn backups(cluster: &Cluster) -> Result<()> {

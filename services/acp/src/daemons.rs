@@ -34,6 +34,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-switch-ports", acp_network::switch_ports),
     ("acp-telemetry", acp_telemetry::main),
     ("acp-thin-pool", acp_storage::thin_pool::main),
+    ("acp-tpm", acp_hypervisor::run_tpm),
     ("acp-usb-server", acp_hypervisor::serve_usb),
     ("acp-vmm", acp_vmm::main),
     ("acp-webapi", acp_webapi::main),

@@ -294,6 +294,7 @@ fn to_order(state: &State, one: UnleasedSystem) -> Option<Order> {
         NodeVerdict::Online => format!("node {from} does not run the system"),
         standing => format!("node {from} is {}", standing.word()),
     };
+    let cause = if record.runtime.mirror.is_some() { format!("{cause}; no write was lost") } else { cause };
     Some(Order { name: record.name.clone(), version: record.version, from, cause })
 }
 

@@ -18,6 +18,7 @@ mod log;
 mod lost_quorum;
 mod maintenance;
 mod mappings;
+pub(crate) mod mirror_care;
 mod mirrors;
 mod objects;
 mod placement;

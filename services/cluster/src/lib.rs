@@ -119,7 +119,9 @@ async fn run(config: Config, context: Context) -> Result<(), RunError> {
         Some(error) = failure.recv() => return Err(RunError::Store(error)),
         () = can_answer(&app, &database) => {}
     }
-    let _server = context.serve(handlers::router(&Arc::new(app)))?;
+    let app = Arc::new(app);
+    let _server = context.serve(handlers::router(&app))?;
+    context.spawn("mirrors", handlers::mirror_care::run(app));
     context.ready();
     tokio::select! {
         () = context.drain.cancelled() => Ok(()),

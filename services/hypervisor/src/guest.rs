@@ -15,3 +15,4 @@ pub(crate) mod seed;
 pub(crate) mod shared_network;
 pub(crate) mod shares;
 pub(crate) mod subject;
+pub(crate) mod tpm;

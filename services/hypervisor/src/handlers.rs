@@ -94,7 +94,11 @@ impl Handlers {
             answer.await.map_err(|_dropped| given_up())
         });
         routes.once::<acp_wire_api::hypervisor::KillGuest, _>(|this, call| async move {
-            crate::guest::lease::kill(&this.context.client, call.request.system).await.map(|()| Empty {})
+            crate::guest::lease::kill(&this.context.client, call.request.system).await?;
+            if call.request.releases_lease {
+                this.tell(Message::ReleaseLease(call.request.system)).await?;
+            }
+            Ok(Empty {})
         });
         routes.once::<RestartGuests, _>(|this, _call| async move {
             this.tell(Message::RestartGuests).await.map(|()| Empty {})

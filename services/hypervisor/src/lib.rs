@@ -19,6 +19,7 @@ use acp_io_daemon::{Context, Daemon, Fatal};
 use acp_wire_api::Interface;
 
 pub use config::{AcceleratorChoice, Config};
+pub use guest::tpm::main as run_tpm;
 pub use host::passthrough::bind_device;
 pub use operations::hotplug::usb_server::main as serve_usb;
 

@@ -147,6 +147,8 @@ pub(crate) enum Message {
     ShutdownGuests { force: bool, reply: oneshot::Sender<ShutdownGuestsReply> },
     /// That plan was given up.
     RestartGuests,
+    /// The guest of this system was killed, and should start on another node.
+    ReleaseLease(Uid),
     /// Request for the time that a guest has to shut down.
     AskStopTime { name: Name, reply: oneshot::Sender<Result<Duration, Failure>> },
 }
@@ -317,6 +319,7 @@ impl Owner {
             Message::Power { uid, reply } => self.power_replied(uid, reply),
             Message::VolumesTold { uid, result } => self.volumes_told(uid, result),
             Message::ShutdownGuests { force, reply } => drop(reply.send(self.shut_down_guests(force))),
+            Message::ReleaseLease(uid) => self.release_lease(uid),
             Message::RestartGuests => self.restart_guests(),
             Message::AskStopTime { name, reply } => {
                 drop(reply.send(self.find(&name).map(Entry::stop_time).ok_or_else(|| self.unknown(&name))));

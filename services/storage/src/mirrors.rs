@@ -5,6 +5,7 @@ mod attachment;
 mod copy;
 mod disk_moves;
 mod file_system;
+mod files;
 pub mod helper;
 mod replication;
 pub(crate) mod verification;
@@ -96,7 +97,11 @@ pub(crate) struct CopyRecord {
     /// Epoch in which the mirror was last seen. Only in that log does its absence mean that it was deleted.
     epoch: String,
     /// The container that was stopped to move its disks, and has to be started again.
-    stopped: Option<Name>,
+    stopped: Option<Uid>,
+    /// Whether this node has had the system since the copies were last equal. Its copy may then have writes that no other one has.
+    may_be_newer: bool,
+    /// Time at which this node has got the copy, or has last begun to compare it, in milliseconds since 1970.
+    verified_ms: u64,
 }
 
 /// Starts a task for each copy that this node has or should have.
@@ -117,6 +122,8 @@ pub(crate) async fn run(api: Api, reports: CopyReports) {
                 local_pool: view.pools.id(&mirror.local_pool),
                 epoch: String::new(),
                 stopped: None,
+                may_be_newer: false,
+                verified_ms: acp_io_daemon::wall_now().0,
             });
             new.collect::<Vec<_>>()
         });

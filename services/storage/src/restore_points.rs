@@ -49,7 +49,7 @@ pub(crate) struct LabelledLayer {
 
 /// Returns the view after a new scan of all pools. Pools that cannot be used have the layers of their last scan.
 pub(crate) async fn fresh_view(api: &Api) -> Result<View, Failure> {
-    for pool in api.synced_view().await?.pools.keys() {
+    for (pool, _found) in api.synced_view().await?.pools.iter().filter(|(_name, pool)| !pool.is_unmounted_mirror()) {
         if let Err(failure) = api.fresh_pool(pool).await {
             tracing::info!(%pool, reason = %failure, "cannot look for new restore points in a pool");
         }

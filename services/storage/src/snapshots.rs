@@ -211,7 +211,7 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteSnapshot>) -> Result<Prepa
         label.replica.is_none() && label.snapshot.as_ref() == Some(&snapshot) && *system_of(&view, label) == system
     };
     let is_part = |info: &FileInfo| info.label.as_ref().is_some_and(is_its);
-    for (pool, found) in view.pools.iter() {
+    for (pool, found) in view.pools.iter().filter(|(name, pool)| !pool.is_unmounted_mirror() || has_disk_in(name)) {
         // A pool that cannot be used matters only if it may contain a part of the snapshot.
         if let Err(failure) = api.fresh_pool(pool).await
             && (has_disk_in(pool) || found.status.files().iter().any(is_part))

@@ -280,6 +280,7 @@ impl Worker {
         let (path, is_out_of_inodes, is_read_only) = (self.pool.path(), space.is_out_of_inodes(), space.is_read_only);
         let (warning, files) = (self.reservations.update(request.reserved, &inventory), inventory.infos());
         let warning = self.write_check.update(&directory, &files).unwrap_or(warning);
+        let warning = if warning.is_empty() { inventory.left_copy.clone() } else { warning };
         Ok(api::ScanReply { path, identity, is_full, is_out_of_inodes, is_read_only, warning, stats, files })
     }
 

@@ -118,6 +118,9 @@ async fn resume(machine: Machine, lease: Lease, switching: DiskSwitcher) -> Resu
     let _idle = switching.idle().await;
     lease.may_run()?;
     let before = machine.watch().borrow().state;
+    if before != MachineState::Running && hardware::has_placeholder(&machine).await? {
+        return Err(Failure::precondition("its disks have not arrived from its previous node yet"));
+    }
     // QEMU repeats a failed write, and reports the error again if it persists.
     if machine.has_disk_error() {
         machine.set_reason("");

@@ -13,7 +13,8 @@ use acp_io_rpc::Backoff;
 use acp_wire_api::{
     Empty,
     vmm::{
-        ApplyRequest, BlockJob, BlockNode, Command, Device, DirtyRate, GivenFile, Hardware, PROBE_SLOT, Progress, Step,
+        ApplyRequest, BlockJob, BlockNode, Command, Device, DirtyRate, GivenFile, Hardware, PLACEHOLDER, PROBE_SLOT,
+        Progress, Step,
     },
 };
 use serde_json::{Value, json};
@@ -78,6 +79,14 @@ pub(crate) async fn inspect(machine: Machine) -> Result<Hardware, Failure> {
         nodes: list(&nodes).iter().map(node).collect(),
         files: list(&sets).iter().flat_map(files).collect(),
     })
+}
+
+/// Returns whether a disk is only a placeholder. The monitor of a container does not know the query.
+pub(crate) async fn has_placeholder(machine: &Machine) -> Result<bool, Failure> {
+    match machine.run("query-named-block-nodes", json!({ "flat": true }), None).await {
+        Err(ExecuteOrGone::Execute(ExecuteError::Refused { .. })) => Ok(false),
+        nodes => Ok(list(&nodes?).iter().any(|node| text(&node["node-name"]).starts_with(PLACEHOLDER))),
+    }
 }
 
 async fn has_read_probe(machine: &Machine, devices: &[Device]) -> Result<bool, Failure> {

@@ -212,6 +212,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(outcomes::host_network(known).chain(outcomes::misfits(known)));
     found.extend(pools::purged(wall, known));
     found.extend(placement::misplaced(known));
+    found.extend(placement::no_witness(known));
     found.extend(placement::out_of_failovers(known));
     found.extend(maintenance::upgrade(known));
     elements::with_elements(wall, known, maintenance::with_downtimes(wall, known, found))

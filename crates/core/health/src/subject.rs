@@ -54,6 +54,8 @@ pub struct Subject {
     pub(crate) tags: Named<String>,
     /// Conditions on the tags of its node, if the object is a system.
     pub(crate) only: Option<Box<str>>,
+    /// Whether the system has two copies.
+    pub(crate) is_mirrored: bool,
     /// Last kill of the guest, if the object is a system.
     pub(crate) killed: Option<Box<Kill>>,
     /// Why KVM does not work, if the object is a node that should have it.
@@ -154,6 +156,7 @@ impl Subject {
             element: (object.kind == Kind::Element).then(|| object.spec_as().ok()).flatten(),
             node_spec: (object.kind == Kind::Node).then(|| MaintenanceState::of(object).map(Box::new)).flatten(),
             tags: if object.kind == Kind::Node { Notes::of(&object.spec).tags } else { Named::default() },
+            is_mirrored: object.runtime.mirror.is_some(),
             only: object.spec["placement"]["node_selector"]
                 .as_str()
                 .filter(|_| object.kind == Kind::System)

@@ -15,8 +15,8 @@ const NAMES_MAX: usize = 5;
 pub fn leaves(maintenance: &Maintenance, system: &System) -> bool {
     match maintenance.action {
         MaintenanceAction::Drain => true,
-        // Neither can be migrated while it runs.
-        _ if system.is_on && (system.spec.is_container() || system.spec.wants_mirror()) => false,
+        // It cannot be migrated while it runs.
+        _ if system.is_on && system.spec.is_container() => false,
         _ => system.spec.floating || (maintenance.move_all && system.is_on),
     }
 }

@@ -5,7 +5,9 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{BRIDGE_PREFIX, OVERLAY_PORT, TABLE_NAME, nft::commands};
+use acp_wire_model::mirror::{MIRRORS_MAX, PORT_BASE};
+
+use crate::{BRIDGE_PREFIX, OVERLAY_PORT, TABLE_NAME, TUNNEL_LINK, nft::commands, tunnel_address};
 
 /// Ports of the node that guests may use: DNS, DHCP, DHCPv6 and the ingress. ACP's own table closes those that are not offered.
 const GUEST_PORTS: [(&str, &str); 2] = [("udp", "53,67,547"), ("tcp", "53,80,443")];
@@ -109,21 +111,29 @@ impl Firewall {
         }
     }
 
-    /// Returns the shell commands that open these ports, like `9932/tcp`, and VRRP on all cards of the host.
+    /// Returns the shell commands that open these ports, like `9932/tcp`, and VRRP on all cards of the host, and the ports of mirrors
+    /// inside the tunnel.
     pub fn open(&self, ports: &[String]) -> Vec<String> {
+        let (first, last, nodes) =
+            (PORT_BASE + 1, PORT_BASE + MIRRORS_MAX, tunnel_address(acp_base::Uid::from_u128(0)));
         match self {
             // ufw 0.36.2 is the first version that knows VRRP. Before, only a rule in `before.rules` can allow it.
             Self::Ufw => ports
                 .iter()
                 .map(|port| format!("ufw allow {port} comment {MARK}"))
-                .chain([format!("(ufw allow proto vrrp from any comment {MARK} || true)")])
+                .chain([
+                    format!("(ufw allow in on {TUNNEL_LINK} to any port {first}:{last} proto tcp comment {MARK})"),
+                    format!("(ufw allow proto vrrp from any comment {MARK} || true)"),
+                ])
                 .collect(),
             Self::Firewalld => {
                 let options: String = ports.iter().map(|port| format!(" --add-port={port}")).collect();
+                let mirrors =
+                    format!("rule family=ipv6 source address={nodes}/64 port port={first}-{last} protocol=tcp accept");
                 let zones = "$( (firewall-cmd --get-default-zone; firewall-cmd --get-active-zones) | grep -o '^[^ ]*' | grep -vxE 'acp|docker|libvirt' | sort -u)";
                 let each = |scope: &str| {
                     format!(
-                        "for zone in {zones}; do firewall-cmd {scope}--zone=$zone{options} && firewall-cmd {scope}--zone=$zone --add-protocol=vrrp || exit; done"
+                        "for zone in {zones}; do firewall-cmd {scope}--zone=$zone{options} && firewall-cmd {scope}--zone=$zone --add-protocol=vrrp && firewall-cmd {scope}--zone=$zone --add-rich-rule='{mirrors}' || exit; done"
                     )
                 };
                 vec![each("--permanent "), each("")]

@@ -91,9 +91,6 @@ pub fn departure_obstacles(name: &str, spec: &SystemSpec, has_guest: bool) -> Ve
         )];
     }
     let all = [
-        (has_guest && spec.wants_mirror()).then(|| {
-            format!("{name} has two copies, and can only be moved while it is off: acpctl system stop {name}")
-        }),
         (has_guest && !spec.shares.is_empty())
             .then(|| format!("{name} has shares, which cannot be migrated while it runs: stop it first")),
         (has_guest && spec.has_device(DeviceClass::Pci)).then(|| {

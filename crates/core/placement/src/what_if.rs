@@ -132,9 +132,15 @@ fn outcome_without_quorum(view: &View, change: Change, lost: &Name) -> Outcome {
     let floating = view.systems().filter(|system| system.is_on && system.spec.floating);
     let stays = floating.map(|system| StrandedSystem {
         system: system.name.clone(),
-        reason: format!(
-            "without {lost} the control plane has no majority, and floating systems do not run until it has one"
-        ),
+        reason: if system.spec.wants_mirror() && system.spec.partner.is_some() {
+            format!(
+                "without {lost} the control plane has no majority; it continues by command: acpctl recover node {lost}"
+            )
+        } else {
+            format!(
+                "without {lost} the control plane has no majority, and floating systems do not run until it has one"
+            )
+        },
         may_wait: false,
     });
     Outcome { change, migrations: Vec::new(), unmovable: stays.collect() }
@@ -166,8 +172,6 @@ pub(crate) fn tied(view: &View, system: &System) -> Option<&'static str> {
         Some("it is a pinned container, and only floating containers can be moved")
     } else if spec.is_container() && system.is_on {
         Some("it is a container, and a container can only be moved while it is off")
-    } else if system.is_on && spec.wants_mirror() {
-        Some("it has two copies, and can only be moved while it is off")
     } else if system.is_on && view.has_local_devices(system) {
         Some("it has PCI or USB devices, and can only be moved while it is off")
     } else {

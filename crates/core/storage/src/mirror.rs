@@ -9,11 +9,17 @@
 pub mod device;
 pub mod status;
 
-use acp_base::{ByteSize, Uid};
-use acp_wire_model::mirror::{MirrorPhase, SystemMirror};
+use acp_base::{ByteSize, Name, Uid};
+use acp_wire_model::{
+    mirror::{MirrorPhase, SystemMirror},
+    system::SystemSpec,
+};
 
 /// Maximum size of a copy. It determines the size of the metadata.
 pub const SIZE_MAX: ByteSize = ByteSize::gib(64 << 10);
+
+/// Reason why the disk of a running container cannot be moved, if there is no other one.
+pub const CONTAINER_MUST_BE_OFF: &str = "a container must be off for this";
 
 /// Returns the size of a mirror, such that its guest can overwrite all its disks after a snapshot with memory. `used` is the space of
 /// all files in it.
@@ -21,6 +27,24 @@ pub fn size_for(disks: ByteSize, used: ByteSize, memory: ByteSize) -> ByteSize {
     let step = ByteSize::gib(1).0;
     let wanted = [disks, disks.max(used), memory].iter().fold(step, |sum, part| sum.saturating_add(part.0));
     ByteSize(wanted.min(SIZE_MAX.0).next_multiple_of(step))
+}
+
+/// Explains why a system with a mirror cannot move to this node now.
+pub fn move_obstacle(
+    system: &str,
+    spec: &SystemSpec,
+    mirror: &SystemMirror,
+    (to, name): (Uid, &Name),
+) -> Option<String> {
+    Some(if !spec.floating {
+        "its disks are still moving into its mirror or out of it; see: acpctl mirror list".to_owned()
+    } else if mirror.partner != Some(to) {
+        format!("{name} is not its partner; first run: acpctl system set {system} --partner {name}")
+    } else if mirror.phase != MirrorPhase::Both {
+        format!("the copy on {name} is not current; see: acpctl mirror list")
+    } else {
+        return None;
+    })
 }
 
 /// The copies that count, according to the log.

@@ -170,6 +170,16 @@ pub fn take_disk(slot: u32, has: &Hardware) -> Vec<Step> {
 
 /// Adds a disk. Takes a descriptor for each of its layers, the lowest first.
 pub fn plug_disk(disk: &Disk, spec: &SystemSpec) -> Vec<Step> {
+    let (slot, (driver, properties)) = (disk.slot, disk_device(spec, disk));
+    let mut device = json!({
+        "driver": driver, "id": disk_id(slot), "drive": disk_fd(slot, 0), "serial": disk.serial(), "werror": ON_ERROR, "rerror": ON_ERROR,
+    });
+    properties.into_iter().for_each(|(key, value)| device[key] = value);
+    [give_disk(disk), vec![plain("device_add", device)]].concat()
+}
+
+/// Adds the layers of a disk without its device.
+pub(crate) fn give_disk(disk: &Disk) -> Vec<Step> {
     let (slot, mut steps) = (disk.slot, Vec::new());
     let place = usize::try_from(slot).unwrap_or_default();
     for (depth, layer) in disk.layers.iter().enumerate().rev() {
@@ -178,12 +188,6 @@ pub fn plug_disk(disk: &Disk, spec: &SystemSpec) -> Vec<Step> {
         let below = disk.layers.get(depth + 1).map(|_| disk_fd(slot, depth + 1));
         steps.extend(give_file(&node, &disk.file_name(depth), set, *layer, below.as_deref()));
     }
-    let (driver, properties) = disk_device(spec, disk);
-    let mut device = json!({
-        "driver": driver, "id": disk_id(slot), "drive": disk_fd(slot, 0), "serial": disk.serial(), "werror": ON_ERROR, "rerror": ON_ERROR,
-    });
-    properties.into_iter().for_each(|(key, value)| device[key] = value);
-    steps.push(plain("device_add", device));
     steps
 }
 
@@ -320,7 +324,7 @@ fn command(execute: &str, arguments: Value) -> Command {
     Command { execute: execute.to_owned(), arguments }
 }
 
-fn disk_id(slot: u32) -> String {
+pub(crate) fn disk_id(slot: u32) -> String {
     format!("disk{slot}")
 }
 

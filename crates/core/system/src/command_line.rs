@@ -12,7 +12,7 @@ pub(crate) mod devices;
 
 use std::fmt;
 
-use acp_base::{Name, Uid};
+use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{
     image::DiskFormat,
     system::{Firmware, SlotNumber, SystemSpec},
@@ -148,10 +148,12 @@ pub struct Disk {
     pub slot: u32,
     /// Volume, as `POOL/VOLUME`.
     pub volume: String,
-    /// Layers from the top down, never empty.
+    /// Layers from the top down. Only a placeholder has none.
     pub layers: Vec<DiskLayer>,
     /// Socket of an NBD server with the backup that lies below the lowest layer, while the disk is being restored.
     pub backup: Option<String>,
+    /// Size of the placeholder that the machine gets instead of the layers, if their files are still on another node.
+    pub placeholder: Option<ByteSize>,
 }
 
 impl Disk {
@@ -365,6 +367,9 @@ impl Line {
     /// none, so QEMU never follows a file name in a header.
     fn layers(&mut self, disk: &Disk, fdset: &mut usize) {
         let slot = disk.slot;
+        if let Some(size) = disk.placeholder {
+            self.option("-blockdev", crate::placeholder::node(slot, size).to_string());
+        }
         for (depth, layer) in disk.layers.iter().enumerate().rev() {
             let node = disk_fd(slot, depth);
             self.option("-add-fd", format!("fd={{fd:{node}}},set={fdset},opaque={}", disk.file_name(depth)));

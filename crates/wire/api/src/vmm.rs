@@ -157,6 +157,9 @@ pub struct Device {
     pub driver: String,
 }
 
+/// Prefix of the block nodes that stand in for the disks of an arriving guest. [`Resume`] fails while there is one.
+pub const PLACEHOLDER: &str = "placeholder";
+
 /// Slot of the disk that tests the virtio driver of a guest. No spec has it, so each hot-plug removes it.
 pub const PROBE_SLOT: u32 = 30;
 

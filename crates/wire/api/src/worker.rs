@@ -43,8 +43,7 @@ interface! {
     /// Opens a share, and creates or enlarges it if necessary: its directory, or the file with its file system if it
     /// has a size. The reply contains the file descriptor.
     Once OpenShare(OpenShareRequest) -> Empty, Internal, ["storage"];
-    /// Opens the data and the metadata of a mirror's copy, and creates or enlarges them if necessary. The reply contains both file
-    /// descriptors.
+    /// Opens the directory for the files of a mirror's copy. The reply contains the file descriptor.
     Once OpenMirror(OpenMirrorRequest) -> OpenMirrorReply, Internal, ["storage"];
     /// Deletes the copy of a mirror.
     Once RemoveMirror(RemoveMirrorRequest) -> Empty, Internal, ["storage"];

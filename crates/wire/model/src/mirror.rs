@@ -9,6 +9,9 @@ use crate::system::{DiskSpec, SystemSpec};
 /// Maximum number of mirrors in a cluster. Each one has a TCP port of its own.
 pub const MIRRORS_MAX: u32 = 999;
 
+/// Number to which that of a mirror is added for its TCP port.
+pub const PORT_BASE: u32 = 29_000;
+
 /// Directory of a node with the mount points of its mirrors, which are named by their numbers.
 pub const MOUNT_POINTS: &str = "/run/acp-mirror";
 
@@ -125,6 +128,8 @@ pub struct CopyStatus {
     pub detail: String,
     /// Failure on this node, as a sentence; empty if there is none.
     pub problem: String,
+    /// Data in which the copies are known to differ, rounded up to 1 MiB.
+    pub out_of_sync_bytes: ByteSize,
     /// Size of the last resync since the storage service has started.
     pub last_resync_bytes: ByteSize,
     /// Files in the local pool with data that a takeover has superseded.
@@ -146,6 +151,8 @@ pub struct MirrorSummary {
     pub state: MirrorHealth,
     /// Explanation of that state, with the remedy.
     pub detail: String,
+    /// Data in which the copies are known to differ.
+    pub out_of_sync_bytes: ByteSize,
     /// Size of the last resync.
     pub last_resync_bytes: ByteSize,
 }

@@ -12,7 +12,7 @@ use std::{
 /// `acp` is this program itself, and the backup worker is built separately.
 const APART: [&str; 4] = ["shim", "acpctl", "acp", "backup-worker"];
 /// Daemons that are not the main program of their service.
-const SECOND: [&str; 11] = [
+const SECOND: [&str; 12] = [
     "acp-block-pool",
     "acp-device-bind",
     "acp-compose",
@@ -23,6 +23,7 @@ const SECOND: [&str; 11] = [
     "acp-host-network",
     "acp-thin-pool",
     "acp-mirror",
+    "acp-tpm",
     "acp-usb-server",
 ];
 

@@ -2,8 +2,10 @@
 
 use acp_base::{Code, Failure, Name, listed};
 use acp_client::home::CLUSTER;
+use acp_wire_api::Empty;
 use acp_wire_api::cluster::{
-    Outcome, RankNodes, RankNodesReply, RankNodesRequest, UnplaceableSystems, WhatIf, WhatIfReply, WhatIfRequest,
+    ListMirrors, Outcome, RankNodes, RankNodesReply, RankNodesRequest, UnplaceableSystems, WhatIf, WhatIfReply,
+    WhatIfRequest,
 };
 
 use crate::{
@@ -19,7 +21,15 @@ const NAMED_MAX: usize = 20;
 
 pub(super) async fn run(session: &mut Session, name: &Name) -> Result<u8, Failure> {
     let reply = session.call::<RankNodes>(CLUSTER, RankNodesRequest { name: name.clone() }).await?;
-    session.out.done(&describe_ranking(name, &reply), &to_value(&reply)?)?;
+    let mirrors =
+        session.acp().call::<ListMirrors>(CLUSTER, Empty {}).await.map(|reply| reply.mirrors).unwrap_or_default();
+    let mirror = mirrors.iter().find(|mirror| mirror.system == *name).map(|mirror| {
+        match (&mirror.partner, mirror.detail.as_str()) {
+            (Some(partner), "") => format!("\nit is protected by its copy on {partner}"),
+            (_, detail) => format!("\nits mirror: {detail}"),
+        }
+    });
+    session.out.done(&(describe_ranking(name, &reply) + &mirror.unwrap_or_default()), &to_value(&reply)?)?;
     Ok(crate::DONE)
 }
 

@@ -200,6 +200,7 @@ async fn cluster_state(call: &Call, lines: &mut Lines) -> Result<(), Failure> {
     {
         let is_protected = mirror.state == acp_wire_model::mirror::MirrorHealth::Protected;
         lines.put(&table::MIRROR_PROTECTED, &[("system", mirror.system.as_str())], u8::from(is_protected));
+        lines.put(&table::MIRROR_OUT_OF_SYNC, &[("system", mirror.system.as_str())], mirror.out_of_sync_bytes.0);
     }
     for certificate in all(Kind::Certificate).await? {
         let expiry = certificate.spec["expires_ms"].as_u64().map(seconds);

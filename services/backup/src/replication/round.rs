@@ -96,6 +96,8 @@ async fn check(api: &Api, system: &Object, disks: &[Disk], target: &Name) -> Res
         let lacks = |nodes: &Vec<serde_json::Value>| !nodes.iter().any(|node| node == target.as_str());
         let reason = if pool.spec["shared"] == true {
             "which is shared: make the system floating instead".to_owned()
+        } else if pool.spec["driver"] == "mirror" {
+            "which is a mirror, and cannot have replicas: back the system up instead".to_owned()
         } else if pool.spec["nodes"].as_array().is_some_and(lacks) {
             format!("which {target} does not have: add the node to the pool")
         } else {

@@ -138,6 +138,9 @@ pub(super) async fn apply(app: Arc<App>, call: Call<ApplyBatch>) -> Result<Empty
         app.check_trash(Some(&call.caller), &Action::Deletion { kind: Kind::System, uid, volume: None, change })
             .await?;
     }
+    for action in &batch.actions {
+        app.check_mirror(action).await?;
+    }
     let known = batch.objects.iter().filter_map(|uid| Some((*uid, batch.before.get(*uid)?.version)));
     let versions = known.chain(batch.versions).collect::<BTreeMap<_, _>>().into_iter().collect();
     let action = Action::Batch { actions: batch.actions, versions, undoes: batch.undoes };

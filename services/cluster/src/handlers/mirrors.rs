@@ -15,7 +15,7 @@ use acp_wire_model::{
     Kind,
     entry::{Action, NodeVerdict},
     mirror::{CopyStatus, MirrorHealth, MirrorSummary},
-    system::{SystemSpec, SystemState, SystemStatus},
+    system::SystemSpec,
 };
 
 use super::{
@@ -90,7 +90,7 @@ async fn prepare(app: &App, request: &PromoteMirrorRequest) -> Result<(Option<Na
 
 impl App {
     /// Returns the report of an online node about its copy.
-    async fn copy_on(&self, pool: &Name, node: Option<&Name>) -> Result<Option<CopyStatus>, Failure> {
+    pub(super) async fn copy_on(&self, pool: &Name, node: Option<&Name>) -> Result<Option<CopyStatus>, Failure> {
         let Some(node) = node.cloned() else { return Ok(None) };
         let reporter = format!("storage@{node}");
         let is_online = move |state: &State| {
@@ -110,7 +110,7 @@ impl App {
         else {
             return Ok(());
         };
-        if spec.get("copies").is_none() && spec.get("partner").is_none() {
+        if ["copies", "partner", "floating"].iter().all(|field| spec.get(field).is_none()) {
             return Ok(());
         }
         let asked = action.clone();
@@ -122,8 +122,15 @@ impl App {
         };
         let was_wanted = old.is_some_and(|(_record, old)| old.wants_mirror());
         let mut reasons = Vec::new();
-        if was_wanted != new.wants_mirror() && new.has_tpm() && self.has_guest(record).await {
-            reasons.push(format!("its TPM can only be moved while it is off: acpctl system stop {}", record.name));
+        if (was_wanted || new.wants_mirror()) && spec["floating"] == !new.wants_mirror() {
+            reasons.push("it is floating exactly while it has two copies: leave out --floating".to_owned());
+        }
+        if new.wants_mirror() && !was_wanted {
+            let (replicas, _index) = self.database.list(vec![Kind::Replica]).await?;
+            let names = replicas.iter().map(|replica| replica.to_object(boot_now()).name);
+            let own =
+                names.filter(|name| name.split_once('/').is_some_and(|(_node, system)| system == record.name.as_str()));
+            reasons.extend(own.map(|name| format!("it has a replica: acpctl replica delete {name}")));
         }
         if new.wants_mirror()
             && (!was_wanted || old.is_some_and(|(_record, old)| old.partner != new.partner && old.node == new.node))
@@ -148,12 +155,6 @@ impl App {
                 reasons.join("; ")
             ))),
         }
-    }
-
-    async fn has_guest(&self, record: &Record) -> bool {
-        let found = self.database.get(Kind::System, Key::Uid(record.uid)).await.ok();
-        let status = found.and_then(|found| found.view.to_object(boot_now()).status_as::<SystemStatus>());
-        status.is_some_and(|status| matches!(status.state, SystemState::Running | SystemState::Paused))
     }
 
     async fn obstacles_of_nodes(&self, record: &Record, spec: &SystemSpec) -> Result<Vec<String>, Failure> {

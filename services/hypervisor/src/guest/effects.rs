@@ -7,7 +7,7 @@ mod spawn;
 
 use std::{path::PathBuf, time::Duration};
 
-use acp_base::{Code, Failure, Name, Uid};
+use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_core_system::{Step, additions::Additions, command_line::Accelerator};
 use acp_io_daemon::Context;
 use acp_io_failpoint::point;
@@ -21,14 +21,18 @@ use acp_wire_api::{
     network::IncomingSystem,
     vmm,
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{
+    Kind,
+    resource::Named,
+    system::{DiskSpec, SystemSpec},
+};
 use futures_util::future::{join, try_join_all};
 use tokio::sync::watch;
 
 use crate::{
     guest::{
         container, disks, firmware, images, lease, memory,
-        opening::{OpenDisk, OpenNic, open_disk, open_nic},
+        opening::{OpenDisk, OpenNic, open_disk, open_nic, placeholder},
         replicas, shares,
         subject::Subject,
     },
@@ -57,6 +61,12 @@ pub(crate) async fn delete_output(client: &Client, uid: Uid, templates: &[&str])
             tracing::warn!(system = %uid, %failure, "cannot delete the output of a unit");
         }
     }
+}
+
+fn in_boot_order(spec: &SystemSpec) -> Vec<(&Name, &DiskSpec)> {
+    let mut disks: Vec<_> = spec.disks.0.iter().collect();
+    disks.sort_by_key(|(name, disk)| disk.boot_order(name));
+    disks
 }
 
 /// Opened resources with which QEMU is started.
@@ -141,16 +151,21 @@ impl StepContext {
         }
     }
 
-    /// Opens the resources that the purpose needs, and starts QEMU and its machine monitor.
+    /// Opens the resources that the purpose needs, and starts QEMU and its machine monitor. `sizes` are those of the disks in a
+    /// mirror, which cannot be opened yet.
     pub(crate) async fn spawn_for_migration(
         context: &Context,
         system: &Subject,
         purpose: Purpose,
         additions: Additions,
+        sizes: &Named<ByteSize>,
     ) -> Result<(), Failure> {
         let act = || Self::aside(context, system, purpose);
-        let Outcome::Disks(disks) = act().perform(Step::OpenVolumes).await? else {
-            return Err(Failure::internal("unexpected answer when opening volumes"));
+        let disks = if purpose == Purpose::Receive && system.spec.wants_mirror() {
+            let disks = in_boot_order(&system.spec).into_iter().map(|disk| placeholder(disk, sizes.0.get(disk.0)));
+            disks.collect::<Result<_, _>>()?
+        } else {
+            act().open_volumes().await?
         };
         let nics = match purpose {
             Purpose::Copy => Vec::new(),
@@ -175,7 +190,7 @@ impl StepContext {
                 self.take_lease().await
             }
             Step::CheckLimits => self.accelerator().await,
-            Step::OpenVolumes => self.open_volumes().await,
+            Step::OpenVolumes => self.open_volumes().await.map(Outcome::Disks),
             Step::OpenTaps => self.open_taps().await,
             Step::SpawnQemu => self.spawn_qemu().await,
             Step::SpawnVmm => self.spawn_vmm().await,
@@ -261,10 +276,9 @@ impl StepContext {
         Ok(Outcome::Accelerator(accelerator))
     }
 
-    async fn open_volumes(&self) -> Result<Outcome, Failure> {
+    async fn open_volumes(&self) -> Result<Vec<OpenDisk>, Failure> {
         self.system.check_reverted()?;
-        let mut disks: Vec<_> = self.system.spec.disks.0.iter().collect();
-        disks.sort_by_key(|(name, disk)| disk.boot_order(name));
+        let disks = in_boot_order(&self.system.spec);
         // A floating system keeps its disks in shared pools, and the source node still writes to them.
         let is_incoming = self.purpose == Purpose::Receive && self.system.spec.floating;
         let opening = disks.into_iter().map(|disk| open_disk(&self.client, self.system.uid, disk, is_incoming));
@@ -274,7 +288,7 @@ impl StepContext {
             replicas::check_not_promoted(&self.client, &self.system, &disks).await?;
         }
         point("hypervisor.start.volumes-opened")?;
-        Ok(Outcome::Disks(disks))
+        Ok(disks)
     }
 
     async fn open_taps(&self) -> Result<Outcome, Failure> {

@@ -13,15 +13,14 @@ use acp_core_system::command_line::{FD_TPM, FDS_FIRMWARE};
 use acp_io_rpc::{Client, Unit};
 use acp_wire_api::{
     framework::SpawnUnitRequest,
-    storage::{FirmwareContent, FirmwareFile, OpenFirmware, OpenFirmwareRequest},
+    storage::{FirmwareContent, FirmwareFile, OpenFirmware, OpenFirmwareRequest, ReadFirmware, ReadFirmwareRequest},
 };
 use acp_wire_model::system::{Firmware, SystemSpec};
 use rustix::fs::{MemfdFlags, memfd_create};
+use tokio::io::AsyncWriteExt as _;
 
+use super::tpm::{SWTPM, use_file};
 use crate::names::TPM;
-
-/// Program of that template.
-const SWTPM: &str = "/usr/bin/swtpm";
 
 /// Directory of the package `ovmf`.
 const OVMF: &str = "/usr/share/OVMF";
@@ -70,17 +69,47 @@ pub(crate) async fn open(
         fds.extend(FDS_FIRMWARE.into_iter().zip([code.into(), open_variables(client, spec).await?]));
     }
     if spec.has_tpm() {
-        // swtpm manufactures a new TPM in an empty file.
-        let state = open_state(client, spec, FirmwareFile::Tpm, &[]).await?;
         let (near, far) = UnixStream::pair().map_err(failed)?;
-        let parameters = SpawnUnitRequest { fds: vec!["state".into(), "guest".into()], ..SpawnUnitRequest::default() };
+        let parameters = SpawnUnitRequest { fds: vec!["guest".into()], ..SpawnUnitRequest::default() };
         // An interrupted start may have left one.
         tpm(client, system).remove().await?;
-        tpm(client, system).spawn_fds(parameters, vec![state, far.into()]).await?;
+        tpm(client, system).spawn_fds(parameters, vec![far.into()]).await?;
+        switch_tpm(client, system, spec).await?;
         acp_io_failpoint::point("hypervisor.start.tpm-spawned")?;
         fds.push((FD_TPM, near.into()));
     }
     Ok(fds)
+}
+
+/// Makes the running TPM of a system, if it has one, use the file beside the boot disk in this spec. The guest must not run.
+pub(crate) async fn switch_tpm(client: &Client, system: Uid, spec: &SystemSpec) -> Result<(), Failure> {
+    if !spec.has_tpm() {
+        return Ok(());
+    }
+    // swtpm manufactures a new TPM in an empty file.
+    let state = open_state(client, spec, FirmwareFile::Tpm, &[]).await?;
+    use_file(&client.run_dir().join(TPM).join(format!("{}.sock", system.simple())), state).await
+}
+
+/// Copies the TPM of a paused guest to the boot disk in another spec, and flushes it.
+pub(crate) async fn copy_tpm(client: &Client, from: &SystemSpec, to: &SystemSpec) -> Result<(), Failure> {
+    let Some((pool, volume)) = from.first_disk().and_then(|(_name, disk)| disk.place()).filter(|_| from.has_tpm())
+    else {
+        return Ok(());
+    };
+    let request = ReadFirmwareRequest { pool: pool.clone(), volume: volume.clone(), restore_point: None };
+    let files = client.service("storage").call::<ReadFirmware>(request).await?.firmware;
+    let bytes = files.iter().find(|content| content.file == FirmwareFile::Tpm).and_then(FirmwareContent::bytes);
+    let bytes = bytes.ok_or_else(|| Failure::internal("storage returned no state for the TPM"))?;
+    let mut file = tokio::fs::File::from_std(open_state(client, to, FirmwareFile::Tpm, &[]).await?.into());
+    async {
+        file.set_len(0).await?;
+        file.write_all(&bytes).await?;
+        file.flush().await?;
+        file.sync_all().await
+    }
+    .await
+    .map_err(failed)
 }
 
 /// Opens the UEFI variables of a system for writing.

@@ -2,7 +2,7 @@
 
 use std::{os::fd::OwnedFd, time::Duration};
 
-use acp_base::{Failure, Name, Uid};
+use acp_base::{ByteSize, Failure, Name, Uid};
 use acp_core_system::command_line::{Disk, DiskLayer, LayerIo, Nic};
 use acp_io_rpc::{Client, while_passing};
 use acp_wire_api::{
@@ -57,7 +57,14 @@ pub(crate) async fn open_disk(
         let (_empty, fds) = client.service("storage").call_fds::<OpenImage>(request, Vec::new()).await?;
         let layers = vec![DiskLayer { format: DiskFormat::Oci, writable: false, io: LayerIo::Cached }];
         return Ok(OpenDisk {
-            disk: Disk { name: name.clone(), slot: slot.get(), volume: image.to_string(), layers, backup: None },
+            disk: Disk {
+                name: name.clone(),
+                slot: slot.get(),
+                volume: image.to_string(),
+                layers,
+                backup: None,
+                placeholder: None,
+            },
             bases: Vec::new(),
             fds,
         });
@@ -83,8 +90,23 @@ pub(crate) async fn open_disk(
         let request = DiskSocketRequest { system, disk: name.clone() };
         backup = Some(client.service("backup").deadline(BACKUP_LIMIT).call::<FindDiskSocket>(request).await?.path);
     }
-    let disk = Disk { name: name.clone(), slot: slot.get(), volume: format!("{pool}/{volume}"), layers, backup };
+    let disk = Disk {
+        name: name.clone(),
+        slot: slot.get(),
+        volume: format!("{pool}/{volume}"),
+        layers,
+        backup,
+        placeholder: None,
+    };
     Ok(OpenDisk { disk, fds, bases: reply.bases })
+}
+
+/// Returns a placeholder for a disk whose files are still on another node.
+pub(crate) fn placeholder((name, disk): (&Name, &DiskSpec), size: Option<&ByteSize>) -> Result<OpenDisk, Failure> {
+    let (slot, size) = disk.slot.zip(size).ok_or_else(|| incomplete(name))?;
+    let (name, placeholder) = (name.clone(), Some(*size));
+    let disk = Disk { name, slot: slot.get(), volume: String::new(), layers: Vec::new(), backup: None, placeholder };
+    Ok(OpenDisk { disk, fds: Vec::new(), bases: Vec::new() })
 }
 
 /// Switches descriptors to direct I/O for the cache mode `none`. Storage opens those of local pools with the page cache.

@@ -34,7 +34,7 @@ use preflight::ReceiveCall;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::migration_stream::Traffic;
+use super::migration_stream::{HANDOVER_MAX, Traffic};
 use crate::{
     guest::{
         effects::{Purpose, StepContext},
@@ -382,8 +382,9 @@ impl OutgoingMigration {
         };
         let goes_on = async {
             if let Some(mut receiving) = receiving {
+                let limit = if self.journey.system.spec.wants_mirror() { HANDOVER_MAX } else { GOES_ON_MAX };
                 // If it takes longer, the guest resumes without this wait.
-                let resumed = timeout(GOES_ON_MAX, receiving.next()).await;
+                let resumed = timeout(limit, receiving.next()).await;
                 if let (Ok(Some(Ok(_reply))), Some(pause)) = (resumed, self.paused_at.get().map(Instant::elapsed)) {
                     let note = format!("it was paused for {}", in_words(pause));
                     self.job.set_result(serde_json::json!({ "pause_ms": pause.as_millis(), "note": note }));

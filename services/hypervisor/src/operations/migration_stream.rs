@@ -143,6 +143,9 @@ pub(crate) fn location(answer: Result<GetReply, Failure>) -> Result<Option<Locat
 /// Name of the operation in `busy_with` of the failure of a node that cannot receive more systems at the moment.
 pub(crate) const BUSY_RECEIVING: &str = Work::Come.name();
 
+/// Time limit for a mirror to change its node while the guest is paused. After a minute, the target no longer waits for the source.
+pub(crate) const HANDOVER_MAX: Duration = Duration::from_secs(180);
+
 /// Part of the obstacle of a node that cleans up after a migration. That takes moments.
 pub(crate) const REMOVING: &str = "data of an earlier migration";
 

@@ -255,11 +255,7 @@ fn obstacle(entry: &Entry) -> Option<String> {
 fn live_obstacle(entry: &Entry, disk: &Name) -> Option<String> {
     let (name, run) = (&entry.name, entry.run());
     Some(if run.is_container() {
-        format!("a container must be off for this: acpctl system stop {name}")
-    } else if run.has_tpm() && run.first_disk().is_some_and(|(first, _spec)| first == disk) {
-        format!(
-            "its TPM is stored with this disk, and can only be moved while the system is off: acpctl system stop {name}"
-        )
+        format!("{}: acpctl system stop {name}", acp_core_storage::mirror::CONTAINER_MUST_BE_OFF)
     } else if entry.still == Some(PauseReason::Asked) {
         "the system is paused: resume or stop it first".to_owned()
     } else if entry.pending().contains(&format!("disk {disk}")) {

@@ -2,7 +2,7 @@
 //!
 //! **Invariant**: only one renewal is in progress at a time, so that a reply always belongs to the last request.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{BootInstant, Failure, Uid};
 use acp_core_lease::{Claims, Deadlines, LeaseEvent, Timing};
@@ -22,6 +22,9 @@ use crate::{
 /// later.
 const FAILED_PAUSE: Duration = Duration::from_millis(300);
 
+/// Time for which a lease that was given up is not claimed again. A failover needs a few seconds.
+const RELEASED_FOR: Duration = Duration::from_secs(30);
+
 /// Leases of the node, and the state of their renewal.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
@@ -34,6 +37,8 @@ pub(super) struct Leases {
     is_renewing: bool,
     /// Reason why the last renewal failed; empty if it succeeded.
     problem: String,
+    /// Systems whose leases were given up, and the times at which they are claimed again.
+    released: BTreeMap<Uid, BootInstant>,
 }
 
 impl Leases {
@@ -41,7 +46,8 @@ impl Leases {
     pub(super) fn until_next(&self, now: BootInstant) -> Option<Duration> {
         let is_idle = self.is_renewing || self.claims.is_empty();
         let next = self.next.filter(|_| !is_idle).map(|at| at.since(now));
-        next.into_iter().chain(self.claims.next_deadline(now)).min()
+        let released = self.released.values().map(|until| until.since(now));
+        next.into_iter().chain(self.claims.next_deadline(now)).chain(released).min()
     }
 
     /// Explains why the leases cannot be renewed; empty if there is no problem.
@@ -66,13 +72,23 @@ impl Owner {
             }
             return;
         }
-        if self.leases.claims.has(uid) {
+        if self.leases.claims.has(uid) || self.leases.released.contains_key(&uid) {
             return;
         }
         if !self.leases.claims.want(uid) {
             tracing::error!(system = %entry.name, "there are too many leases on this node");
         }
         self.leases.next = Some(boot_now());
+    }
+
+    /// Gives up the lease of a killed guest, whose process cannot end while its disk hangs.
+    pub(super) fn release_lease(&mut self, uid: Uid) {
+        self.leases.released.insert(uid, boot_now() + RELEASED_FOR);
+        self.end_without_lease(uid, "the disk of its node hangs".to_owned());
+        if self.leases.claims.has(uid) {
+            self.leases.claims.release(uid);
+            self.leases.next = Some(boot_now());
+        }
     }
 
     /// Prepares the lease of a system that starts.
@@ -94,9 +110,17 @@ impl Owner {
     pub(super) fn renew_leases(&mut self) {
         let now = boot_now();
         self.handle_due();
+        while let Some(uid) = self.leases.released.iter().find_map(|(uid, until)| (*until <= now).then_some(*uid)) {
+            self.leases.released.remove(&uid);
+            self.claim(uid);
+        }
         if self.leases.is_renewing || self.leases.claims.is_empty() || self.leases.next.is_some_and(|next| next > now) {
             return;
         }
+        // The lease has moved with the system, although its migration still waits for the guest to continue there.
+        let is_gone =
+            |entry: &&Entry| entry.leaves.is_some() && self.objects.is_whole() && self.objects.get(entry.uid).is_none();
+        self.entries.values().filter(is_gone).for_each(|entry| self.leases.claims.release(entry.uid));
         self.leases.is_renewing = true;
         let (interval, limit) = (self.leases.timing.renewal(), self.leases.timing.renewal_limit());
         (self.leases.sent, self.leases.next) = (now, Some(now + interval));
@@ -191,7 +215,8 @@ impl Owner {
         let client = self.client.clone();
         self.context.spawn("lease extension", async move {
             if let Err(failure) = lease::extend(&client, uid, deadlines).await {
-                tracing::warn!(system = %uid, %failure, "cannot send the lease to a machine monitor");
+                // The monitor may just be starting or ending. One that misses its lease reports that itself.
+                tracing::info!(system = %uid, %failure, "cannot send the lease to a machine monitor");
             }
         });
     }

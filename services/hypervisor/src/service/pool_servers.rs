@@ -78,8 +78,8 @@ impl PoolServer {
         if spec.is_container() {
             return spec.disks.0.values().any(is_here);
         }
-        // Without a TPM, a running guest can also have moved its disk to a new pool.
-        let has_state = spec.has_tpm() || spec.firmware() == Firmware::Uefi && self.has_failed_before;
+        // A running guest can also have moved its disk to a new pool.
+        let has_state = (spec.has_tpm() || spec.firmware() == Firmware::Uefi) && self.has_failed_before;
         has_state && spec.first_disk().is_some_and(|(_name, disk)| is_here(disk))
     }
 }

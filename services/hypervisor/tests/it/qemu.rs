@@ -96,7 +96,14 @@ async fn a_real_qemu_takes_the_command_line() {
     }
     let disk = |slot| {
         let name = format!("d{slot}").parse().expect("a name");
-        command_line::Disk { backup: None, name, slot, volume: format!("default/d{slot}"), layers: layers.to_vec() }
+        command_line::Disk {
+            backup: None,
+            placeholder: None,
+            name,
+            slot,
+            volume: format!("default/d{slot}"),
+            layers: layers.to_vec(),
+        }
     };
     let machine = Machine {
         name: &"demo".parse().expect("a name"),

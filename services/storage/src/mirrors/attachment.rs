@@ -4,7 +4,11 @@ use std::time::{Duration, Instant};
 
 use acp_base::{ByteSize, Failure};
 use acp_core_storage::mirror::{Connection, DiskState, SIZE_MAX, size_for};
-use acp_wire_api::worker::{OpenMirror, OpenMirrorRequest};
+use acp_wire_api::{
+    hypervisor::{KillGuest, KillGuestRequest},
+    worker::{OpenMirror, OpenMirrorRequest},
+};
+use acp_wire_model::mirror::MirrorPhase;
 
 use super::{
     DeclaredMirror,
@@ -16,9 +20,20 @@ use crate::{slots::ready_scan, view::View};
 /// Pause before a disk that has failed is attached again, and between two checks of the files.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 
+/// End of the problem of a disk that hangs. A resync to it would only make the guest wait.
+pub(super) const HANGS: &str = "hangs; see `dmesg`";
+
+/// Time without a completed request after which a disk hangs, and the interval at which that is checked.
+const HANG_MAX: Duration = Duration::from_secs(30);
+const WATCH_EVERY: Duration = Duration::from_secs(3);
+
 pub(super) async fn run(copy: &MirrorCopy) {
     let mut last = None;
     while let Some(declared) = copy.declared() {
+        let mirror = &declared.system.mirror;
+        let (is_owner, is_equal) =
+            (mirror.owner == copy.here, mirror.phase == MirrorPhase::Both && copy.devices.state().is_in_sync());
+        copy.note("record", &copy.save(|record| record.may_be_newer = is_owner || (record.may_be_newer && !is_equal)));
         copy.note("files", &reconcile(copy, &declared, &mut last).await);
         copy.pause(SLOW_PACE).await;
     }
@@ -26,16 +41,44 @@ pub(super) async fn run(copy: &MirrorCopy) {
 
 /// Returns the size that a mirror needs, as far as this node knows its volumes.
 pub(super) fn wanted_size(view: &View, declared: &DeclaredMirror) -> ByteSize {
-    let (spec, mirror) = (&declared.system.spec, &declared.system.mirror);
+    let spec = &declared.system.spec;
     let size = |disk: &acp_wire_model::system::DiskSpec| {
         let (pool, volume) = disk.place()?;
         disk.size_bytes
             .max(view.pools.get(pool).and_then(|pool| pool.volume(volume)).map(|info| info.virtual_size_bytes))
     };
     let disks = spec.disks.0.values().filter_map(size).fold(0, |sum: u64, size| sum.saturating_add(size.0));
-    let stats = view.pools.get(&mirror.pool).and_then(|pool| ready_scan(&pool.status)).map(|scan| &scan.stats);
-    let used = stats.map_or(0, |stats| stats.volumes_bytes + stats.snapshots_bytes + stats.images_bytes);
-    size_for(ByteSize(disks), ByteSize(used), spec.memory_bytes)
+    size_for(ByteSize(disks), used_size(view, declared), spec.memory_bytes)
+}
+
+/// Returns the space of all files in a mirror.
+pub(super) fn used_size(view: &View, declared: &DeclaredMirror) -> ByteSize {
+    let stats =
+        view.pools.get(&declared.system.mirror.pool).and_then(|pool| ready_scan(&pool.status)).map(|scan| &scan.stats);
+    ByteSize(stats.map_or(0, |stats| stats.volumes_bytes + stats.snapshots_bytes + stats.images_bytes))
+}
+
+/// Lets the system fail over if the local disk hangs. DRBD's own `disk-timeout` can corrupt memory.
+pub(super) async fn watch_disk(copy: &MirrorCopy) {
+    let mut last = (None, Instant::now());
+    while let Some(declared) = copy.declared() {
+        let (progress, device, mirror) =
+            (copy.devices.progress_while_busy(), copy.devices.state(), &declared.system.mirror);
+        if progress.is_none() || progress != last.0 {
+            last = (progress, Instant::now());
+        }
+        let hangs = last.1.elapsed() >= HANG_MAX;
+        let can_leave = mirror.owner == copy.here && mirror.phase == MirrorPhase::Both && declared.system.spec.floating;
+        if hangs && can_leave && device.partner() == Some(DiskState::UpToDate) {
+            let request = KillGuestRequest { system: declared.uid, releases_lease: true };
+            copy.note("lease", &copy.api.context.client.service("hypervisor").call::<KillGuest>(request).await);
+        } else {
+            copy.note("lease", &Ok(()));
+        }
+        let problem = || Failure::unavailable(format!("the disk of pool {} {HANGS}", mirror.local_pool));
+        copy.note("disk", &if hangs { Err(problem()) } else { Ok(()) });
+        copy.pause(WATCH_EVERY).await;
+    }
 }
 
 /// `last` is the time at which the files were last opened.
@@ -65,15 +108,15 @@ async fn reconcile(copy: &MirrorCopy, declared: &DeclaredMirror, last: &mut Opti
     }
     let epoch = copy.epoch().await?;
     copy.save(|record| (record.epoch, record.local_pool) = (epoch, crate::view::id(local.uid)))?;
-    let request = OpenMirrorRequest { mirror: copy.devices.mirror, size_bytes };
+    let request = OpenMirrorRequest { mirror: copy.devices.mirror };
     let (opened, files) = api.await_reply(pool, api.worker(pool).call_fds::<OpenMirror>(request, Vec::new())).await?;
     copy.state.lock().superseded = opened.superseded.iter().map(|file| format!("{}/{file}", local.path())).collect();
     *last = Some(Instant::now());
     // A primary without a disk can only take one while its partner has the data.
     let operation = match is_detached {
         true if device.is_primary && !matches!(device.connection, Connection::Connected { .. }) => return Ok(()),
-        true => Operation::Attach,
-        false if opened.size_bytes > copy.devices.file_size() => Operation::Enlarge,
+        true => Operation::Attach(size_bytes),
+        false if size_bytes > copy.devices.file_size() => Operation::Enlarge(size_bytes),
         false => return Ok(()),
     };
     let mut helper = copy.helper("attach").with_files(files);

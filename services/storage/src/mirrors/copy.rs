@@ -20,7 +20,7 @@ use tokio::{sync::Notify, time::timeout};
 use super::{
     CopyRecord, CopyReport, CopyReports, DeclaredMirror, attachment, disk_moves, file_system,
     helper::{self, Devices, Operation},
-    replication,
+    replication, verification,
 };
 use crate::api::Api;
 
@@ -29,6 +29,9 @@ pub(super) const SLOW_PACE: Duration = Duration::from_secs(1);
 
 /// Interval at which the state of DRBD is read. Guests wait this much longer when their partner is lost.
 pub(super) const FAST_PACE: Duration = Duration::from_millis(250);
+
+/// Interval of the checks while a migrated guest waits for its files.
+pub(super) const HANDOVER_PACE: Duration = Duration::from_millis(20);
 
 /// Pause before a copy that is no longer used is checked again.
 const UNUSED_PACE: Duration = Duration::from_secs(5);
@@ -87,6 +90,8 @@ impl MirrorCopy {
                 () = self.report_while_used() => {}
                 () = replication::run(&self) => {}
                 () = attachment::run(&self) => {}
+                () = attachment::watch_disk(&self) => {}
+                () = verification::run_monthly(&self) => {}
                 () = file_system::run(&self) => {}
                 () = disk_moves::run(&self) => {}
                 () = disk_moves::keep_images(&self) => {}
@@ -205,6 +210,7 @@ impl MirrorCopy {
             state: health,
             detail: if is_owner { detail } else { String::new() },
             problem,
+            out_of_sync_bytes: ByteSize(device.out_of_sync.0.next_multiple_of(ByteSize::mib(1).0)),
             last_resync_bytes: state.last_resync_bytes,
             superseded: state.superseded.clone(),
         };
@@ -235,7 +241,10 @@ impl MirrorCopy {
         }
         *self.state.lock() = CopyState::default();
         if is_deleted {
-            self.remove_files(false).await?;
+            // A takeover or a restore of the cluster may have chosen an older copy.
+            let is_replaced = self.api.look(|view| view.mirrors.contains_key(&mirror));
+            let CopyRecord { may_be_newer, epoch, .. } = self.record.lock().clone();
+            self.remove_files(is_replaced && (may_be_newer || self.epoch().await? != epoch)).await?;
             self.api.records.forget_mirror(mirror);
         }
         Ok(is_deleted)

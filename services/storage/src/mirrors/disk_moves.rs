@@ -4,17 +4,13 @@ use std::time::{Duration, Instant};
 
 use acp_base::{Code, Failure, Name};
 use acp_client::until_end;
+use acp_core_storage::mirror::CONTAINER_MUST_BE_OFF;
 use acp_io_rpc::{Backoff, ServiceClient};
 use acp_wire_api::{
     hypervisor::{MoveDisk, MoveDiskRequest, ShutdownSystem, ShutdownSystemRequest, StartSystem, StartSystemRequest},
     jobs::StartedJob,
 };
-use acp_wire_model::{
-    Kind,
-    job::JobState,
-    mirror::MirrorPhase,
-    system::{PowerIntent, SystemStatus},
-};
+use acp_wire_model::{Kind, job::JobState, mirror::MirrorPhase};
 
 use super::{
     DeclaredMirror,
@@ -54,41 +50,40 @@ async fn move_disks(copy: &MirrorCopy, declared: &DeclaredMirror) -> Result<(), 
     }
     let hypervisor = copy.api.context.client.service("hypervisor");
     // A system in the recycle bin is not found.
-    let Some(system) = copy.api.find_here(Kind::System, name).await?.filter(|found| found.uid == declared.uid) else {
+    if copy.api.find_here(Kind::System, name).await?.is_none_or(|found| found.uid != declared.uid) {
         return Ok(());
-    };
-    copy.api.ready_pool(&mirror.pool).await?;
-    if spec.is_container() && system.status_as::<SystemStatus>().is_some_and(|status| status.intent == PowerIntent::On)
-    {
-        copy.save(|record| record.stopped = Some(name.clone()))?;
-        let request = ShutdownSystemRequest { name: name.clone(), within_ms: None, force: false };
-        wait(&hypervisor, hypervisor.call::<ShutdownSystem>(request).await?).await?;
     }
+    copy.api.ready_pool(&mirror.pool).await?;
     let to = if spec.wants_mirror() { &mirror.pool } else { &mirror.local_pool };
     for disk in disks {
         if copy.declared().is_none_or(|now| now.system.spec.copies != spec.copies) {
             break;
         }
         let request = MoveDiskRequest { name: name.clone(), disk: disk.clone(), to: to.clone() };
-        wait(&hypervisor, hypervisor.call::<MoveDisk>(request).await?).await?;
+        let mut started = hypervisor.call::<MoveDisk>(request.clone()).await;
+        // A container is stopped only when nothing else is in the way.
+        if started.as_ref().is_err_and(|failure| failure.message.contains(CONTAINER_MUST_BE_OFF)) {
+            copy.save(|record| record.stopped = Some(declared.uid))?;
+            let shutdown = ShutdownSystemRequest { name: name.clone(), within_ms: None, force: false };
+            wait(&hypervisor, hypervisor.call::<ShutdownSystem>(shutdown).await?).await?;
+            started = hypervisor.call::<MoveDisk>(request).await;
+        }
+        wait(&hypervisor, started?).await?;
     }
     Ok(())
 }
 
 /// Starts the container that was stopped for the moves.
 pub(super) async fn start_again(copy: &MirrorCopy) -> Result<(), Failure> {
-    let Some(name) = copy.record.lock().stopped.clone() else { return Ok(()) };
-    match copy
-        .api
-        .context
-        .client
-        .service("hypervisor")
-        .call::<StartSystem>(StartSystemRequest { name, hold: false })
-        .await
-    {
-        Err(failure) if failure.code != Code::NotFound => Err(failure),
-        Ok(_) | Err(_) => copy.save(|record| record.stopped = None),
+    let Some(uid) = copy.record.lock().stopped else { return Ok(()) };
+    if let Some(name) = copy.api.find_uid(Kind::System, uid).await?.and_then(|system| system.name.parse().ok()) {
+        let hypervisor = copy.api.context.client.service("hypervisor");
+        match hypervisor.call::<StartSystem>(StartSystemRequest { name, hold: false }).await {
+            Err(failure) if failure.code != Code::NotFound => return Err(failure),
+            Ok(_) | Err(_) => {}
+        }
     }
+    copy.save(|record| record.stopped = None)
 }
 
 async fn wait(hypervisor: &ServiceClient, started: StartedJob) -> Result<(), Failure> {

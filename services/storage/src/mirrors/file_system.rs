@@ -3,37 +3,54 @@
 use std::time::{Duration, Instant};
 
 use acp_base::{ByteSize, Failure};
-use acp_core_storage::mirror::MirrorRole;
+use acp_core_storage::mirror::{DiskState, MirrorRole};
 use acp_io_rpc::{Helper, Unit};
 use acp_wire_api::hypervisor::{KillGuest, KillGuestRequest};
 use acp_wire_model::{mirror::MirrorPhase, pool::PoolDriver};
 
 use super::{
     DeclaredMirror, attachment,
-    copy::{MirrorCopy, SLOW_PACE},
-    helper::Operation,
+    copy::{HANDOVER_PACE, MirrorCopy, SLOW_PACE},
+    helper::{Operation, TRIM_STEP},
 };
 use crate::pool_monitor::template;
 
 /// Interval at which unused space is returned to the local pools.
 const TRIM_EVERY: Duration = Duration::from_secs(24 * 3600);
 
+/// Amount of deleted data, for example by a merge, after which that is done at once.
+const TRIM_AFTER: ByteSize = ByteSize::mib(256);
+
 struct FileSystem<'a> {
     copy: &'a MirrorCopy,
     helper: Helper,
     /// Size of the device to which the file system was last fitted.
     fitted: ByteSize,
-    trimmed: Instant,
+    /// Start of the last trim, and the most space that was used since.
+    trimmed: (Instant, ByteSize),
+    /// Offset at which a trim continues.
+    trim_from: Option<ByteSize>,
+    was_resync: bool,
 }
 
 pub(super) async fn run(copy: &MirrorCopy) {
-    let mut files = FileSystem { copy, helper: copy.helper("files"), fitted: ByteSize(0), trimmed: Instant::now() };
+    let mut files = FileSystem {
+        copy,
+        helper: copy.helper("files"),
+        fitted: ByteSize(0),
+        trimmed: (Instant::now(), ByteSize(0)),
+        trim_from: None,
+        was_resync: false,
+    };
+    let mut pause = HANDOVER_PACE;
     // A failover must not wait for the start of the helper.
     drop(files.call(Operation::Nothing).await);
     while let Some(declared) = copy.declared() {
         let result = files.reconcile(&declared).await;
         copy.note("file system", &result);
-        copy.pause(SLOW_PACE).await;
+        // After a migration, the unmount fails until the guest has ended here.
+        copy.pause(if result.is_ok() { SLOW_PACE } else { pause }).await;
+        pause = if result.is_ok() { HANDOVER_PACE } else { SLOW_PACE.min(pause * 3 / 2) };
     }
 }
 
@@ -71,10 +88,27 @@ impl FileSystem<'_> {
         }
         let has_room = size >= copy.api.look(|view| attachment::wanted_size(view, declared));
         copy.state.lock().has_room = has_room;
-        if self.trimmed.elapsed() >= TRIM_EVERY {
-            self.trimmed = Instant::now();
-            self.call(Operation::Trim).await?;
+        self.trim(copy.api.look(|view| attachment::used_size(view, declared)), device.partner()).await
+    }
+
+    /// Trims the next part, if that is due. A resync skips what is trimmed meanwhile, so a new partner gets only the used blocks. Without
+    /// a partner, DRBD would note all free space as changed.
+    async fn trim(&mut self, used: ByteSize, partner: Option<DiskState>) -> Result<(), Failure> {
+        self.trimmed.1 = self.trimmed.1.max(used);
+        let is_resync = partner == Some(DiskState::Inconsistent);
+        if is_resync != std::mem::replace(&mut self.was_resync, is_resync) && is_resync {
+            self.trim_from = Some(ByteSize(0));
+        } else if partner.is_none() {
+            return Ok(());
         }
+        if self.trim_from.is_none()
+            && (self.trimmed.0.elapsed() >= TRIM_EVERY || self.trimmed.1.0 - used.0 >= TRIM_AFTER.0)
+        {
+            (self.trimmed, self.trim_from) = ((Instant::now(), used), Some(ByteSize(0)));
+        }
+        let Some(offset) = self.trim_from.take().filter(|offset| *offset < self.fitted) else { return Ok(()) };
+        self.call(Operation::Trim(offset)).await?;
+        self.trim_from = Some(ByteSize(offset.0 + TRIM_STEP.0));
         Ok(())
     }
 
@@ -88,7 +122,10 @@ impl FileSystem<'_> {
         Unit::new(client, template(PoolDriver::Mirror), copy.devices.mirror.simple()).remove().await?;
         let unmounted = self.call(Operation::Unmount).await;
         if unmounted.is_err() {
-            client.service("hypervisor").call::<KillGuest>(KillGuestRequest { system: declared.uid }).await?;
+            client
+                .service("hypervisor")
+                .call::<KillGuest>(KillGuestRequest { system: declared.uid, releases_lease: false })
+                .await?;
         }
         copy.api.changed(&declared.system.mirror.pool).await;
         copy.changed.notify_waiters();

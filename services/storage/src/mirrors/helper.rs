@@ -6,7 +6,10 @@
 use std::{
     fs::{self, File},
     io::{self, Read as _},
-    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
+    os::{
+        fd::AsRawFd as _,
+        unix::fs::{MetadataExt as _, PermissionsExt as _},
+    },
     path::Path,
     process::ExitCode,
     time::Duration,
@@ -14,10 +17,13 @@ use std::{
 
 use acp_base::{ByteSize, Failure, Uid, sentence};
 use acp_core_network::{TUNNEL_LINK, tunnel_address};
-use acp_core_storage::mirror::{Connection, DiskState, device::DeviceState};
+use acp_core_storage::mirror::{
+    Connection, DiskState,
+    device::{DeviceState, progress_while_busy},
+};
 use acp_io_command::Command;
 use acp_io_rpc::Helper;
-use acp_wire_model::mirror::{MIRRORS_MAX, MOUNT_POINTS};
+use acp_wire_model::mirror::{MIRRORS_MAX, MOUNT_POINTS, PORT_BASE};
 use rustix::mount::{MountFlags, UnmountFlags};
 use serde::{Deserialize, Serialize};
 
@@ -41,15 +47,18 @@ const INCLUDE_FILE: &str = "/etc/drbd.d/acp.res";
 /// Major number of DRBD's devices.
 const MAJOR: u32 = 147;
 
-/// Numbers to which that of a mirror is added. They leave room for the devices and ports of the operator.
+/// Number to which that of a mirror is added. It leaves room for the devices of the operator.
 const FIRST_MINOR: u32 = 4_000;
-const FIRST_PORT: u32 = 29_000;
+
+/// Part of a file system that is trimmed at once. It cannot be unmounted meanwhile.
+pub(super) const TRIM_STEP: ByteSize = ByteSize::gib(16);
 
 /// Time limit of an operation. One on the file system lasts as long as I/O is suspended.
 const LIMIT: Duration = Duration::from_secs(3_600);
 
-/// Options of the disk. With `rs-discard-granularity`, a resync keeps the file sparse. Its rate adapts to the link and to the guest.
-const DISK_OPTIONS: &str = "--fencing=resource-and-stonith --on-io-error=detach --rs-discard-granularity=65536 --c-max-rate=1048576 --c-fill-target=2048";
+/// Options of the disk. With `rs-discard-granularity`, a resync keeps the file sparse. Its rate adapts to the link, and a busy guest
+/// slows it to 20 MiB/s.
+const DISK_OPTIONS: &str = "--fencing=resource-and-stonith --on-io-error=detach --rs-discard-granularity=65536 --c-min-rate=20480 --c-max-rate=1048576 --c-fill-target=2048";
 
 /// Options of the connection. A dead partner is noticed within 3 s, and one whose disk hangs within 12 s.
 const NET_OPTIONS: &str = "--protocol=C --ping-int=2 --ping-timeout=10 --timeout=15 --ko-count=8 --connect-int=2 --verify-alg=crc32c \
@@ -59,10 +68,10 @@ const NET_OPTIONS: &str = "--protocol=C --ping-int=2 --ping-timeout=10 --timeout
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Operation {
     Nothing,
-    /// Gives DRBD the two files that are the arguments of the helper.
-    Attach,
-    /// Makes the loop device as large as its file.
-    Enlarge,
+    /// Gives DRBD the two files in the directory that is the argument of the helper. The data gets at least this size.
+    Attach(ByteSize),
+    /// Enlarges the data in that directory, and its loop device.
+    Enlarge(ByteSize),
     Connect {
         here: Uid,
         peer: Uid,
@@ -90,7 +99,8 @@ pub(super) enum Operation {
     },
     Unmount,
     Grow,
-    Trim,
+    /// Returns the free space in the next [`TRIM_STEP`] from this offset to the local pools.
+    Trim(ByteSize),
     /// Removes all devices. The files stay.
     Remove,
 }
@@ -154,6 +164,14 @@ impl Devices {
         self.size_of(&self.loops()[0])
     }
 
+    /// Returns the number of completed requests of the local copy, if others are waiting for it.
+    pub(super) fn progress_while_busy(self) -> Option<u64> {
+        let stat = |device: &String| {
+            fs::read_to_string(format!("{}/stat", device.replace("/dev/", "/sys/block/"))).unwrap_or_default()
+        };
+        progress_while_busy(self.loops().iter().map(stat))
+    }
+
     fn size_of(self, device: &str) -> ByteSize {
         let sectors = fs::read_to_string(format!("{}/size", device.replace("/dev/", "/sys/block/")))
             .ok()
@@ -212,7 +230,7 @@ impl Devices {
 
     fn addresses(self, (here, peer): (Uid, Uid)) -> String {
         let [here, peer] =
-            [here, peer].map(|node| format!("ipv6:[{}]:{}", tunnel_address(node), FIRST_PORT + self.number));
+            [here, peer].map(|node| format!("ipv6:[{}]:{}", tunnel_address(node), PORT_BASE + self.number));
         format!("{here} {peer}")
     }
 
@@ -224,12 +242,15 @@ impl Devices {
         match operation {
             Operation::Nothing => Ok(()),
             Operation::Remove if !self.is_claimed() => Ok(()),
-            Operation::Attach if self.claim().is_none() => self.attach().await,
+            Operation::Attach(size) if self.claim().is_none() => self.attach(size).await,
             _ if !self.is_claimed() => {
                 Err(format!("{} belongs to an earlier mirror; if that lasts, reboot the node", self.device()))
             }
-            Operation::Attach => self.attach().await,
-            Operation::Enlarge => tool(&format!("losetup --set-capacity {data}")).await,
+            Operation::Attach(size) => self.attach(size).await,
+            Operation::Enlarge(size) => {
+                self.open_files(size)?;
+                tool(&format!("losetup --set-capacity {data}")).await
+            }
             Operation::Connect { .. } if state.connection != Connection::StandAlone => Ok(()),
             Operation::Connect { here, peer, discards } => {
                 self.set_claim(Some((here, peer)))?;
@@ -265,12 +286,23 @@ impl Devices {
             Operation::Mount { user } => self.mount(user).await,
             Operation::Unmount => self.unmount(),
             Operation::Grow => tool(&format!("xfs_growfs -d {}", self.mount_point())).await,
-            Operation::Trim => tool(&format!("fstrim {}", self.mount_point())).await,
+            Operation::Trim(offset) => {
+                tool(&format!("fstrim --offset {} --length {} {}", offset.0, TRIM_STEP.0, self.mount_point())).await
+            }
             Operation::Remove => self.remove().await,
         }
     }
 
-    async fn attach(self) -> Result<(), String> {
+    fn open_files(self, size: ByteSize) -> Result<[File; 2], String> {
+        let number =
+            std::env::args().nth(1).and_then(|number| number.parse::<u32>().ok()).ok_or("it has no directory")?;
+        let directory = File::open(format!("/proc/self/fd/{number}/."));
+        directory
+            .and_then(|directory| super::files::open(&directory, self.mirror, size))
+            .map_err(failed("open its files"))
+    }
+
+    async fn attach(self, size: ByteSize) -> Result<(), String> {
         if self.state().disk != DiskState::Diskless {
             return Ok(());
         }
@@ -289,8 +321,8 @@ impl Devices {
         }
         // After the failure of a disk, they refer to files of the old file system.
         self.detach_loops().await?;
-        for (device, descriptor) in self.loops().iter().zip(std::env::args().skip(1)) {
-            tool(&format!("losetup {device} /proc/{}/fd/{descriptor}", std::process::id())).await?;
+        for (device, file) in self.loops().iter().zip(&self.open_files(size)?) {
+            tool(&format!("losetup {device} /proc/{}/fd/{}", std::process::id(), file.as_raw_fd())).await?;
             // Not every file system supports it with sectors of 512 bytes.
             drop(tool(&format!("losetup --direct-io=on {device}")).await);
         }
@@ -314,7 +346,7 @@ impl Devices {
                 .collect::<String>()
         });
         let (resource, minor, port, [data, meta]) =
-            (self.resource(), self.minor(), FIRST_PORT + self.number, self.loops());
+            (self.resource(), self.minor(), PORT_BASE + self.number, self.loops());
         let [here, peer] = [here, peer].map(tunnel_address);
         let text = format!(
             "resource {resource} {{
@@ -333,7 +365,7 @@ impl Devices {
     async fn filter(self) -> Result<(), String> {
         let Some((here, peer)) = self.claim().and_then(|claim| claim.ends) else { return Ok(()) };
         let (table, port, here, peer) =
-            (self.resource(), FIRST_PORT + self.number, tunnel_address(here), tunnel_address(peer));
+            (self.resource(), PORT_BASE + self.number, tunnel_address(here), tunnel_address(peer));
         let rules = format!(
             "table inet {table}
             delete table inet {table}

@@ -13,11 +13,12 @@ use acp_wire_api::{
     cluster::{SetMirror, SetMirrorRequest},
     hypervisor::{KillGuest, KillGuestRequest},
 };
-use acp_wire_model::mirror::{MirrorPhase, SystemMirror};
+use acp_wire_model::mirror::{CopyStatus, MirrorPhase, SystemMirror};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
     DeclaredMirror,
-    copy::{FAST_PACE, MirrorCopy, SLOW_PACE},
+    copy::{FAST_PACE, HANDOVER_PACE, MirrorCopy, SLOW_PACE},
     helper::{Devices, Operation},
 };
 
@@ -40,6 +41,9 @@ const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// Interval at which the packet filter of a waiting port is loaded again, in case an operator has flushed all rules.
 const FILTER_EVERY: Duration = Duration::from_secs(60);
 
+/// Turns for the resyncs from this node. More of them at once would only protect each system later.
+static RESYNCS: Semaphore = Semaphore::const_new(2);
+
 struct Replication<'a> {
     copy: &'a MirrorCopy,
     helper: Helper,
@@ -54,6 +58,7 @@ struct Replication<'a> {
     retry: (Instant, Duration),
     /// Whether the last attempt to connect would have kept diverged data.
     was_careful: bool,
+    turn: Option<SemaphorePermit<'static>>,
 }
 
 pub(super) async fn run(copy: &MirrorCopy) {
@@ -66,6 +71,7 @@ pub(super) async fn run(copy: &MirrorCopy) {
         has_given_up: false,
         retry: (Instant::now(), Duration::ZERO),
         was_careful: false,
+        turn: None,
     };
     while let Some(declared) = copy.declared() {
         // The rules need the record from before the state of DRBD.
@@ -73,6 +79,9 @@ pub(super) async fn run(copy: &MirrorCopy) {
         copy.note("replication", &stepped);
         match stepped {
             Ok(true) => copy.changed.notify_waiters(),
+            Ok(false) | Err(_) if replication.awaits_handover(&declared.system.mirror) => {
+                copy.pause(HANDOVER_PACE).await
+            }
             Ok(false) => copy.pause(FAST_PACE).await,
             Err(_reported) => copy.pause(SLOW_PACE).await,
         }
@@ -85,6 +94,7 @@ impl Replication<'_> {
         let (copy, mirror) = (self.copy, &declared.system.mirror);
         let other = if mirror.owner == copy.here { mirror.partner } else { Some(mirror.owner) };
         self.observe(mirror, device);
+        self.take_turn(declared);
         // What DRBD says about a former partner must not count for the new one.
         if device.connection != Connection::StandAlone && copy.devices.peer() != other {
             return self.call(Operation::Disconnect).await;
@@ -127,6 +137,32 @@ impl Replication<'_> {
         Ok(point("storage.mirror.stepped").map(|()| true)?)
     }
 
+    /// Returns whether a migration has just moved the system, and this node has not changed its role yet.
+    fn awaits_handover(&self, mirror: &SystemMirror) -> bool {
+        let is_new = mirror.is_handed_over && self.unchanged.2.elapsed() < HANDOVER_MAX[0];
+        is_new && (mirror.owner == self.copy.here) != self.copy.devices.state().is_primary
+    }
+
+    /// Takes one of the turns for resyncs when the partner is ready for one, and keeps it until the resync has ended.
+    fn take_turn(&mut self, declared: &DeclaredMirror) {
+        let (copy, mirror) = (self.copy, &declared.system.mirror);
+        let is_ready = |other: CopyStatus| {
+            other.version == mirror.version
+                && other.is_attached
+                && !other.problem.contains(super::attachment::HANGS)
+                && other.size_bytes >= copy.devices.file_size()
+        };
+        let is_due = match mirror.phase {
+            MirrorPhase::Sole => Instant::now() >= self.retry.0 && copy.other_copy(declared).is_some_and(is_ready),
+            MirrorPhase::Resync => self.connected.is_some() || self.unchanged.2.elapsed() < CONNECT_MAX,
+            MirrorPhase::New | MirrorPhase::Both => false,
+        };
+        let turn = self.turn.take();
+        if is_due && mirror.owner == copy.here {
+            self.turn = turn.or_else(|| RESYNCS.try_acquire().ok());
+        }
+    }
+
     fn observe(&mut self, mirror: &SystemMirror, device: DeviceState) {
         let now = (std::mem::discriminant(&device.connection), mirror.version);
         if now != (self.unchanged.0, self.unchanged.1) {
@@ -152,9 +188,6 @@ impl Replication<'_> {
         // DRBD goes on by itself if the partner was known to be behind. The log has to be told as well.
         let must_tell = self.has_given_up || mirror.phase == MirrorPhase::Both;
         let is_accepted = mirror.is_forced && mirror.phase == MirrorPhase::Sole && device.disk == DiskState::Outdated;
-        let is_ready = |other: acp_wire_model::mirror::CopyStatus| {
-            other.version == mirror.version && other.is_attached && other.size_bytes >= copy.devices.file_size()
-        };
         MirrorFacts {
             here: copy.here,
             record,
@@ -162,7 +195,7 @@ impl Replication<'_> {
             connection: device.connection,
             role: if must_tell && device.is_primary { MirrorRole::Primary } else { device.role() },
             progress: self.progress,
-            is_partner_attached: Instant::now() >= self.retry.0 && copy.other_copy(declared).is_some_and(is_ready),
+            is_partner_attached: self.turn.is_some(),
         }
     }
 
@@ -227,7 +260,13 @@ impl Replication<'_> {
     /// Gives up the role of the primary. Waiting writes complete when I/O resumes, so the guest must be dead by then.
     async fn depose(&mut self, system: Uid, device: DeviceState) -> Result<bool, Failure> {
         if device.is_suspended {
-            self.copy.api.context.client.service("hypervisor").call::<KillGuest>(KillGuestRequest { system }).await?;
+            self.copy
+                .api
+                .context
+                .client
+                .service("hypervisor")
+                .call::<KillGuest>(KillGuestRequest { system, releases_lease: false })
+                .await?;
             self.call(Operation::Disconnect).await?;
             self.call(Operation::Resume).await?;
         }

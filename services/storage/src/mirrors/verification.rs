@@ -1,6 +1,6 @@
 //! The job `mirror-verify`, which lets DRBD compare both copies.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use acp_base::{ByteSize, Failure};
 use acp_io_jobs::JobHandle;
@@ -12,7 +12,7 @@ use tokio::time::interval;
 
 use super::{
     DeclaredMirror,
-    copy::helper_of,
+    copy::{MirrorCopy, helper_of},
     helper::{Devices, Operation},
 };
 use crate::api::Api;
@@ -23,18 +23,45 @@ pub(crate) const VERIFY: &str = "mirror-verify";
 /// Interval at which the job looks at DRBD.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+/// Interval of the regular comparisons, in milliseconds.
+const VERIFY_EVERY_MS: u64 = 30 * 24 * 3_600_000;
+
+/// Interval at which a node checks whether one is due.
+const DUE_PACE: Duration = Duration::from_secs(60);
+
+/// Compares the copies once a month, one mirror of this node at a time. Differences make the mirror `degraded`.
+pub(super) async fn run_monthly(copy: &MirrorCopy) {
+    while let Some(declared) = copy.declared() {
+        let (now, last, api) = (acp_io_daemon::wall_now().0, copy.record.lock().verified_ms, &copy.api);
+        let is_due = now.abs_diff(last) >= VERIFY_EVERY_MS && declared.system.mirror.owner == copy.here;
+        let pools =
+            api.look(|view| view.mirrors.values().map(|one| one.system.mirror.pool.clone()).collect::<Vec<_>>());
+        if is_due
+            && pools.iter().all(|pool| api.jobs.running_on(Kind::Pool, pool.as_str()).is_none())
+            && begin(api, &declared, false).is_ok()
+        {
+            copy.note("comparison", &copy.save(|record| record.verified_ms = now));
+        }
+        copy.pause(DUE_PACE).await;
+    }
+}
+
 pub(crate) async fn start(
     api: Api,
     VerifyMirrorRequest { name, repair }: VerifyMirrorRequest,
 ) -> Result<StartedJob, Failure> {
     let missing = || Failure::not_found(format!("there is no system {name}"));
-    let declared = DeclaredMirror::of(&api.find_here(Kind::System, &name).await?.ok_or_else(missing)?).map(Arc::new);
+    let declared = DeclaredMirror::of(&api.find_here(Kind::System, &name).await?.ok_or_else(missing)?);
     let declared = declared.ok_or_else(|| {
         Failure::precondition(format!(
             "system {name} has one copy; for a second one: acpctl system set {name} --copies 2"
         ))
     })?;
-    let mirror = &declared.system.mirror;
+    begin(&api, &declared, repair)
+}
+
+fn begin(api: &Api, declared: &DeclaredMirror, repair: bool) -> Result<StartedJob, Failure> {
+    let (name, mirror) = (declared.system.name.clone(), &declared.system.mirror);
     let devices = Devices { mirror: mirror.uid, number: mirror.number };
     let device = devices.state();
     if !device.is_in_sync() || !device.is_primary {
@@ -43,14 +70,14 @@ pub(crate) async fn start(
         )));
     }
     let job = api.jobs.begin(VERIFY, Kind::Pool, mirror.pool.as_str(), json!(null), false)?;
-    let (started, mut helper) = (StartedJob::new(job.id()), helper_of(&api, mirror.uid, "verify"));
+    let (started, mut helper) = (StartedJob::new(job.id()), helper_of(api, mirror.uid, "verify"));
     api.context.spawn("verification of a mirror", async move {
         let result = verify(devices, &mut helper, &job, repair).await.and_then(|differing| match differing {
             ByteSize(0) => Ok(()),
             size if repair => {
-job.set_result(json!({ "note": format!("{size} differed, and were copied again") }));
-Ok(())
-}
+                job.set_result(json!({ "note": format!("{size} differed, and were copied again") }));
+                Ok(())
+            }
             size => Err(Failure::precondition(format!(
                 "the copies of {name} differ in {size}; to copy that from its node: acpctl mirror verify {name} --repair"
             ))),

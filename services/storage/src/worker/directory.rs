@@ -323,6 +323,11 @@ impl Directory {
         made(&self.0.root, MIRRORS, DIRECTORY_MODE).map_err(WorkerError::errno("open the pool's mirrors"))
     }
 
+    /// Opens that directory without creating it.
+    pub(super) fn existing_mirrors(&self) -> rustix::io::Result<OwnedFd> {
+        rustix::fs::openat2(&self.0.root, MIRRORS, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty(), CONFINED)
+    }
+
     /// Opens the directory of a share, and creates it if necessary.
     pub(super) fn share(&self, share: Uid) -> Result<OwnedFd, WorkerError> {
         made(&self.shares()?, &share.to_string(), SHARE_MODE).map_err(WorkerError::errno("open the share"))

@@ -40,6 +40,10 @@ pub(super) struct Inventory {
     pub(super) half_frozen: Vec<PoolFile>,
     /// Files that were deleted or renamed during the scan. They count as unreadable, but cause no warning.
     pub(super) vanished: Vec<PoolFile>,
+    /// Size of the copies of mirrors.
+    mirror_bytes: u64,
+    /// See [`Directory::left_copy`].
+    pub(super) left_copy: String,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -54,7 +58,8 @@ struct Sizes {
 impl Inventory {
     /// Reads the headers and labels of all files in the pool. Blocks.
     pub(super) fn read(directory: &Directory) -> Result<Self, WorkerError> {
-        let mut inventory = Self::default();
+        let mut inventory =
+            Self { mirror_bytes: directory.mirror_bytes(), left_copy: directory.left_copy(), ..Self::default() };
         let images = directory.image_names()?.into_iter().filter_map(|name| PoolFile::image(&name));
         let volumes = directory.volume_names()?.into_iter().filter_map(|name| PoolFile::volume(&name));
         for (place, format) in images.chain(volumes) {
@@ -109,10 +114,10 @@ impl Inventory {
         (count(|place| matches!(place, PoolFile::Volume(_))), count(|place| matches!(place, PoolFile::Image(_))))
     }
 
-    /// Returns the sum of the disk sizes of all volumes, in bytes.
+    /// Returns the sum of the sizes of all volumes and mirrors, in bytes.
     pub(super) fn promised(&self) -> u64 {
         let volumes = self.files.iter().filter(|(place, _)| matches!(place, PoolFile::Volume(_)));
-        volumes.map(|(_, facts)| facts.virtual_size.bytes()).fold(0, u64::saturating_add)
+        volumes.map(|(_, facts)| facts.virtual_size.bytes()).fold(self.mirror_bytes, u64::saturating_add)
     }
 
     /// Returns the allocated space of all files that match the condition, in bytes.

@@ -1,25 +1,40 @@
-//! The files of a mirror's copy in a local pool: `mirrors/UID.data` and `mirrors/UID.meta`. Both are sparse.
+//! The files of a mirror's copy in a local pool: `mirrors/UID.data` and `mirrors/UID.meta`. Both belong to root.
 
-use std::{fs::File, os::fd::OwnedFd};
+use std::os::fd::OwnedFd;
 
-use acp_base::ByteSize;
-use acp_core_storage::mirror::SIZE_MAX;
 use acp_wire_api::{
     Empty,
     worker::{OpenMirrorReply, OpenMirrorRequest, RemoveMirrorRequest},
 };
-use rustix::{
-    fs::{AtFlags, Mode, OFlags},
-    io::Errno,
-};
+use rustix::{fs::AtFlags, io::Errno};
 
 use super::{
     Worker, WorkerError, blocking,
-    directory::{CONFINED, MIRRORS, names},
+    directory::{Directory, MIRRORS, names},
 };
 
-/// Size of the metadata: a bit for each 4 KiB, and the activity log.
-const META_SIZE: ByteSize = ByteSize(SIZE_MAX.0 / (4_096 * 8) + (1 << 20));
+impl Directory {
+    /// Describes a superseded copy of a mirror that this node no longer has; empty if there is none.
+    pub(super) fn left_copy(&self) -> String {
+        let present = self.existing_mirrors().and_then(|mirrors| names(&mirrors)).unwrap_or_default();
+        let is_left = |name: &&String| {
+            name.split_once(".superseded-").is_some_and(|(uid, _time)| !present.contains(&format!("{uid}.data")))
+        };
+        present.iter().find(is_left).map_or_else(String::new, |name| {
+            format!("its file {MIRRORS}/{name} is a superseded copy of a system; mount it with `-o loop,nouuid` to save data, then delete it")
+        })
+    }
+
+    /// Returns the size to which the copies of mirrors can grow, in bytes.
+    pub(super) fn mirror_bytes(&self) -> u64 {
+        let Ok(mirrors) = self.existing_mirrors() else { return 0 };
+        let copies = names(&mirrors).unwrap_or_default().into_iter().filter(|name| name.ends_with(".data"));
+        let size = |name: String| {
+            u64::try_from(rustix::fs::statat(&mirrors, name, AtFlags::SYMLINK_NOFOLLOW).ok()?.st_size).ok()
+        };
+        copies.filter_map(size).fold(0, u64::saturating_add)
+    }
+}
 
 impl Worker {
     pub(super) async fn open_mirror(
@@ -29,34 +44,14 @@ impl Worker {
         let (directory, mirror) = (self.directory().await?, request.mirror);
         blocking(move || {
             let mirrors = directory.mirrors()?;
-            let open = |ending: &str, size: ByteSize| -> std::io::Result<(File, ByteSize)> {
-                let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-                let file = rustix::fs::openat2(
-                    &mirrors,
-                    format!("{mirror}.{ending}"),
-                    flags,
-                    Mode::RUSR | Mode::WUSR,
-                    CONFINED,
-                )?;
-                let file = File::from(file);
-                let has = ByteSize(file.metadata()?.len());
-                if has < size {
-                    file.set_len(size.0).and_then(|()| file.sync_all())?;
-                    rustix::fs::fsync(&mirrors)?;
-                }
-                Ok((file, has.max(size)))
-            };
             let present = names(&mirrors).map_err(WorkerError::errno("list the mirrors"))?;
             // Old metadata would vouch for an empty copy.
             if !present.contains(&format!("{mirror}.data")) {
                 remove(&mirrors, &format!("{mirror}.meta"))?;
             }
-            let failed = || WorkerError::io(format!("create a file of {} for a mirror", request.size_bytes));
-            let (data, size_bytes) = open("data", request.size_bytes).map_err(failed())?;
-            let (meta, _size) = open("meta", META_SIZE).map_err(failed())?;
             let superseded = present.iter().filter(|name| name.starts_with(&format!("{mirror}.superseded-")));
             let superseded = superseded.map(|name| format!("{MIRRORS}/{name}")).collect();
-            Ok((OpenMirrorReply { size_bytes, superseded }, vec![data.into(), meta.into()]))
+            Ok((OpenMirrorReply { superseded }, vec![mirrors]))
         })
         .await
     }

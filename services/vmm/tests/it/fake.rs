@@ -116,6 +116,7 @@ async fn machine_state_follows_qemu_from_connect_to_exit() {
 
     let service = vmm.service();
     let script = async {
+        monitor.answer("query-named-block-nodes", "[]").await;
         monitor.answer("cont", "{}").await;
         monitor.say("{\"event\": \"SOMETHING_NEW\"}").await;
         monitor.stands(true, "running").await;

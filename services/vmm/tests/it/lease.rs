@@ -134,6 +134,7 @@ async fn externally_paused_machine_stays_paused_on_renewal_and_reports_clock_lag
     extend(&vmm, 1, LONG, LONG).await.expect("a renewal");
     // The next command that QEMU receives is the one of the operator.
     let script = async {
+        monitor.answer("query-named-block-nodes", "[]").await;
         monitor.answer("cont", "{}").await;
         monitor.stands(true, "running").await;
         monitor.answer("query-chardev", "[]").await;

@@ -13,7 +13,7 @@ use std::{
 use acp_core_system::{
     change,
     command_line::{Disk, DiskLayer, LayerIo},
-    migrate,
+    migrate, placeholder,
 };
 use acp_wire_api::{
     Empty,
@@ -61,6 +61,10 @@ const GUEST: &[u8] = &[
 
 /// Starts QEMU with sockets that are bound beforehand and inherited, as the framework does.
 pub(crate) fn start(folder: &Path) -> Child {
+    start_with(folder, "")
+}
+
+fn start_with(folder: &Path, arguments: &str) -> Child {
     let sockets = folder.join("vmm").join(INSTANCE);
     let state = folder.join("state").join("vmm").join(INSTANCE);
     for folder in [&sockets, &state] {
@@ -97,6 +101,7 @@ pub(crate) fn start(folder: &Path) -> Child {
         ])
         .args(["-device", "isa-serial,chardev=con", "-device", "pci-bridge,id=disks,chassis_nr=1,shpc=off"])
         .args(["-drive", &format!("file={},format=raw,if=none,id=d0", disk.display()), "-device", "ide-hd,drive=d0"])
+        .args(arguments.split_whitespace())
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .spawn()
@@ -117,6 +122,7 @@ async fn disk_is_hot_plugged_and_a_failed_hot_plug_is_rolled_back() {
         let layers = vec![DiskLayer { format: DiskFormat::Raw, writable: true, io: LayerIo::Cached }];
         let disk = Disk {
             backup: None,
+            placeholder: None,
             name: "data".parse().expect("a name"),
             slot,
             volume: format!("default/{slot}"),
@@ -137,6 +143,39 @@ async fn disk_is_hot_plugged_and_a_failed_hot_plug_is_rolled_back() {
     let failure = plug(3, "nowhere").await.expect_err("there is no such bus");
     assert!(failure.message.contains("nowhere"), "{failure}");
     assert_eq!(vmm.service().call::<Inspect>(Empty {}).await.expect("it answers"), has, "nothing of it is left");
+    vmm.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn guest_cannot_run_until_its_placeholders_are_replaced() {
+    const CHIP_BYTES: u64 = 256 << 10;
+    let folder = tempfile::tempdir().expect("a folder");
+    let null = |name: &str, size: u64| format!("-blockdev null-co,node-name={name},size={size},read-zeroes=on");
+    let nodes = [null("firmware", CHIP_BYTES), null("variables", CHIP_BYTES), null("placeholder2", 1 << 20)].join(" ");
+    let devices = "-machine pflash0=firmware,pflash1=variables -device virtio-blk-pci,id=disk2,drive=placeholder2";
+    let _qemu = start_with(folder.path(), &format!("{nodes} {devices}"));
+    let vmm = TestVmm::start(folder.path());
+    vmm.watch().await.until_state(MachineState::Prelaunch).await;
+    let inspect = async || vmm.service().call::<Inspect>(Empty {}).await.expect("it answers");
+    // Each list is first interrupted after two steps.
+    let apply = async |all: Vec<acp_wire_api::vmm::Step>, size| {
+        for steps in [all[..2].to_vec(), all] {
+            let file = tempfile::tempfile().and_then(|file| file.set_len(size).map(|()| file)).expect("a file");
+            let (steps, fds) = placeholder::remaining(steps, vec![file.into()], &inspect().await);
+            vmm.service().call_fds::<Apply>(ApplyRequest { steps }, fds).await.expect("applied");
+        }
+    };
+    apply(placeholder::replace_variables(&inspect().await).expect("they are in memory"), CHIP_BYTES).await;
+    assert_eq!(placeholder::replace_variables(&inspect().await), None);
+    vmm.service().call::<Resume>(Empty {}).await.expect_err("the guest would read zeros");
+
+    let layers = vec![DiskLayer { format: DiskFormat::Raw, writable: true, io: LayerIo::Cached }];
+    let (name, volume) = ("data".parse().expect("a name"), "mirror-1/data".to_owned());
+    apply(placeholder::replace(&Disk { name, slot: 2, volume, layers, backup: None, placeholder: None }), 1 << 20)
+        .await;
+    assert!(!placeholder::is_there(&inspect().await, 2));
+    vmm.service().call::<Resume>(Empty {}).await.expect("resumed");
     vmm.stop().await;
 }
 

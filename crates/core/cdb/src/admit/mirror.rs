@@ -9,7 +9,9 @@ use acp_wire_model::{
     Kind,
     entry::NodeVerdict,
     mirror::{MIRRORS_MAX, SystemMirror},
+    notes::NOTES,
     pool::PoolDriver,
+    stack::STACK_TAG,
     system::{DiskSpec, SystemSpec},
 };
 
@@ -98,7 +100,8 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &mut SystemSpec) 
         let is_other = |node: &&std::sync::Arc<Record>| node.name != spec.node && !node.runtime.is_witness;
         let order = |node: &&std::sync::Arc<Record>| {
             let mirrors = state.all_objects(Kind::Pool).filter(|pool| is_mirror(pool) && pool.nodes.is_on(&node.name));
-            (!lacks(spec, &node.name).is_empty(), state.verdict(node.uid) != NodeVerdict::Online, mirrors.count())
+            let is_able = lacks(spec, &node.name).is_empty() && state.verdict(node.uid) == NodeVerdict::Online;
+            (!is_able, !partners_of_group(state, subject, spec).any(|partner| *partner == node.name), mirrors.count())
         };
         spec.partner = state.objects(Kind::Node).filter(is_other).min_by_key(order).map(|node| node.name.clone());
         reasons.extend(spec.partner.is_none().then(|| "it needs a second server: acpctl node token create".to_owned()));
@@ -122,6 +125,22 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &mut SystemSpec) 
         true => Ok(()),
         false => Err(Refusal::precondition(format!("{name} cannot have two copies: {}", reasons.join("; ")))),
     }
+}
+
+/// Lists the nodes with copies of the other systems in the same stack or affinity group, with which a system should fail over.
+fn partners_of_group<'a>(
+    state: &'a State,
+    subject: Subject<'_>,
+    spec: &'a SystemSpec,
+) -> impl Iterator<Item = &'a Name> {
+    let stack = |record: &'a Record| record.value[NOTES]["tags"][STACK_TAG].as_str();
+    let own = state.get(subject.uid).and_then(|record| stack(record));
+    let nodes = move |record: &'a std::sync::Arc<Record>| {
+        let Spec::System(other) = &record.spec else { return None };
+        let is_near = spec.placement.affinity.is_some() && spec.placement.affinity == other.placement.affinity;
+        Some([&other.node, other.partner.as_ref()?]).filter(|_| is_near || (own.is_some() && stack(record) == own))
+    };
+    state.objects(Kind::System).filter_map(nodes).flatten()
 }
 
 /// Returns the pool that stores a new mirror: that of the first disk with a volume.

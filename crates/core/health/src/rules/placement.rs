@@ -11,6 +11,17 @@ pub(super) const MISPLACED: Rule = rule("misplaced", 60, [1, 5]);
 /// A system is down and has used up its failovers. The hold time lets its last node start it.
 const FAILOVERS: Rule = rule("failovers", 20, [5, 40]);
 
+/// Systems have two copies, but two nodes have no majority for a failover.
+const WITNESS: Rule = rule("witness", 10, [2, 2]);
+
+pub(super) fn no_witness(known: &RuleInput<'_>) -> Option<Finding> {
+    let [first, _second] = known.nodes else { return None };
+    known.subjects.values().find(|subject| subject.is_mirrored)?;
+    let text = "without a witness, systems with two copies fail over only by `recover node`; on a third machine, run: acpctl node join ADDRESS --witness";
+    let found = super::of_node(WITNESS, Strength::Raises, (first.node.uid, &first.node.name), text.to_owned());
+    Some(Finding { node: None, lies_on: Vec::new(), ..found })
+}
+
 pub(super) fn misplaced(known: &RuleInput<'_>) -> Vec<Finding> {
     let systems = known.subjects.values().filter_map(|system| {
         let (only, home) = (system.only.as_deref()?, system.home.as_ref()?);

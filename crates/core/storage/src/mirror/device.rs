@@ -19,6 +19,8 @@ pub struct DeviceState {
     pub is_verifying: bool,
     /// Data that is known to differ between the copies.
     pub out_of_sync: ByteSize,
+    /// Time that a resync or a comparison still needs, in seconds.
+    pub seconds_left: Option<u64>,
 }
 
 impl DeviceState {
@@ -30,6 +32,7 @@ impl DeviceState {
         is_suspended: false,
         is_verifying: false,
         out_of_sync: ByteSize(0),
+        seconds_left: None,
     };
 
     /// Finds a device by its minor number.
@@ -44,7 +47,12 @@ impl DeviceState {
         let is_connected = ["Connected", "Sync", "PausedSync", "StartingSync", "Verify", "WFBitMap", "WFSyncUUID"]
             .iter()
             .any(|start| connection.starts_with(start));
+        let finish = lines
+            .take_while(|line| !line.contains(" cs:"))
+            .find_map(|line| line.strip_prefix("finish: ")?.split(' ').next());
         Self {
+            seconds_left: finish
+                .and_then(|time| time.split(':').try_fold(0, |sum, part| Some(sum * 60 + part.parse::<u64>().ok()?))),
             disk: disk(disks.0),
             connection: match connection {
                 "StandAlone" => Connection::StandAlone,
@@ -85,6 +93,20 @@ impl DeviceState {
     }
 }
 
+/// Returns the number of completed requests of these block devices, if others are in progress. The texts are their files `stat`.
+pub fn progress_while_busy(stats: impl Iterator<Item = String>) -> Option<u64> {
+    const COMPLETED: [usize; 4] = [0, 4, 11, 15];
+    const IN_PROGRESS: usize = 8;
+    let (mut completed, mut is_busy) = (0, false);
+    for stat in stats {
+        let field =
+            |index| stat.split_whitespace().nth(index).and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
+        completed += COMPLETED.map(field).iter().sum::<u64>();
+        is_busy |= field(IN_PROGRESS) > 0;
+    }
+    is_busy.then_some(completed)
+}
+
 fn value<'a>(line: &'a str, key: &str) -> Option<&'a str> {
     line.split(' ').find_map(|word| word.strip_prefix(key))
 }
@@ -108,6 +130,8 @@ mod tests {
  1: cs:Unconfigured
 41: cs:SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----
     ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:2048
+	[=>..................] sync'ed: 10.0% (2048/2276)K
+	finish: 0:01:05 speed: 32 (32) K/sec
 4001: cs:WFConnection ro:Primary/Unknown ds:UpToDate/DUnknown C s---d-
     ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:0
 4002: cs:StandAlone ro:Primary/Unknown ds:UpToDate/DUnknown   r-----
@@ -122,6 +146,7 @@ mod tests {
             [MirrorRole::Primary, MirrorRole::Primary, MirrorRole::Alone]
         );
         assert_eq!((syncing.partner(), syncing.out_of_sync), (Some(DiskState::Inconsistent), ByteSize::mib(2)));
+        assert_eq!([syncing.seconds_left, frozen.seconds_left], [Some(65), None]);
         assert_eq!((frozen.connection, alone.connection), (Connection::Connecting, Connection::StandAlone));
         assert_eq!([1, 2].map(|minor| DeviceState::parse(TEXT, minor)), [DeviceState::ABSENT; 2]);
     }

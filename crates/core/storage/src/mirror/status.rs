@@ -37,7 +37,12 @@ impl MirroredSystem {
             _ if mirror.phase == MirrorPhase::New => {
                 (MirrorHealth::Syncing, format!("creating the mirror with {other}"))
             }
-            _ if is_resync => (MirrorHealth::Syncing, format!("{} left", device.out_of_sync)),
+            _ if is_resync => {
+                let time = device
+                    .seconds_left
+                    .map(|left| if left < 120 { format!(", {left} s") } else { format!(", {} min", left / 60) });
+                (MirrorHealth::Syncing, format!("{} left{}", device.out_of_sync, time.unwrap_or_default()))
+            }
             DiskState::Diskless if device.is_primary && device.partner().is_some() => {
                 (MirrorHealth::Degraded, format!("the disk of {node} has failed, and {name} uses the copy on {other}"))
             }
@@ -125,6 +130,7 @@ impl MirroredSystem {
             partner: spec.partner.clone(),
             state,
             detail: parts.join("; "),
+            out_of_sync_bytes: own.map(|own| own.out_of_sync_bytes).unwrap_or_default(),
             last_resync_bytes: own.map(|own| own.last_resync_bytes).unwrap_or_default(),
         }
     }

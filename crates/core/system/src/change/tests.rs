@@ -94,6 +94,7 @@ fn disks_are_detached_from_the_top_and_attached_from_the_bottom() {
     let layer = |writable| DiskLayer { format: DiskFormat::Qcow2, writable, io: LayerIo::Cached };
     let disk = Disk {
         backup: None,
+        placeholder: None,
         name: name("data"),
         slot: 2,
         volume: "default/data".into(),

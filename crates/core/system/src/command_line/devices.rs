@@ -106,7 +106,8 @@ impl Line {
             };
             let place = properties.iter().map(text).collect::<Vec<_>>().join(",");
             let boot = boot_index(machine.spec, &format!("disk.{}", disk.name), boot);
-            let (drive, serial) = (disk_fd(slot, 0), disk.serial());
+            let drive = if disk.placeholder.is_some() { crate::placeholder::name(slot) } else { disk_fd(slot, 0) };
+            let serial = disk.serial();
             self.option(
                 "-device",
                 format!(

@@ -6,6 +6,7 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
     let name = |text: &str| -> Name { text.parse().expect("a name") };
     let disk = |(slot, layers): (u32, &Vec<DiskLayer>)| Disk {
         backup: None,
+        placeholder: None,
         name: name("a-name-that-is-longer-than-a-serial"),
         slot,
         volume: format!("default/demo-{slot}"),
@@ -76,7 +77,14 @@ fn a_linked_clone_is_based_on_its_image() {
 #[test]
 fn disk_only_qemu_has_no_machine_or_devices() {
     let name: Name = "demo".parse().expect("a name");
-    let disk = Disk { backup: None, name: name.clone(), slot: 3, volume: "default/demo".to_owned(), layers: vec![TOP] };
+    let disk = Disk {
+        backup: None,
+        placeholder: None,
+        name: name.clone(),
+        slot: 3,
+        volume: "default/demo".to_owned(),
+        layers: vec![TOP],
+    };
     let spec = SystemSpec::on(name.clone());
     let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Kvm);
     let line = disks_alone(&Machine {
@@ -149,6 +157,7 @@ fn a_guest_without_virtio_drivers_gets_emulated_hardware() {
     let name: Name = "old".parse().expect("a name");
     let disks = [1, 2, 16].map(|slot| Disk {
         backup: None,
+        placeholder: None,
         name: name.clone(),
         slot,
         volume: String::new(),
@@ -187,7 +196,14 @@ fn windows_guest_hardware_is_stable() {
         accelerator: Accelerator::Kvm,
         local_time: None,
         additions: &Additions::default(),
-        disks: &[Disk { name: name.clone(), slot: 1, volume: String::new(), layers: vec![TOP], backup: None }],
+        disks: &[Disk {
+            name: name.clone(),
+            slot: 1,
+            volume: String::new(),
+            layers: vec![TOP],
+            backup: None,
+            placeholder: None,
+        }],
         nics: &[Nic { has_vhost: false, queues: 1, slot: 1, mac: "52:54:00:00:00:01".into() }],
     });
     let visible =

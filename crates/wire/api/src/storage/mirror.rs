@@ -43,4 +43,7 @@ pub struct VerifyMirrorRequest {
 pub struct KillGuestRequest {
     /// Id of the system.
     pub system: Uid,
+    /// Whether to give up its lease for a while, so that it fails over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub releases_lease: bool,
 }

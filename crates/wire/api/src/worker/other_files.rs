@@ -10,15 +10,11 @@ use zlink::introspect::Type;
 pub struct OpenMirrorRequest {
     /// Id of the mirror.
     pub mirror: Uid,
-    /// Minimum size of the data.
-    pub size_bytes: ByteSize,
 }
 
 /// See [`OpenMirror`](super::OpenMirror).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 pub struct OpenMirrorReply {
-    /// Size of the data.
-    pub size_bytes: ByteSize,
     /// Paths of the data that was set aside, below the directory of the pool.
     pub superseded: Vec<String>,
 }

@@ -48,6 +48,7 @@ table! {
     POOL_USED "acp_pool_used_bytes" "Used space of a pool on a node.";
     POOL_SIZE "acp_pool_size_bytes" "Size of a pool on a node.";
     MIRROR_PROTECTED "acp_mirror_protected" "1 if the second copy of a system could take over.";
+    MIRROR_OUT_OF_SYNC "acp_mirror_out_of_sync_bytes" "Data in which the two copies of a system differ.";
     BACKUP_SUCCESS "acp_backup_last_success_timestamp_seconds" "Time of the newest scheduled backup; 0: never.";
     BACKUP_INTERVAL "acp_backup_interval_seconds" "Interval of the schedule, while a new backup is expected.";
     REPLICA_SUCCESS "acp_replica_last_success_timestamp_seconds" "Time of the replica on a node; 0: never.";

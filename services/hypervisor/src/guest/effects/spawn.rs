@@ -39,6 +39,11 @@ impl StepContext {
             .await?;
         }
         let networks = parts.nics.iter().map(|open| (open.nic.slot, open.guest.clone())).collect();
+        // Beside placeholders, the firmware state is in memory, like that of a system without disks.
+        let mut stored = self.system.spec.clone();
+        if parts.disks.iter().any(|open| open.disk.placeholder.is_some()) {
+            stored.disks.0.clear();
+        }
         let (mut request, mut fds) = match self.system.spec.is_container() {
             true => container::request(&self.context, &self.system, self.mountable(parts.disks).await?).await?,
             false => self.qemu_request(parts)?,
@@ -53,7 +58,7 @@ impl StepContext {
         // Copying disks needs no firmware, drives or shares.
         let is_whole = self.purpose != Purpose::Copy;
         if is_whole {
-            for (name, fd) in firmware::open(&self.client, self.system.uid, &self.system.spec).await? {
+            for (name, fd) in firmware::open(&self.client, self.system.uid, &stored).await? {
                 request.fds.push(name.to_owned());
                 fds.push(fd);
             }

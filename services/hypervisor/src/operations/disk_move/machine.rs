@@ -15,7 +15,7 @@ use acp_wire_api::{
     vmm::{Apply, ApplyRequest, BlockJob, GetProgress, Hardware, Inspect, Pause, Resume, Step},
 };
 use acp_wire_model::{
-    system::{DiskSpec, Firmware},
+    system::{DiskSpec, Firmware, SystemSpec},
     unit::UnitState,
 };
 use tokio::time::Instant;
@@ -69,7 +69,18 @@ impl DiskMove {
         check(&jobs)?;
         self.vmm().call::<Pause>(Empty {}).await?;
         self.apply(mirror.prepare_switch(&jobs, &has), Vec::new()).await?;
+        if let Some((run, moved)) = self.run.as_ref().zip(self.with_boot_disk_moved()) {
+            firmware::copy_tpm(&self.context.client, run, &moved).await?;
+        }
         check(&self.wait_for("ready", STEPS_DEADLINE, None).await?)
+    }
+
+    /// Returns the spec of the guest after the move, if the disk is the one with the firmware state.
+    fn with_boot_disk_moved(&self) -> Option<SystemSpec> {
+        let mut run =
+            self.run.clone().filter(|run| run.first_disk().is_some_and(|(first, _)| *first == self.record.disk))?;
+        run.disks.0.get_mut(&self.record.disk)?.pool = Some(self.record.to.clone());
+        Some(run)
     }
 
     /// Resumes the guest on one volume, and closes the other. Can be repeated after a failure at any step.
@@ -95,6 +106,12 @@ impl DiskMove {
             tracing::error!(system = %self.system, ?jobs, "QEMU cannot switch to the moved disk; ending the guest");
             qemu.signal("KILL").await?;
             return Err(Failure::unavailable("QEMU cannot switch to the copy, and is being ended"));
+        }
+        // A TPM that has ended writes to neither file.
+        if let Some(moved) = self.with_boot_disk_moved().filter(|moved| used == Side::Copy && moved.has_tpm())
+            && firmware::tpm(&self.context.client, self.system).status().await?.pid.is_some()
+        {
+            firmware::switch_tpm(&self.context.client, self.system, &moved).await?;
         }
         point("hypervisor.move-disk.switched")?;
         // QEMU 7.2 closes descriptors only while the guest runs.

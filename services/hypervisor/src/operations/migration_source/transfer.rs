@@ -82,6 +82,7 @@ impl OutgoingMigration {
                 &self.journey.system,
                 Purpose::Copy,
                 Additions::default(),
+                &Named::default(),
             )
             .await?;
         }
@@ -200,9 +201,10 @@ impl OutgoingMigration {
     /// Returns the current sizes of the system's disks, which can differ from the spec.
     fn sizes(&self, has: &Hardware) -> Result<Named<ByteSize>, Failure> {
         let mut sizes = Named::default();
-        for (name, slot) in self.slots() {
-            let top = freeze::top(has, slot).ok_or_else(|| lacks(&name))?;
-            sizes.0.insert(name, ByteSize(top.size_bytes));
+        let spec = &self.journey.system.spec;
+        for (name, disk) in spec.disks.0.iter().filter(|_disk| !spec.floating || spec.wants_mirror()) {
+            let top = disk.slot.and_then(|slot| freeze::top(has, slot.get())).ok_or_else(|| lacks(name))?;
+            sizes.0.insert(name.clone(), ByteSize(top.size_bytes));
         }
         Ok(sizes)
     }

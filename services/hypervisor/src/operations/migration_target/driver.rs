@@ -33,7 +33,7 @@ use crate::{
         lease,
     },
     names::{QEMU, VMM, unit_name},
-    operations::migration_stream::location,
+    operations::migration_stream::{HANDOVER_MAX, location},
     persist::{IncomingRecord, Progress, Record},
     port::{Change, LeaseWatch, Request},
 };
@@ -158,6 +158,7 @@ impl IncomingMigrations {
             &self.aside(record),
             purpose,
             arrival.disks.additions.clone(),
+            &arrival.disks.sizes,
         )
         .await?;
         if purpose == Purpose::Receive {
@@ -270,14 +271,15 @@ impl IncomingMigrations {
 
     /// Resumes a guest. Fails only if it has run on another node since its memory was sent.
     async fn resume_guest(&self, arrival: &IncomingMigration, mut lease: Option<LeaseWatch>) -> Result<(), Failure> {
-        let begun = Instant::now();
+        let (begun, limit) =
+            (Instant::now(), if arrival.record().spec.wants_mirror() { HANDOVER_MAX } else { RESUME_MAX });
         loop {
             match self.resume_guest_if_newest(arrival, lease.as_mut()).await {
                 Ok(true) => break,
                 Ok(false) => return Err(Failure::precondition("it ran elsewhere while it was waiting for its lease")),
                 // The guest has ended, and its next start waits for this migration.
                 Err(_failure) if lease.as_ref().is_some_and(|lease| lease.has_changed().is_err()) => return Ok(()),
-                Err(failure) if begun.elapsed() >= RESUME_MAX => {
+                Err(failure) if begun.elapsed() >= limit => {
                     tracing::error!(system = %arrival.uid, %failure, "cannot resume a migrated guest");
                     if lease.is_some() {
                         // After a restart, the migration continues from its record.
@@ -315,6 +317,7 @@ impl IncomingMigrations {
                 return Ok(false);
             }
         }
+        self.replace_placeholders(arrival).await?;
         self.vmm(arrival).call::<Resume>(Empty {}).await.map(|_status| true)
     }
 

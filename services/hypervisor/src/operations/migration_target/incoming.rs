@@ -28,7 +28,7 @@ pub(super) fn expected(
 ) -> Result<Record, Failure> {
     let name = object.name.parse().map_err(|error| Failure::internal(format!("{}: {error}", object.name)))?;
     let local = || spec.disks.0.iter().filter(|_disk| !spec.floating);
-    if !disks.0.keys().eq(local().map(|(disk, _spec)| disk)) {
+    if !disks.0.keys().eq(spec.disks.0.keys().filter(|_disk| !spec.floating || spec.wants_mirror())) {
         return Err(Failure::invalid("disks: they do not match the spec of the system"));
     }
     let made = local().filter_map(|(_name, disk)| disks::key(disk)).map(|key| (key, None)).collect();

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use acp_base::{Failure, Name};
-use acp_core_system::{Step, migrate};
+use acp_core_system::{Step, migrate, placeholder};
 use acp_io_daemon::Call;
 use acp_io_rpc::socket_pair;
 use acp_wire_api::{
     Empty,
     hypervisor::{TransferFirmware, TransferFirmwareRequest},
     storage::{WriteFirmware, WriteFirmwareRequest},
-    vmm::{Apply, ApplyRequest},
+    vmm::{Apply, ApplyRequest, Inspect},
 };
 use acp_wire_model::snapshot::Label;
 use tokio::{net::UnixStream, sync::oneshot};
@@ -19,7 +19,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::{IncomingMigrations, incoming::IncomingMigration};
 use crate::{
-    guest::effects::{Purpose, StepContext},
+    guest::{
+        effects::{Purpose, StepContext},
+        firmware,
+        opening::open_disk,
+    },
     operations::snapshots::DiskChains,
 };
 
@@ -72,6 +76,36 @@ impl IncomingMigrations {
             lease: None,
         };
         stacks.freeze_coming(label, memory).await
+    }
+
+    /// Gives a guest with a mirror its files, as soon as this node has mounted them.
+    pub(super) async fn replace_placeholders(&self, arrival: &IncomingMigration) -> Result<(), Failure> {
+        let (client, vmm, spec) = (&self.shared.context.client, self.vmm(arrival), arrival.record().spec.clone());
+        if !spec.wants_mirror() {
+            return Ok(());
+        }
+        let has = vmm.call::<Inspect>(Empty {}).await?;
+        let mut disks = Vec::new();
+        for disk in &spec.disks.0 {
+            let Some(slot) = disk.1.slot.filter(|slot| placeholder::is_there(&has, slot.get())) else { continue };
+            disks.push(open_disk(client, arrival.uid, disk, placeholder::has_file(&has, slot.get())).await?);
+        }
+        if disks.is_empty() {
+            return Ok(());
+        }
+        firmware::switch_tpm(client, arrival.uid, &spec).await?;
+        let mut parts = Vec::new();
+        if let Some(steps) = placeholder::replace_variables(&has) {
+            parts.push((steps, vec![firmware::open_variables(client, &spec).await?]));
+        }
+        parts.extend(
+            disks.into_iter().map(|open| (placeholder::replace(&open.disk), open.fds.into_iter().rev().collect())),
+        );
+        for (steps, fds) in parts {
+            let (steps, fds) = placeholder::remaining(steps, fds, &has);
+            vmm.call_fds::<Apply>(ApplyRequest { steps }, fds).await?;
+        }
+        Ok(())
     }
 
     /// Connects to the disks of the system's QEMU.

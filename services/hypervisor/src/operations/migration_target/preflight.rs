@@ -2,6 +2,7 @@
 
 use acp_base::{Code, Failure, Name};
 use acp_core_placement::{Way, fit};
+use acp_core_storage::mirror::move_obstacle;
 use acp_wire_api::{
     cluster::{Get, GetRequest},
     hypervisor::ReceiveSystemRequest,
@@ -36,6 +37,11 @@ impl IncomingMigrations {
         let own = self.shared.context.client.service("cluster").call::<Get>(own).await?.object;
         let here: Name = own.name.parse().map_err(|error| Failure::internal(format!("{}: {error}", own.name)))?;
         let name = &object.name;
+        let of_mirror =
+            object.runtime.mirror.as_ref().and_then(|mirror| move_obstacle(name, spec, mirror, (own.uid, &here)));
+        if let Some(reason) = of_mirror {
+            return Ok(vec![reason]);
+        }
         let mut obstacles = self.missing_objects(spec, &here).await?;
         let node: NodeSpec = own.spec_as().unwrap_or_default();
         if node.is_going_down() {

@@ -19,7 +19,9 @@ impl IncomingMigrations {
             let disks = spec.disks.0.iter();
             disks.map(|(name, disk)| (name.clone(), disk.slot, disks::key(disk))).collect()
         };
-        if have(&spec) == have(&record.spec) && spec.floating == record.spec.floating {
+        if have(&spec) == have(&record.spec)
+            && (spec.floating, spec.copies) == (record.spec.floating, record.spec.copies)
+        {
             return Ok(());
         }
         Err(Failure::precondition(format!("the disks of {} were changed meanwhile: try again", object.name)))
@@ -29,7 +31,7 @@ impl IncomingMigrations {
 /// Returns the spec with which the received guest is running, if the declaration has changed since. Fields that the log
 /// changes in every migration are taken from the new spec, so that they do not count as pending changes.
 pub(super) fn run_of(came: &SystemSpec, now: &SystemSpec) -> SystemSpec {
-    let mut run = SystemSpec { node: now.node.clone(), ..came.clone() };
+    let mut run = SystemSpec { node: now.node.clone(), partner: now.partner.clone(), ..came.clone() };
     run.vm.cloud_init.clone_from(&now.vm.cloud_init);
     for (name, disk) in &mut run.disks.0 {
         if let Some(now) = now.disks.0.get(name) {

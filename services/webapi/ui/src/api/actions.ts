@@ -293,6 +293,12 @@ export const promote = (
   next: { ...start(system), after: { system, node: target } },
 });
 
+/** Lets a system continue from a copy that may lack writes. */
+export const promoteMirror = (target: string, system: string, poweredOff: string[]): Action => ({
+  ...act("promoteMirror", "Continue from this copy", { target, system, powered_off: poweredOff }),
+  command: `acpctl --yes mirror promote ${word(`${target}/${system}`)}`,
+});
+
 /** Gives an object another name, also where others name it. */
 export const rename = (kind: "system" | "network" | "firewall", name: string, to: string): Action => ({
   label: "Rename",

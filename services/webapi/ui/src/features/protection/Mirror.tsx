@@ -1,11 +1,14 @@
 //! The second copy of a system: its state, and the forms that add and remove it.
 
-import { declare } from "../../api/actions";
+import { declare, promoteMirror } from "../../api/actions";
 import { useApi } from "../../api/client";
-import { useServers } from "../../api/live";
+import { useMembers, useQuorum, useServers } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import type { MirrorSummary, QuorumStatus } from "../../api/schema";
 import { Said } from "../../components/basics";
-import { ask, FormButton, type Question } from "../../forms/FormDialog";
+import { ask, FormButton, type Question, YES_NO } from "../../forms/FormDialog";
+import { listed } from "../../lib/format";
+import { silentNodes } from "../../lib/states";
 
 const AUTOMATIC = "select automatically";
 
@@ -29,6 +32,20 @@ const changing = (system: Resource<"system">, others: string[]): Question =>
     make: ({ partner }) => declare("system", undefined, partner === ONE ? { copies: 1 } : { partner }, system),
   });
 
+function promoting(mirror: MirrorSummary, target: string, quorum?: QuorumStatus): Question {
+  const voters = quorum?.degraded ? quorum.voters.map((one) => one.name) : [];
+  const lost = [...new Set([mirror.node, mirror.partner ?? target, ...voters])].filter((name) => name !== target);
+  const areOff = `${listed(lost)} ${lost.length > 1 ? "are" : "is"} powered off`;
+  return ask({
+    title: `Continue on ${target}`,
+    danger: true,
+    about: `${mirror.system} starts from its copy on ${target}, without the writes that this copy lacks. If the other node returns with such writes, it keeps them in a file.`,
+    fields: { off: { label: `I confirm that ${areOff}`, choices: YES_NO, value: "no" } },
+    make: ({ off }) =>
+      off === "yes" ? promoteMirror(target, mirror.system, lost) : `Check that ${areOff}, and confirm it.`,
+  });
+}
+
 /** A row for the protection of a system. */
 export function MirrorRow({ system }: { system: Resource<"system"> }) {
   const { spec } = system;
@@ -38,6 +55,9 @@ export function MirrorRow({ system }: { system: Resource<"system"> }) {
   const mirror = useApi("/v1/mirrors", {}, { enabled: spec.copies === 2, refetchInterval: 2_000 }).data?.items.find(
     (one) => one.system === system.name,
   );
+  const [quorum, silent] = [useQuorum(), silentNodes(useMembers())];
+  const survivor = mirror && (silent.has(mirror.node) ? mirror.partner : mirror.node);
+  const isStuck = mirror?.state === "blocked" || (quorum?.degraded && mirror && silent.has(mirror.node));
   if (spec.copies !== 2 && (spec.floating || !others.length)) return null;
   return (
     <>
@@ -58,6 +78,7 @@ export function MirrorRow({ system }: { system: Resource<"system"> }) {
             </span>
           )}
         </span>
+        {mirror && survivor && isStuck && <FormButton question={promoting(mirror, survivor, quorum)} look="quiet s" />}
         <FormButton question={(spec.copies === 2 ? changing : keeping)(system, others)} look="quiet s" />
       </dd>
     </>
