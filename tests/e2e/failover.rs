@@ -1,5 +1,6 @@
 //! S8: after the failure of a node, its floating systems run on another one, exactly once and with all confirmed data.
 
+mod slow_disk;
 mod stacks;
 
 use std::{
@@ -8,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_dev_testkit::{objects, terminal::Terminal, wait_for};
+use acp_dev_testkit::{objects, process::Identity, terminal::Terminal, wait_for};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{
@@ -28,6 +29,8 @@ cases! {
         a_system_that_was_being_created_fails_over_too: |cluster: &Cluster| runs_elsewhere(cluster, true);
         a_migrated_guest_without_a_lease_boots_again: arrives_without_quorum;
         a_guest_that_has_just_become_floating_survives_a_migration: moves_at_once;
+        a_guest_keeps_its_lease_while_the_system_disk_hangs: slow_disk::keeps_running;
+        a_guest_keeps_its_lease_while_only_the_leader_is_out_of_reach: without_path_to_leader;
     }
 }
 
@@ -79,11 +82,7 @@ fn runs_elsewhere(cluster: &Cluster, has_unfinished_system: bool) -> Result<()> 
         let kept = has_something(cluster, NodeId::N2).map_err(|error| format!("{error:#}"))?;
         if kept.is_empty() { Ok(()) } else { Err(kept.join(", ")) }
     })?;
-    let before = last_tick(cluster, home, NAME)?;
-    wait_for("the guest to count on", LIMIT, || {
-        let tick = last_tick(cluster, home, NAME).map_err(|error| format!("{error:#}"))?;
-        if tick > before { Ok(()) } else { Err(format!("{tick} after {before}")) }
-    })?;
+    counts_on(cluster, home, 0)?;
     clean_up(cluster)
 }
 
@@ -112,6 +111,42 @@ fn arrives_without_quorum(cluster: &Cluster) -> Result<()> {
     let from = count(cluster, NodeId::N2)?;
     ensure!(from >= last, "the disk contains {from}, but {last} was acknowledged to the guest");
     clean_up(cluster)
+}
+
+/// The third voter reaches both, so there is no election.
+fn without_path_to_leader(cluster: &Cluster) -> Result<()> {
+    float(cluster, NodeId::N2)?;
+    count(cluster, NodeId::N2)?;
+    hand_over(cluster, NodeId::N1)?;
+    let process = qemu_of(cluster, NodeId::N2)?;
+    cluster.cut("n1|n2")?;
+    // They take at least 10 s, twice as long as a lease.
+    let counted = counts_on(cluster, NodeId::N2, 100);
+    cluster.heal().and(counted)?;
+    ensure!(process.is_alive(), "the guest was killed");
+    cluster.wait_united()?;
+    clean_up(cluster)
+}
+
+fn hand_over(cluster: &Cluster, to: NodeId) -> Result<()> {
+    wait_for("the leadership to move", LIMIT, || {
+        drop(cluster.acpctl(NodeId::N1, &["hub", "transfer", to.name()]));
+        if cluster.leader().is_ok_and(|leader| leader == to) { Ok(()) } else { Err("another node leads") }
+    })
+}
+
+fn qemu_of(cluster: &Cluster, at: NodeId) -> Result<Identity> {
+    let shown = cluster.json(at, &["system", "show", NAME])?;
+    cluster.unit(at, &format!("qemu@{}", shown["uid"].as_str().context("a system has a uid")?.replace('-', "")))
+}
+
+/// Waits for more than this number of ticks.
+fn counts_on(cluster: &Cluster, at: NodeId, ticks: u64) -> Result<()> {
+    let before = last_tick(cluster, at, NAME)?;
+    wait_for("the guest to count on", ELSEWHERE_LIMIT, || {
+        let tick = last_tick(cluster, at, NAME).map_err(|error| format!("{error:#}"))?;
+        if tick > before + ticks { Ok(()) } else { Err(format!("{tick} after {before}")) }
+    })
 }
 
 /// The migration begins before the log knows that the guest runs.

@@ -332,9 +332,9 @@ pub(crate) fn clean(site: &UnitEnvironment, unit: &Unit) -> Result<(), StartErro
     }
     point("framework.remove.sockets-removed")?;
     let of_instance = unit.template.directories.iter().rev().filter(|directory| directory.path.contains("{instance}"));
-    let paths = of_instance.filter_map(|directory| places.path(&directory.path).ok());
-    for path in paths.filter(|path| path.starts_with(&site.paths.run)) {
-        match gone(fs::remove_dir(&path)) {
+    let paths = of_instance.filter_map(|directory| Some((places.path(&directory.path).ok()?, &directory.owner)));
+    for (path, owner) in paths.filter(|(path, _owner)| path.starts_with(&site.paths.run)) {
+        match gone(if owner == "self" { fs::remove_dir_all(&path) } else { fs::remove_dir(&path) }) {
             // Another unit of the same instance may still use the directory.
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
             removed => removed.map_err(StartError::path("remove", &path))?,

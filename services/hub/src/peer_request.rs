@@ -27,6 +27,13 @@ pub(crate) enum PeerRequest {
         /// Request of the node.
         request: RenewSessionRequest,
     },
+    /// Pass the renewal of a session on to the leader, which the sender cannot reach. Every voter accepts this.
+    RelaySession {
+        /// ID of the node.
+        node: Uid,
+        /// Request of the node.
+        request: RenewSessionRequest,
+    },
     /// Transfer the leadership to another voter.
     Transfer {
         /// Next leader. Without it, the voter that is least behind.
@@ -64,7 +71,7 @@ pub(crate) enum PeerReply {
     Index(u64),
     /// Answer to [`PeerRequest::Nodes`].
     Nodes(ListNodesReply),
-    /// Answer to [`PeerRequest::Session`].
+    /// Answer to [`PeerRequest::Session`] and [`PeerRequest::RelaySession`].
     Session(RenewSessionReply),
     /// Answer to [`PeerRequest::Transfer`], [`PeerRequest::Reach`] and [`PeerRequest::Ring`].
     Done,

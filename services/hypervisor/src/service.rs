@@ -9,6 +9,7 @@ pub(crate) mod entry;
 mod floating;
 mod full_pools;
 mod hotplug;
+mod lease_renewal;
 mod leases;
 mod migrations;
 mod objects;
@@ -35,7 +36,6 @@ use acp_io_jobs::Jobs;
 use acp_io_rpc::{Client, Mirror, Reporter};
 use acp_wire_api::{
     framework::Unit,
-    hub::RenewSessionReply,
     hypervisor::{GetNodeReply, MoveDiskRequest, ShutdownGuestsReply},
 };
 use acp_wire_model::{
@@ -105,8 +105,6 @@ pub(crate) enum Message {
     CancelJob { uid: Uid, job: Uid },
     /// Confirms that a system's declaration does not exist.
     SpecMissing { uid: Uid },
-    /// Result of renewing this node's leases.
-    Renewed(Result<Box<RenewSessionReply>, Failure>),
     /// Layout of the host's cgroups.
     Cgroups(String),
     /// The accelerator was selected.
@@ -224,7 +222,7 @@ impl Owner {
                 .on_node()
                 .with_uids(),
             remote_systems: dependencies::RemoteSystems::new(),
-            leases: leases::Leases::default(),
+            leases: leases::Leases::start(context),
             notes: setup.notes,
             arrivals: setup.arrivals,
             turns: start_order::StartOrderState::default(),
@@ -267,6 +265,7 @@ impl Owner {
                     Some(_) | None => return,
                 },
                 change = self.objects.next() => self.take_object(change),
+                () = self.leases.renewal.ended() => {}
                 () = tokio::time::sleep(pause) => {}
             }
             self.tick();
@@ -292,7 +291,6 @@ impl Owner {
             Message::Dependencies(systems) => self.remote_systems = systems,
             Message::CancelJob { uid, job } => self.cancel_job(uid, job),
             Message::SpecMissing { uid } => self.spec_missing(uid),
-            Message::Renewed(result) => self.renewed(result),
             Message::Cgroups(cgroups) => {
                 self.node_status.cgroups = cgroups;
                 self.publish_node();
@@ -370,7 +368,7 @@ impl Owner {
     }
 
     fn tick(&mut self) {
-        self.renew_leases();
+        self.check_leases();
         let now = boot_now();
         let due = |entry: &&Entry| {
             entry.suspending_job().is_none() && entry.system.next_deadline().is_some_and(|deadline| deadline <= now)

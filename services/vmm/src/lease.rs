@@ -2,7 +2,7 @@
 //! extended.
 //!
 //! **Invariant**: from `pause_at` on the processors are stopped, and from `kill_at` on QEMU is gone, whatever happens
-//! to other services. This holds after a restart of the vmm, which reads the deadlines from disk, and after a suspend
+//! to other services. This holds after a restart of the vmm, which reads the deadlines from a file, and after a suspend
 //! of the host, because the clock is CLOCK_BOOTTIME. If no vmm runs, the hypervisor, which has the same timer, removes
 //! QEMU's unit.
 
@@ -125,13 +125,12 @@ impl LeaseEnforcer {
     /// before [`Self::run`].
     pub(crate) fn open(
         run: &Path,
-        state: &Path,
         instance: &str,
         machine: &Machine,
         degradations: Degradations,
     ) -> io::Result<(Self, Lease)> {
         let qemu = Qemu::new(run, instance);
-        let keep = DeadlineFile::new(state);
+        let keep = DeadlineFile::new(run, instance);
         let kept = keep.load(&qemu);
         let (timer, has_paused) = kept.map_or_else(Default::default, |(deadlines, has_paused)| {
             info!(term = deadlines.term, "continuing with the stored lease");

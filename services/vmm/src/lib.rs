@@ -60,8 +60,7 @@ impl Daemon for Vmm {
         let degradations = Degradations::new(context.health.clone());
         let (monitor, machine) = Monitor::new(sockets.join("qmp.sock"), config.qmp_timeout(), degradations.clone());
         let feed = console.feed(sockets.join("console.sock"), &machine, degradations.clone());
-        let (run, state) = (&context.paths.run, &context.paths.state);
-        let (keeper, lease) = LeaseEnforcer::open(run, state, &instance, &machine, degradations)
+        let (keeper, lease) = LeaseEnforcer::open(&context.paths.run, &instance, &machine, degradations)
             .map_err(|error| Fatal::temporary(format!("the kernel gives no timer: {error}")))?;
         context.spawn("lease", keeper.run());
         context.spawn("qmp", monitor.run());

@@ -68,6 +68,8 @@ struct PendingRenewal {
     sent: BootInstant,
     systems: BTreeSet<Uid>,
     released: Vec<HeldLease>,
+    /// Whether the request needs an entry in the log.
+    writes: bool,
 }
 
 impl Claims {
@@ -117,6 +119,9 @@ impl Claims {
     }
 
     /// Creates the next request, sent at `now`. The reply to the previous one becomes invalid.
+    ///
+    /// A grant or release waits for the disks of the voters. If such a request got no reply, the next one only renews
+    /// the held leases, so that a slow disk delays starts but does not end running guests.
     pub fn request(&mut self, incarnation: u64, now: BootInstant) -> RenewSessionRequest {
         let mut request = RenewSessionRequest {
             incarnation,
@@ -125,8 +130,12 @@ impl Claims {
             unrenewed: Vec::new(),
             released: Vec::new(),
         };
-        for (system, claim) in &self.claims {
+        let is_held = |claim: &Claim| matches!(claim, Claim::Held { .. });
+        let only_held = self.asked.as_ref().is_some_and(|asked| asked.writes) && self.claims.values().any(is_held);
+        let mut systems = BTreeSet::new();
+        for (system, claim) in self.claims.iter().filter(|(_system, claim)| !only_held || is_held(claim)) {
             let system = *system;
+            systems.insert(system);
             match claim {
                 Claim::Wanted { .. } => request.wanted.push(system),
                 Claim::Held { deadlines } => {
@@ -136,15 +145,15 @@ impl Claims {
                 Claim::Released { term } => request.released.push(HeldLease { system, term: *term }),
             }
         }
-        let systems = self.claims.keys().copied().collect();
-        self.asked = Some(PendingRenewal { sent: now, systems, released: request.released.clone() });
+        let writes = !request.wanted.is_empty() || !request.released.is_empty();
+        self.asked = Some(PendingRenewal { sent: now, systems, released: request.released.clone(), writes });
         request
     }
 
     /// Processes the reply to the last request. A reply with invalid times is treated like a missing reply.
     pub fn answered(&mut self, reply: &RenewSessionReply, now: BootInstant) -> Result<Vec<LeaseEvent>, TimingError> {
         let timing = Timing::of_reply(reply)?;
-        let Some(PendingRenewal { sent, systems, released }) = self.asked.take() else { return Ok(Vec::new()) };
+        let Some(PendingRenewal { sent, systems, released, .. }) = self.asked.take() else { return Ok(Vec::new()) };
         for released in released {
             if matches!(self.claims.get(&released.system), Some(Claim::Released { term }) if *term == released.term) {
                 self.claims.remove(&released.system);

@@ -34,7 +34,7 @@ use crate::{
     status::{Role, Status},
     store::{LogLocation, SYSTEM_VFS},
     transport::{AnyTransport, Transport},
-    types::{AppendFlag, Command, Types, Voter},
+    types::{AppendFlag, Command, LogId, Types, Voter},
 };
 
 /// Maximum number of concurrent proposals. Others wait. Callers batch their changes, so a few proposals keep the disk
@@ -271,18 +271,30 @@ impl<M: Machine> Raft<M> {
     /// # Errors
     /// [`ReadError::NotLeader`] and [`ReadError::NoQuorum`].
     pub async fn read_index(&self) -> Result<u64, ReadError> {
+        let committed = self.committed().await?;
+        let index = committed.map_or(0, |log_id| log_id.index);
+        // Openraft considers an entry as stored on this node before it is on disk.
+        let desk = self.running_core().map_err(ReadError::from)?;
+        let stored = timeout(self.shared.options.lease, desk.log.durable().reach(committed)).await;
+        let stored = stored.map_err(|_elapsed| ReadError::Behind(index))?;
+        stored.map(|()| index).map_err(ReadError::Failed)
+    }
+
+    /// Asks a majority whether this node is still the leader, without waiting for this node's disk.
+    ///
+    /// # Errors
+    /// [`ReadError::NotLeader`] and [`ReadError::NoQuorum`].
+    pub async fn confirm_leadership(&self) -> Result<(), ReadError> {
+        self.committed().await.map(drop)
+    }
+
+    async fn committed(&self) -> Result<Option<LogId>, ReadError> {
         let desk = self.running_core().map_err(ReadError::from)?;
         if desk.links.lock().silent {
             return Err(ReadError::NoQuorum);
         }
         match desk.core.get_read_log_id().await {
-            Ok((committed, _applied)) => {
-                let index = committed.map_or(0, |log_id| log_id.index);
-                // Openraft considers an entry as stored on this node before it is on disk.
-                let stored = timeout(self.shared.options.lease, desk.log.durable().reach(committed)).await;
-                let stored = stored.map_err(|_elapsed| ReadError::Behind(index))?;
-                stored.map(|()| index).map_err(ReadError::Failed)
-            }
+            Ok((committed, _applied)) => Ok(committed),
             Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(other))) => {
                 Err(ReadError::NotLeader { leader: other.leader_id.map(|leader| leader.0) })
             }

@@ -86,7 +86,9 @@ impl App {
 
     pub(super) async fn answer(&self, ask: PeerRequest) -> Result<PeerReply, Failure> {
         let deadline = Instant::now() + ASK_LIMIT;
-        if !self.local_voter.leads() && !matches!(ask, PeerRequest::Keys | PeerRequest::Reach) {
+        if !self.local_voter.leads()
+            && !matches!(ask, PeerRequest::Keys | PeerRequest::Reach | PeerRequest::RelaySession { .. })
+        {
             return Err(not_leader());
         }
         match ask {
@@ -95,6 +97,9 @@ impl App {
             PeerRequest::Nodes => self.nodes(&self.snapshot()).map(PeerReply::Nodes),
             PeerRequest::Session { node, request } => {
                 self.leases.renew(self, node, request, deadline).await.map(PeerReply::Session)
+            }
+            PeerRequest::RelaySession { node, request } => {
+                super::session::relay(self, node, request).await.map(PeerReply::Session)
             }
             PeerRequest::Transfer { to } => self.transfer_here(to).await.map(|()| PeerReply::Done),
             PeerRequest::Reach => self.reach_voters(deadline).await.map(|()| PeerReply::Done),

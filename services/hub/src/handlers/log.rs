@@ -142,12 +142,19 @@ impl App {
             let index = raft.read_index().await?;
             raft.wait_applied(index, deadline.saturating_duration_since(Instant::now())).await
         };
-        match applied.await {
-            Ok(()) => Ok(self.replica.position().borrow().index),
-            Err(ReadError::NotLeader { .. }) => Err(not_leader()),
-            Err(error) => Err(Failure::unavailable(sentence(&error))),
-        }
+        applied.await.map_err(|error| read_failure(&error))?;
+        Ok(self.replica.position().borrow().index)
     }
+
+    /// Has a majority confirm that this hub leads. The applied state may still lack confirmed entries.
+    pub(crate) async fn confirm_leadership(&self) -> Result<(), Failure> {
+        let raft = self.local_voter.raft().ok_or_else(no_log)?;
+        raft.confirm_leadership().await.map_err(|error| read_failure(&error))
+    }
+}
+
+fn read_failure(error: &ReadError) -> Failure {
+    if matches!(error, ReadError::NotLeader { .. }) { not_leader() } else { Failure::unavailable(sentence(error)) }
 }
 
 /// Appends the node to the actor, because only this member confirms who the actor is.

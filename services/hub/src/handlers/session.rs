@@ -1,6 +1,6 @@
 //! Handlers for sessions and leases. They drive the leader's table.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Uid};
 use acp_core_cdb::{FailoverState, LeaseRecord, State};
@@ -8,9 +8,10 @@ use acp_core_lease::{Fact, FailoverPause, Sessions, Timing};
 use acp_io_daemon::{Call, boot_now};
 use acp_wire_api::hub as api;
 use acp_wire_model::entry::{Action, LeaseAct};
+use futures_util::future::{Either, select, select_ok};
 use tokio::{
     sync::Mutex,
-    time::{Instant, MissedTickBehavior, interval},
+    time::{Instant, MissedTickBehavior, interval, timeout_at},
 };
 
 use super::App;
@@ -24,11 +25,17 @@ use crate::{
 /// Interval at which the leader looks for expired leases, a small part of a session.
 const PERIOD: Duration = Duration::from_millis(200);
 
+/// Time without an answer of the leader after which a renewal is also sent through the other voters. That leaves them a second
+/// before the next renewal fails.
+const RELAY_AFTER: Duration = Duration::from_millis(500);
+
 /// Sessions during one leadership.
 #[derive(Debug)]
 struct Table {
     term: u64,
     sessions: Sessions,
+    /// Whether all entries of earlier leaders are known to be applied.
+    has_caught_up: bool,
 }
 
 /// Sessions and leases, while this hub leads.
@@ -44,17 +51,70 @@ pub(super) async fn renew(app: Arc<App>, call: Call<api::RenewSession>) -> Resul
         Some(_) => call.caller.node().ok_or_else(denied)?,
     };
     let (request, deadline) = (call.request, call.context.deadline);
-    match app.local_voter.leader(deadline).await?.elsewhere {
-        None => app.leases.renew(&app, node, request, deadline).await,
-        // There is only one attempt, because the node asks again soon, and a late answer is useless.
-        Some(to) => match app.local_voter.peers().ask(to, &PeerRequest::Session { node, request }, deadline).await {
-            Ok(PeerReply::Session(reply)) => Ok(reply),
-            Ok(_other) => Err(Failure::internal("unexpected answer from the leader's hub")),
-            Err(AskError::NotSent) => Err(Failure::unavailable("cannot reach the leader's hub")),
-            Err(AskError::Lost(reason)) => Err(Failure::unavailable(format!("the leader did not answer: {reason}"))),
-            Err(AskError::Answered(failure)) => Err(failure),
+    let status = app.local_voter.status().borrow().clone();
+    let mut direct = pin!(ask_leader(&app, node, request.clone(), deadline));
+    let is_relay = |voter: &&Uid| ![app.replica.here(), status.leader].contains(&Some(**voter));
+    let relays: Vec<Uid> = status.voters.iter().filter(is_relay).copied().collect();
+    if status.is_leader() || relays.is_empty() {
+        return direct.await;
+    }
+    // If only the path to the leader is broken, nobody is elected, and this node would never get a lease again.
+    let relayed = async {
+        let ask = PeerRequest::RelaySession { node, request: request.clone() };
+        select_ok(relays.iter().map(|to| Box::pin(ask_peer(&app, *to, &ask, deadline))))
+            .await
+            .map(|(reply, _rest)| reply)
+    };
+    // A request that writes may only be waiting for the disks, and should not be written twice.
+    let is_repeatable = only_renews(&request) || status.leader.is_none_or(|leader| Some(leader) == app.replica.here());
+    match timeout_at(if is_repeatable { Instant::now() + RELAY_AFTER } else { deadline }, &mut direct).await {
+        Ok(Err(failure)) if failure.code == Code::Unavailable && Instant::now() < deadline => {
+            relayed.await.or(Err(failure))
+        }
+        Ok(answered) => answered,
+        Err(_late) if !is_repeatable => direct.await,
+        Err(_late) => match select(direct, pin!(relayed)).await {
+            Either::Left((Ok(reply), _)) | Either::Right((Ok(reply), _)) => Ok(reply),
+            Either::Left((Err(failure), relayed)) => relayed.await.or(Err(failure)),
+            Either::Right((Err(_relayed), direct)) => direct.await,
         },
     }
+}
+
+/// Passes the renewal of another voter on to the leader.
+pub(super) async fn relay(
+    app: &App,
+    node: Uid,
+    request: api::RenewSessionRequest,
+) -> Result<api::RenewSessionReply, Failure> {
+    ask_leader(app, node, request, Instant::now() + Timing::DEFAULT.renewal()).await
+}
+
+/// There is only one attempt, because the node asks again soon, and a late answer is useless.
+async fn ask_leader(
+    app: &App,
+    node: Uid,
+    request: api::RenewSessionRequest,
+    deadline: Instant,
+) -> Result<api::RenewSessionReply, Failure> {
+    match app.local_voter.leader(deadline).await?.elsewhere {
+        None => app.leases.renew(app, node, request, deadline).await,
+        Some(to) => ask_peer(app, to, &PeerRequest::Session { node, request }, deadline).await,
+    }
+}
+
+async fn ask_peer(app: &App, to: Uid, ask: &PeerRequest, deadline: Instant) -> Result<api::RenewSessionReply, Failure> {
+    match app.local_voter.peers().ask(to, ask, deadline).await {
+        Ok(PeerReply::Session(reply)) => Ok(reply),
+        Ok(_other) => Err(Failure::internal("unexpected answer from the leader's hub")),
+        Err(AskError::NotSent) => Err(Failure::unavailable("cannot reach the leader's hub")),
+        Err(AskError::Lost(reason)) => Err(Failure::unavailable(format!("the leader did not answer: {reason}"))),
+        Err(AskError::Answered(failure)) => Err(failure),
+    }
+}
+
+const fn only_renews(request: &api::RenewSessionRequest) -> bool {
+    request.wanted.is_empty() && request.released.is_empty()
 }
 
 impl Leases {
@@ -68,17 +128,28 @@ impl Leases {
     ) -> Result<api::RenewSessionReply, Failure> {
         // A majority confirms after this moment that this hub leads.
         let received = boot_now();
-        app.linear_here(deadline).await?;
+        let before = current(&mut *self.table.lock().await, app).map(|table| (table.term, table.has_caught_up));
+        let (term, has_caught_up) = before.ok_or_else(not_leader)?;
+        // Held leases must not wait for this hub's disk. They need no newer state: only this hub revokes them, and its
+        // table knows of revocations that are not applied yet. Long deadlines cannot be taken back, so those do wait.
+        let may_rest = app.replica.read(rest).is_on;
+        if has_caught_up && only_renews(&request) && !may_rest {
+            app.confirm_leadership().await?;
+        } else {
+            app.linear_here(deadline).await?;
+        }
         let renewal = {
             let mut table = self.table.lock().await;
-            let sessions = current(&mut table, app).ok_or_else(not_leader)?;
+            let table = current(&mut table, app).filter(|table| table.term == term).ok_or_else(not_leader)?;
+            table.has_caught_up = true;
+            let sessions = &mut table.sessions;
             sessions.set_failover_pause(app.replica.read(rest));
             let fact = |system| app.replica.read(|state| state.lease(system).map(fact));
             sessions.renew(node, &request, received, fact).map_err(Failure::from)?
         };
         order(app, renewal.acts().to_vec()).await?;
         Ok(app.replica.read(|state| {
-            let renewal = if rest(state).is_on { renewal.resting() } else { renewal };
+            let renewal = if may_rest && rest(state).is_on { renewal.resting() } else { renewal };
             let name = |node| state.get(node).map_or_else(|| node.to_string(), |node| node.name.to_string());
             renewal.reply(|system| state.lease(system).map(fact), name)
         }))
@@ -96,7 +167,7 @@ pub(crate) async fn expire(app: Arc<App>) {
         }
         let acts = {
             let mut table = app.leases.table.lock().await;
-            let Some(sessions) = current(&mut table, &app) else { continue };
+            let Some(Table { sessions, .. }) = current(&mut table, &app) else { continue };
             // Both are read at the same moment. Otherwise a lease might be revoked that was just renewed.
             let (rest, leases) = app.replica.read(|state| (rest(state), all(state)));
             sessions.set_failover_pause(rest);
@@ -116,7 +187,7 @@ pub(crate) async fn expire(app: Arc<App>) {
 
 /// Returns the table of the current leadership. Creates it if the leadership has just started. Returns `None` if this
 /// hub does not lead.
-fn current<'a>(table: &'a mut Option<Table>, app: &App) -> Option<&'a mut Sessions> {
+fn current<'a>(table: &'a mut Option<Table>, app: &App) -> Option<&'a mut Table> {
     let term = {
         let status = app.local_voter.status();
         let status = status.borrow();
@@ -131,9 +202,9 @@ fn current<'a>(table: &'a mut Option<Table>, app: &App) -> Option<&'a mut Sessio
         // Leases granted in a lost part of an earlier epoch may be missing here, while their holders still run.
         let is_first_epoch = app.replica.position().borrow().epoch.is_none_or(|epoch| epoch.number == 1);
         let sessions = if is_first_epoch { sessions } else { sessions.withholding() };
-        *table = Some(Table { term, sessions });
+        *table = Some(Table { term, sessions, has_caught_up: false });
     }
-    table.as_mut().map(|table| &mut table.sessions)
+    table.as_mut()
 }
 
 async fn order(app: &App, acts: Vec<(Uid, LeaseAct)>) -> Result<(), Failure> {

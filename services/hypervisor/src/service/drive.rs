@@ -111,11 +111,16 @@ impl Owner {
             Effect::Report(report) => self.reported(uid, report),
             Effect::Forget => {
                 let left = self.entries.get(&uid).filter(|entry| !entry.system.durable().deleting);
+                let may_be_back = left.is_some_and(|entry| entry.spec.floating);
                 if let Some(spec) = left.map(|entry| entry.spec.clone()).filter(|spec| !spec.floating) {
                     self.context
                         .spawn("superseded disks", crate::guest::replicas::supersede(self.client.clone(), uid, spec));
                 }
                 self.forget(uid);
+                // A second failover may have returned the system while it was being removed.
+                if may_be_back {
+                    self.put_again(uid);
+                }
             }
         }
     }
@@ -370,7 +375,7 @@ impl Owner {
         };
         let client = self.client.clone();
         self.context.spawn("logs of a system", async move { delete_output(&client, uid, templates).await });
-        self.leases.claims.release(uid);
+        self.leases.renewal.release(uid);
         entry.forget_machine();
         if let Err(error) = self.store.remove(uid) {
             tracing::warn!(system = %entry.name, %error, "cannot delete the record of a system");

@@ -1,58 +1,44 @@
-//! Renews the leases of this node's floating systems. Pinned systems need no lease.
-//!
-//! **Invariant**: only one renewal is in progress at a time, so that a reply always belongs to the last request.
+//! Claims and releases the leases of this node's floating systems, and ends the guests that have lost theirs. Pinned
+//! systems need no lease.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{BootInstant, Failure, Uid};
-use acp_core_lease::{Claims, Deadlines, LeaseEvent, Timing};
-use acp_io_daemon::boot_now;
-use acp_wire_api::hub::RenewSessionReply;
+use acp_core_lease::{Deadlines, LeaseEvent};
+use acp_io_daemon::{Context, boot_now};
+use acp_io_rpc::Mirror;
 use tokio::sync::watch;
 
-use super::{Message, Owner};
+use super::{
+    Owner,
+    lease_renewal::{Changes, Renewal},
+};
 use crate::{
     guest::lease,
-    names::{CONTAINER, QEMU, VMM, unit_name},
+    names::{CONTAINER, QEMU, unit_name},
     port::LeaseState,
     service::entry::Entry,
 };
 
-/// Pause after a failed renewal. The election of a leader takes a second or two, and the leases expire a second or two
-/// later.
-const FAILED_PAUSE: Duration = Duration::from_millis(300);
-
 /// Time for which a lease that was given up is not claimed again. A failover needs a few seconds.
 const RELEASED_FOR: Duration = Duration::from_secs(30);
 
-/// Leases of the node, and the state of their renewal.
-#[derive(Debug, Default)]
+/// Leases of the node.
+#[derive(Debug)]
 pub(super) struct Leases {
-    pub(super) claims: Claims,
-    timing: Timing,
-    /// Time of the next renewal; `None`: now.
-    next: Option<BootInstant>,
-    /// Time of the last request.
-    sent: BootInstant,
-    is_renewing: bool,
-    /// Reason why the last renewal failed; empty if it succeeded.
-    problem: String,
+    pub(super) renewal: Arc<Renewal>,
     /// Systems whose leases were given up, and the times at which they are claimed again.
     released: BTreeMap<Uid, BootInstant>,
 }
 
 impl Leases {
-    /// Returns the time until the next renewal or deadline.
-    pub(super) fn until_next(&self, now: BootInstant) -> Option<Duration> {
-        let is_idle = self.is_renewing || self.claims.is_empty();
-        let next = self.next.filter(|_| !is_idle).map(|at| at.since(now));
-        let released = self.released.values().map(|until| until.since(now));
-        next.into_iter().chain(self.claims.next_deadline(now)).chain(released).min()
+    pub(super) fn start(context: &Context) -> Self {
+        Self { renewal: Renewal::start(context), released: BTreeMap::new() }
     }
 
-    /// Explains why the leases cannot be renewed; empty if there is no problem.
-    pub(super) fn problem(&self) -> &str {
-        if self.claims.is_empty() { "" } else { &self.problem }
+    /// Returns the time until the next deadline.
+    pub(super) fn until_next(&self, now: BootInstant) -> Option<Duration> {
+        self.released.values().map(|until| until.since(now)).chain(self.renewal.next_deadline(now)).min()
     }
 }
 
@@ -64,36 +50,26 @@ impl Owner {
             // Tasks that still wait for the lease get no answer.
             let standing = LeaseState { deadlines: None, ..entry.lease.borrow().clone() };
             entry.lease = watch::Sender::new(standing);
-            if self.leases.claims.has(uid) {
-                // Send the release at once: another node may wait for the lease, and this node may be about to shut
-                // down.
-                self.leases.claims.release(uid);
-                self.leases.next = Some(boot_now());
-            }
+            return self.leases.renewal.release(uid);
+        }
+        if self.leases.renewal.has(uid) || self.leases.released.contains_key(&uid) || has_left(entry, &self.objects) {
             return;
         }
-        if self.leases.claims.has(uid) || self.leases.released.contains_key(&uid) {
-            return;
-        }
-        if !self.leases.claims.want(uid) {
+        if !self.leases.renewal.want(uid) {
             tracing::error!(system = %entry.name, "there are too many leases on this node");
         }
-        self.leases.next = Some(boot_now());
     }
 
     /// Gives up the lease of a killed guest, whose process cannot end while its disk hangs.
     pub(super) fn release_lease(&mut self, uid: Uid) {
         self.leases.released.insert(uid, boot_now() + RELEASED_FOR);
         self.end_without_lease(uid, "the disk of its node hangs".to_owned());
-        if self.leases.claims.has(uid) {
-            self.leases.claims.release(uid);
-            self.leases.next = Some(boot_now());
-        }
+        self.leases.renewal.release(uid);
     }
 
     /// Prepares the lease of a system that starts.
     pub(super) fn begin_leasing(&mut self, uid: Uid) {
-        let deadlines = self.leases.claims.deadlines(uid, boot_now());
+        let deadlines = self.leases.renewal.deadlines(uid);
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let was_leased = std::mem::replace(&mut entry.leased, entry.spec.floating);
         entry.lease = watch::Sender::new(LeaseState { deadlines, reason: String::new() });
@@ -106,92 +82,48 @@ impl Owner {
         }
     }
 
-    /// Sends a renewal if it is due, and handles expired leases.
-    pub(super) fn renew_leases(&mut self) {
+    /// Handles the results of renewals and the deadlines that have passed.
+    pub(super) fn check_leases(&mut self) {
         let now = boot_now();
         self.handle_due();
         while let Some(uid) = self.leases.released.iter().find_map(|(uid, until)| (*until <= now).then_some(*uid)) {
             self.leases.released.remove(&uid);
             self.claim(uid);
         }
-        if self.leases.is_renewing || self.leases.claims.is_empty() || self.leases.next.is_some_and(|next| next > now) {
-            return;
+        for entry in self.entries.values().filter(|entry| has_left(entry, &self.objects)) {
+            self.leases.renewal.release(entry.uid);
         }
-        // The lease has moved with the system, although its migration still waits for the guest to continue there.
-        let is_gone =
-            |entry: &&Entry| entry.leaves.is_some() && self.objects.is_whole() && self.objects.get(entry.uid).is_none();
-        self.entries.values().filter(is_gone).for_each(|entry| self.leases.claims.release(entry.uid));
-        self.leases.is_renewing = true;
-        let (interval, limit) = (self.leases.timing.renewal(), self.leases.timing.renewal_limit());
-        (self.leases.sent, self.leases.next) = (now, Some(now + interval));
-        let request = self.leases.claims.request(self.context.incarnation, now);
-        let (client, inbox) = (self.client.clone(), self.inbox.clone());
-        self.context.spawn("lease renewal", async move {
-            let result = lease::renew(&client, request, limit).await;
-            // The owner task may have ended.
-            drop(inbox.send(Message::Renewed(result.map(Box::new))).await);
-        });
     }
 
-    /// Handles expired leases. This must happen before other news about a guest is processed. Otherwise a guest that
-    /// was killed because of its lease would seem to have ended by itself.
+    /// Handles expired leases, and then the results of renewals. This must happen before other news about a guest is
+    /// processed. Otherwise a guest that was killed because of its lease would seem to have ended by itself.
     pub(super) fn handle_due(&mut self) {
-        for news in self.leases.claims.due(boot_now()) {
-            self.handle_news(news);
+        let Changes { lost, answers, has_tried } = self.leases.renewal.take_changes();
+        for (uid, term) in lost {
+            self.lost(uid, term);
         }
-    }
-
-    pub(super) fn renewed(&mut self, result: Result<Box<RenewSessionReply>, Failure>) {
-        self.leases.is_renewing = false;
-        let now = boot_now();
-        let taken = result.and_then(|reply| {
-            let news = self.leases.claims.answered(&reply, now);
-            let news = news.map_err(|error| Failure::internal(error.to_string()))?;
-            self.leases.timing = Timing::of_reply(&reply).unwrap_or_default();
-            let next = self.leases.sent + self.leases.timing.renewal();
-            self.leases.next = self.leases.next.map(|soon| soon.min(next));
-            Ok(news)
-        });
-        match taken {
-            Ok(news) => {
-                self.leases.problem.clear();
-                news.into_iter().for_each(|news| self.handle_news(news));
+        for (uid, answer) in answers {
+            if let LeaseEvent::Refused { reason, .. } = answer {
+                self.set_lease_state(uid, None, reason);
+            } else {
+                self.set_lease_state(uid, self.leases.renewal.deadlines(uid), String::new());
+                self.sync_power(uid);
             }
-            Err(failure) => self.not_renewed(&failure, now),
         }
-        self.report_health();
+        if has_tried {
+            self.explain_waiting();
+            self.report_health();
+        }
     }
 
-    fn not_renewed(&mut self, failure: &Failure, now: BootInstant) {
-        let problem = format!("leases cannot be renewed: {failure}");
-        if self.leases.problem != problem {
-            // The health reports this while it lasts. Repeated warnings would keep it degraded long afterwards.
-            tracing::info!(%failure, "leases cannot be renewed");
-            self.leases.problem = problem;
-        }
-        self.leases.next = self.leases.next.map(|next| next.min(now + FAILED_PAUSE));
-        let claims = &self.leases.claims;
-        let waits = |entry: &&Entry| entry.leased && claims.deadlines(entry.uid, now).is_none();
+    /// Tells the systems without a lease why the last renewal has failed, if it has.
+    fn explain_waiting(&mut self) {
+        let problem = self.leases.renewal.problem();
+        let waits =
+            |entry: &&Entry| !problem.is_empty() && entry.leased && self.leases.renewal.deadlines(entry.uid).is_none();
         let waiting: Vec<Uid> = self.entries.values().filter(waits).map(|entry| entry.uid).collect();
         for uid in waiting {
-            self.set_lease_state(uid, None, self.leases.problem.clone());
-        }
-    }
-
-    fn handle_news(&mut self, news: LeaseEvent) {
-        match news {
-            LeaseEvent::Extended { system, deadlines } => {
-                self.set_lease_state(system, Some(deadlines), String::new());
-                self.tell(system, deadlines);
-                self.sync_power(system);
-            }
-            LeaseEvent::Refused { system, reason, deadlines } => {
-                self.set_lease_state(system, None, reason);
-                if let Some(deadlines) = deadlines {
-                    self.tell(system, deadlines);
-                }
-            }
-            LeaseEvent::Lost { system, term } => self.lost(system, term),
+            self.set_lease_state(uid, None, problem.clone());
         }
     }
 
@@ -206,25 +138,10 @@ impl Owner {
         }
     }
 
-    /// Sends the deadlines to the machine monitor, if there is one. After a restart, a monitor gets them with the next
-    /// renewal.
-    fn tell(&self, uid: Uid, deadlines: Deadlines) {
-        if !self.has_unit(VMM, uid) {
-            return;
-        }
-        let client = self.client.clone();
-        self.context.spawn("lease extension", async move {
-            if let Err(failure) = lease::extend(&client, uid, deadlines).await {
-                // The monitor may just be starting or ending. One that misses its lease reports that itself.
-                tracing::info!(system = %uid, %failure, "cannot send the lease to a machine monitor");
-            }
-        });
-    }
-
     /// Ends a guest whose lease is lost. Its machine monitor has killed it already, unless the monitor itself has
     /// failed.
     fn lost(&mut self, uid: Uid, term: u64) {
-        let reason = match self.leases.problem() {
+        let reason = match self.leases.renewal.problem().as_str() {
             "" => "its lease was lost: it was not renewed in time".to_owned(),
             problem => format!("its lease was lost; {problem}"),
         };
@@ -259,4 +176,9 @@ impl Owner {
     fn has_unit(&self, template: &str, uid: Uid) -> bool {
         self.units.as_ref().is_some_and(|units| units.contains_key(&unit_name(template, uid)))
     }
+}
+
+/// Whether the lease has moved with the system, although its migration still waits for the guest to continue there.
+fn has_left(entry: &Entry, objects: &Mirror) -> bool {
+    entry.leaves.is_some() && objects.is_whole() && objects.get(entry.uid).is_none()
 }

@@ -80,6 +80,7 @@ impl Entry {
     /// Returns the next action for a floating system that is idle.
     fn power_action(&self) -> Option<PowerAction> {
         let is_here = self.spec.floating && !self.orphan && self.report.is_some() && !self.system.durable().deleting;
+        let is_here = is_here && !self.system.is_vanishing();
         let is_idle = self.job().is_none() && !self.power.has_requests();
         let has_lease = !self.leased || self.lease.borrow().deadlines.is_some();
         Some(self.node_power().next_action(self.runtime.power.filter(|_| is_here && is_idle)?, has_lease))

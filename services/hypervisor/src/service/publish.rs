@@ -193,8 +193,8 @@ impl Owner {
             self.context.health.degrade(format!("cannot save the state of system {name}: {}", failure.message));
         } else if self.units.is_none() {
             self.context.health.degrade("the framework does not answer: nothing can be started or stopped");
-        } else if !self.leases.problem().is_empty() {
-            self.context.health.degrade(self.leases.problem());
+        } else if let Some(problem) = Some(self.leases.renewal.problem()).filter(|problem| !problem.is_empty()) {
+            self.context.health.degrade(problem);
         } else if let Some(problem) = self.orphans().or_else(|| self.failed_purge()) {
             self.context.health.degrade(problem);
         } else {

@@ -194,6 +194,25 @@ async fn a_system_of_a_lost_node_starts_from_its_existing_disk() {
 }
 
 #[tokio::test]
+async fn a_system_that_returns_while_it_is_being_removed_runs_again() {
+    let node = Node::with_shared_pool().await;
+    let uid = floating(&node).await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.world.hold("RemoveUnit");
+    node.assign(uid, HERE, THERE);
+    node.wait("its removal to begin", |node| node.world.was_called("RemoveUnit")).await;
+    node.assign(uid, THERE, HERE);
+    node.request_power(uid, PowerIntent::On);
+    let version = node.system(uid).version;
+    node.wait("the return to be recorded", |node| node.read_record(uid)["runtime"] == json!(node.system(uid).runtime))
+        .await;
+    node.world.release();
+    node.wait("QEMU is spawned again", |node| node.world.count("SpawnUnit qemu") == 2).await;
+    node.wait_for_status(uid, |status| status.state == SystemState::Running && status.observed >= version).await;
+    assert!(node.system(uid).runtime.is_on());
+}
+
+#[tokio::test]
 async fn the_log_determines_and_records_the_power_state() {
     let node = Node::with_shared_pool().await;
     let uid = floating(&node).await;

@@ -1,7 +1,7 @@
-//! Lease deadlines on disk, so that they survive a restart of the vmm.
+//! Lease deadlines in a file, so that they survive a restart of the vmm.
 //!
-//! The file is written at each renewal, without fsync: the deadlines are valid only in the current boot of the host,
-//! and only for the QEMU process that they were set for.
+//! The file is written at each renewal, so it is in the runtime directory, where a slow disk does not delay it. The
+//! deadlines are valid only in the current boot of the host, and only for the QEMU process that they were set for.
 
 use std::{
     io,
@@ -35,8 +35,8 @@ pub(crate) struct DeadlineFile {
 }
 
 impl DeadlineFile {
-    pub(crate) fn new(state: &Path) -> Self {
-        Self { path: state.join("lease.json") }
+    pub(crate) fn new(run: &Path, instance: &str) -> Self {
+        Self { path: run.join("leases").join(instance).join("lease.json") }
     }
 
     /// Reads the stored deadlines, and whether the timer had paused the machine. Returns `None` if they belong to
@@ -70,6 +70,8 @@ impl DeadlineFile {
             kill_at_ns: deadlines.kill_at.as_nanos(),
             has_paused,
         };
+        // The framework creates the directory, unless the vmm was started by hand.
+        self.path.parent().map(std::fs::create_dir_all).transpose()?;
         acp_io_state_file::publish(&self.path, &acp_io_state_file::to_bytes(VERSION, &record)?).map(drop)
     }
 }

@@ -23,6 +23,12 @@ impl System {
         )
     }
 
+    /// Returns whether the system is being removed from this node, because it was declared elsewhere or not at all. That cannot be
+    /// cancelled, and its power intent no longer says what the user wants.
+    pub const fn is_vanishing(&self) -> bool {
+        self.orphan && !self.has_guest()
+    }
+
     /// Returns whether the guest is running, so that it needs time to shut down.
     pub const fn has_guest(&self) -> bool {
         matches!(self.phase, Phase::Adopting | Phase::Running)

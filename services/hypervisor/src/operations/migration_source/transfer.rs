@@ -151,7 +151,7 @@ impl OutgoingMigration {
             if !unplug.is_empty() {
                 self.apply(unplug).await?;
             }
-            self.send_memory().await?;
+            self.while_flushing(self.send_memory()).await?;
             point("hypervisor.move.standing")?;
         }
         Ok(())

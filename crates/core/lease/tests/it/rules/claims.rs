@@ -113,3 +113,15 @@ fn a_reply_with_invalid_timing_does_not_extend_the_lease() {
     assert!(matches!(claims.answered(&wild, at(2_100)), Err(TimingError::Proportion { .. })));
     assert_eq!(claims.due(at(4_500)).len(), 1);
 }
+
+#[test]
+fn a_grant_that_gets_no_reply_does_not_delay_the_renewal_of_held_leases() {
+    let (mut claims, other) = (holding(3), acp_base::Uid::from_u128(2));
+    assert!(claims.want(other));
+    assert_eq!(claims.request(1, at(1_000)).wanted, [other]);
+    let request = claims.request(1, at(2_500));
+    assert_eq!((request.held.len(), request.wanted.len()), (1, 0));
+    claims.answered(&reply(Some(3)), at(2_510)).expect("in order");
+    assert_eq!(claims.deadlines(DB, at(5_000)), Some(deadlines(3, 2_500)));
+    assert_eq!(claims.request(1, at(3_500)).wanted, [other], "the grant is requested again");
+}
