@@ -17,8 +17,9 @@ use serde_json::json;
 
 use crate::{children, inherited::rewound, paths::IMAGES};
 
-/// Time limit for everything except unpacking.
-pub(crate) const CALL_MAX: Duration = Duration::from_secs(60);
+/// Time limit for everything except unpacking. A start that is killed begins anew, so on an overloaded node a short limit would let no
+/// container start at all.
+pub(crate) const CALL_MAX: Duration = Duration::from_secs(300);
 
 /// Maximum size of the output of a call.
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;

@@ -105,6 +105,8 @@ pub(super) async fn keep_images(copy: &MirrorCopy) {
         copy.state.lock().has_images = is_current;
         let is_fresh = prepared.as_ref().is_some_and(|(_images, time): &(_, Instant)| time.elapsed() < IMAGES_EVERY);
         if (is_current && is_fresh) || declared.system.mirror.owner == copy.here {
+            // A failure from the time as the partner would otherwise stay in the report.
+            copy.note("images", &Ok(()));
             copy.pause(SLOW_PACE).await;
             continue;
         }
