@@ -2,7 +2,7 @@
 # program xtask [default: the one in that directory].
 set -euo pipefail
 umask 022
-journeys=$(realpath "$(dirname "$0")") journey=$(basename "$0" .sh)
+journeys=$(realpath "$(dirname "${BASH_SOURCE[0]}")") journey=$(basename "$0" .sh)
 target=$(realpath "$journeys/../../target")
 fixtures=$target/fixtures logs=$target/journeys/$journey
 bin=$(realpath "${1:-$target/debug}")

@@ -13,9 +13,7 @@ plug_disk() {
         dmsetup --noudevsync create pool --table \"0 8388608 linear \$(losetup --find --show /run/disk/pool) 0\"
         mount /dev/dm-0 $disk; chown --reference $work/lab/$1/state/storage $disk"
 }
-power_on() { run lab start "$1" && plug_disk "$1"; }
-block() { run on "$1" nft 'add table inet cut; add chain inet cut input { type filter hook input priority 0; }; add rule inet cut input udp dport 4790 drop'; }
-unblock() { run on "$1" nft delete table inet cut; }
+power_on() { run lab start "$1" --no-wait && plug_disk "$1"; }
 has_moved() { test "$(mirror "$mine" node)" = "$other"; }
 fails_over() { eventually has_moved && commits "$mine" "$theirs"; }
 go_on_alone() { eventually is "$mine" degraded && eventually is "$theirs" degraded && commits "$mine" "$theirs"; }

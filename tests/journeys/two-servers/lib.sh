@@ -4,12 +4,12 @@ declare -A ports=()
 desk=n3
 acpctl() { on $desk acpctl "$@"; }
 
-# Starts the lab. A server that is asked to reboot creates a file, for `power_cycle`.
+# start_servers [OPTION...]: starts the lab. A server that is asked to reboot creates a file, for `power_cycle`.
 start_servers() {
     mkdir bin && find "$bin" -maxdepth 1 \( -name 'acp*' -o -name docker-compose \) ! -name '*.d' -exec cp --archive {} bin \;
     printf '%s\n' '#!/bin/sh' 'case $1 in boot-id) cat /proc/sys/kernel/random/boot_id ;; reboot) touch $ACP_RUN_DIR/reboot ;; version) echo 1 ;; esac' >bin/host
     chmod +x bin/host
-    run lab up --vm --witness --bin-dir "$work/bin"
+    run lab up --vm --witness --bin-dir "$work/bin" "$@"
 }
 
 # sql SYSTEM ARGUMENT...: runs psql against the server that has the system.
@@ -68,3 +68,7 @@ are_protected() {
 
 # mirror_field SYSTEM FIELD: prints a field of its mirror in the log, such as `uid` or `number`.
 mirror_field() { acpctl -o json show "$1" | jq --raw-output ".runtime.mirror.$2"; }
+
+# block NODE: interrupts only the replication.
+block() { run on "$1" nft 'add table inet cut; add chain inet cut input { type filter hook input priority 0; }; add rule inet cut input udp dport 4790 drop'; }
+unblock() { run on "$1" nft delete table inet cut; }

@@ -29,7 +29,9 @@ const MEMORY_MIB: u32 = 1_536;
 /// Size of the disk for the node's data. The file is sparse.
 const DISK_BYTES: u64 = 16 << 30;
 /// Kernel parameters: the machine ends after a panic, and features that are slow on an emulated processor are off.
-const KERNEL: &str = "console=ttyS0 quiet panic=-1 nokaslr norandmaps mitigations=off tsc=reliable clocksource=tsc intel_iommu=on iommu=pt";
+const KERNEL: &str = "console=ttyS0 quiet panic=-1 nokaslr norandmaps mitigations=off tsc=reliable clocksource=tsc \
+    init_on_alloc=0 randomize_kstack_offset=off nowatchdog rcupdate.rcu_expedited=1 rcutree.jiffies_till_first_fqs=25 \
+    rcutree.jiffies_till_next_fqs=25 intel_iommu=on iommu=pt";
 /// Processor without the features that slow an emulator down. With `erms`, memory is copied byte by byte.
 const PROCESSOR: &str = "max,erms=off,la57=off,smap=off,pku=off,mpx=off";
 /// Devices for passthrough: two NVMe disks, a card with two network interfaces, two cards in one IOMMU group, and two USB devices.
@@ -171,7 +173,10 @@ fn qemu(machines: &Machines, member: &Member, files: &Path) -> Command {
     let mut command = Command::new("qemu-system-x86_64");
     // Use one processor: with two, a KVM guest inside the machine can stop one of them permanently.
     command.args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-cpu", PROCESSOR, "-smp", "1"]);
-    command.args(["-accel", "tcg", "-machine", "q35,memory-backend=memory", "-m"]).arg(MEMORY_MIB.to_string());
+    // The default cache for translated code is full after half an hour, and the machine stalls while it is filled again.
+    command
+        .args(["-accel", "tcg,tb-size=2047", "-machine", "q35,memory-backend=memory", "-m"])
+        .arg(MEMORY_MIB.to_string());
     command.arg("-object").arg(format!("memory-backend-memfd,id=memory,size={MEMORY_MIB}M,share=on"));
     command.arg("-kernel").arg(of("vmlinuz")).arg("-initrd").arg(of("initrd")).arg("-append").arg(format!(
         "{KERNEL} acp.boot={} acp.dir={} acp.name={} acp.address={} acp.gateway={}",
@@ -186,7 +191,7 @@ fn qemu(machines: &Machines, member: &Member, files: &Path) -> Command {
         for spare in SPARE_DISKS {
             command
                 .arg("-drive")
-                .arg(format!("file={},format=raw,if=none,id={spare}", layout.dir().join(spare).display()));
+                .arg(format!("file={},format=raw,if=none,id={spare},cache=unsafe", layout.dir().join(spare).display()));
         }
         command.args(DEVICES.into_iter().flat_map(|device| ["-device", device]));
     }

@@ -1,4 +1,4 @@
-//! `bench`: builds and runs a benchmark of `crates/dev/bench`.
+//! `bench`: builds and runs a benchmark of `crates/dev/bench`, or a script of `tests/benchmarks`.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::{
     command::{run, workspace},
-    image, needs_root, out, packages, peers,
+    image, journey, needs_root, out, packages, peers,
     programs::{self, EVERYTHING},
     promises,
 };
@@ -20,6 +20,9 @@ pub(crate) const PROGRAM: &str = "acp-dev-bench";
 
 /// Argument of cargo without which that package is empty.
 pub(crate) const FEATURE: &str = "--features=acp-dev-bench/program";
+
+/// Benchmarks that are scripts, because they need a lab and outside programs, like journeys.
+const SCRIPTS: [&str; 1] = ["mirror"];
 
 /// Runs a benchmark on its own node, and prints its figures. Without a name, lists the benchmarks.
 pub(crate) fn bench(name: Option<&str>, json: bool) -> Result<()> {
@@ -39,7 +42,7 @@ pub(crate) fn names() -> Result<Vec<String>> {
     let (_, variants) = source.split_once("enum Bench {\n").context("cannot find the list of benchmarks")?;
     let visible = variants.lines().map(str::trim).take_while(|line| *line != "}" && !line.contains("hide = true"));
     let variants = visible.filter(|line| !line.starts_with("//")).filter_map(|line| line.strip_suffix(','));
-    Ok(variants.map(kebab_case).collect())
+    Ok(variants.map(kebab_case).chain(SCRIPTS.map(str::to_owned)).collect())
 }
 
 fn kebab_case(variant: &str) -> String {
@@ -58,6 +61,9 @@ pub(crate) fn prepare(name: &str) -> Result<Command> {
     let names = names()?;
     ensure!(names.iter().any(|known| known == name), "there is no benchmark {name}; choose from {}", names.join(", "));
     needs_root("measuring a node (namespaces, cgroups, users)")?;
+    if SCRIPTS.contains(&name) {
+        return journey::prepare(&workspace().join(format!("tests/benchmarks/{name}.sh")));
+    }
     packages::install(&[packages::NODE, packages::IMAGE].concat())?;
     out::step("peers", |note| {
         *note = peers::ensure(name)?;

@@ -3,7 +3,11 @@
 //! The first comment of a script describes it. Its lines `# packages:` and `# fixtures:` name what it needs.
 //! With a line `# programs: terraform-provider-acp`, the provider is built too. With `# programs: release`, ACP is optimised.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use acp_dev_fixtures::{command::workspace, image, out, packages, programs::Build, recipe, tools};
 use anyhow::{Context as _, Result, ensure};
@@ -42,7 +46,18 @@ pub(crate) fn names() -> Result<Vec<String>> {
 pub(crate) fn run(name: &str) -> Result<()> {
     ensure!(names()?.iter().any(|known| known == name), "there is no journey {name}; choose one of:\n{}", list()?);
     crate::needs_root("a journey (namespaces, cgroups, users)")?;
-    let text = fs::read_to_string(script(name))?;
+    let mut command = prepare(&script(name))?;
+    out::noisy_step(&format!("journey {name}"), |_note| {
+        let status = command.status()?;
+        ensure!(status.code() != Some(NOT_RUN), "unmet need: see the last lines of the journey");
+        ensure!(status.success(), "the journey has ended with {status}");
+        Ok(())
+    })
+}
+
+/// Installs and builds what the first comment of a script names. Returns the command that runs it.
+pub(crate) fn prepare(script: &Path) -> Result<Command> {
+    let text = fs::read_to_string(script)?;
     packages::install(&[packages::NODE, packages::FEATURES, recipe::declared_packages(&text).as_slice()].concat())?;
     let build = Build::of(text.lines().any(|line| line == "# programs: release"));
     build.run()?;
@@ -54,12 +69,9 @@ pub(crate) fn run(name: &str) -> Result<()> {
         recipe::build(fixture)?;
     }
     let xtask = std::env::current_exe().context("cannot find the path of this program")?;
-    out::noisy_step(&format!("journey {name}"), |_note| {
-        let status = Command::new("bash").arg(script(name)).arg(build.dir()).arg(xtask).status()?;
-        ensure!(status.code() != Some(NOT_RUN), "unmet need: see the last lines of the journey");
-        ensure!(status.success(), "the journey has ended with {status}");
-        Ok(())
-    })
+    let mut command = Command::new("bash");
+    command.arg(script).arg(build.dir()).arg(xtask);
+    Ok(command)
 }
 
 /// Formats a line for each journey, with its name and description.

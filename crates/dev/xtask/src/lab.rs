@@ -12,7 +12,7 @@ use std::{
 use acp_dev_lab::{ClusterRelation, Lab, Loss, Machines, Member, MemberName, Plan};
 use acp_dev_testkit::{
     guard::{self, Options},
-    node, objects,
+    objects,
 };
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
@@ -86,7 +86,12 @@ enum Action {
         unit: Option<String>,
     },
     /// Starts a node and waits until it has rejoined its cluster.
-    Start { node: MemberName },
+    Start {
+        node: MemberName,
+        /// Returns as soon as it runs, because it may need a disk or other nodes to become ready.
+        #[arg(long)]
+        no_wait: bool,
+    },
     /// Kills all processes of a node and starts it again.
     Restart { node: MemberName },
     /// Stops all processes of a node, like a suspended machine.
@@ -139,7 +144,8 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
         Action::DiskFull { node } => fill_disk(&Lab::open(&dir)?, node)?,
         Action::Heal => Lab::open(&dir)?.heal()?,
         Action::Kill { node, unit } => Lab::open(&dir)?.kill(node, unit.as_deref())?,
-        Action::Start { node } => start(&Lab::open(&dir)?, node)?,
+        Action::Start { node, no_wait: true } => Lab::open(&dir)?.turn_on(node)?,
+        Action::Start { node, no_wait: false } => start(&Lab::open(&dir)?, node)?,
         Action::Restart { node } => restart(&Lab::open(&dir)?, node)?,
         Action::Freeze { node } => Lab::open(&dir)?.freeze(node, true)?,
         Action::Thaw { node } => Lab::open(&dir)?.freeze(node, false)?,
@@ -169,7 +175,12 @@ fn inside(member: &Member, step: &Inside) -> Result<()> {
             std::fs::create_dir_all(layout.etc())?;
             std::fs::write(layout.etc().join("hypervisor.toml"), "accelerator = \"kvm\"\n")?;
             guard::ensure(layout, &Options { node: member.name.to_string(), host_network: true })?;
-            node::wait_ready(layout)
+            // Each kernel thread has the weight of all daemons together. The dozen threads of a resync would starve them on the
+            // only processor, and the leases would expire.
+            let (top, group) = (Path::new("/sys/fs/cgroup"), layout.name());
+            std::fs::write(top.join("cgroup.subtree_control"), "+cpu")?;
+            std::fs::create_dir_all(top.join(&group))?;
+            std::fs::write(top.join(group).join("cpu.weight"), "600").context("cannot set the weight of the node")
         }
         Inside::Equip { image } => objects::equip(layout, image).map(drop),
         Inside::Down => guard::take_down(layout).map(drop),
