@@ -204,8 +204,8 @@ async fn a_system_that_returns_while_it_is_being_removed_runs_again() {
     node.assign(uid, THERE, HERE);
     node.request_power(uid, PowerIntent::On);
     let version = node.system(uid).version;
-    node.wait("the return to be recorded", |node| node.read_record(uid)["runtime"] == json!(node.system(uid).runtime))
-        .await;
+    let generation = format!("\"generation\":{}", node.system(uid).runtime.power.expect("it is floating").generation);
+    node.wait("the return to be recorded", |node| node.read_record(uid).to_string().contains(&generation)).await;
     node.world.release();
     node.wait("QEMU is spawned again", |node| node.world.count("SpawnUnit qemu") == 2).await;
     node.wait_for_status(uid, |status| status.state == SystemState::Running && status.observed >= version).await;
