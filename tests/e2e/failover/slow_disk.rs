@@ -1,8 +1,16 @@
 //! The system disk of the leader hangs for longer than a lease lasts. Its floating guest, whose disks are elsewhere, goes on.
 
-use std::{fs, path::Path, process::Command, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
 
-use acp_dev_testkit::mount::{LoopDevice, Mount, copy};
+use acp_dev_testkit::{
+    mount::{LoopDevice, Mount, copy},
+    wait_for,
+};
 use anyhow::{Result, ensure};
 
 use super::{clean_up, count, counts_on, float, hand_over, qemu_of};
@@ -43,8 +51,11 @@ fn hang(cluster: &Cluster, state: &Path) -> Result<()> {
     let started = std::thread::scope(|scope| {
         // This makes both the hub and the hypervisor write.
         let start = scope.spawn(|| cluster.acpctl(AT, &["system", "start", "other"]));
-        std::thread::sleep(HANG);
-        fsfreeze("--unfreeze", state).map(|()| start.join().is_ok())
+        let begun = Instant::now();
+        let waited = wait_for("the guest to end, or to outlast the fault", HANG * 2, || {
+            if !process.is_alive() || begun.elapsed() >= HANG { Ok(()) } else { Err("it runs") }
+        });
+        fsfreeze("--unfreeze", state).and(waited).map(|()| start.join().is_ok())
     });
     ensure!(started?, "the start has panicked");
     counts_on(cluster, AT, 10)?;
