@@ -108,6 +108,8 @@ pub(crate) struct LeaseEnforcer {
     timer: DeadMan,
     /// Whether the timer has paused the processors, as opposed to a user.
     has_paused: bool,
+    /// Whether the machine has accepted `quit`.
+    has_quit: bool,
     /// When QEMU last executed a command. Its reported state follows a moment later.
     acted: BootInstant,
     alarm: Alarm,
@@ -144,7 +146,20 @@ impl LeaseEnforcer {
         let machine = machine.clone();
         let acted = BootInstant::default();
         Ok((
-            Self { timer, has_paused, acted, alarm, qemu, keep, extensions, machine, status, due, degradations },
+            Self {
+                timer,
+                has_paused,
+                has_quit: false,
+                acted,
+                alarm,
+                qemu,
+                keep,
+                extensions,
+                machine,
+                status,
+                due,
+                degradations,
+            },
             lease,
         ))
     }
@@ -267,7 +282,8 @@ impl LeaseEnforcer {
 
     /// Kills QEMU with a signal, which works even if it hangs. If its process is unknown, it is told to quit.
     async fn kill(&mut self) -> bool {
-        if self.state() == MachineState::Gone {
+        // A container's program is dead by then. More requests would only delay the cleanup after it.
+        if self.state() == MachineState::Gone || self.has_quit {
             return true;
         }
         if self.status.borrow().reason != KILLED {
@@ -276,7 +292,7 @@ impl LeaseEnforcer {
         }
         match self.qemu.kill() {
             Ok(true) => {}
-            Ok(false) => drop(self.act("quit").await),
+            Ok(false) => self.has_quit = self.act("quit").await,
             Err(error) => {
                 error!(%error, "cannot kill QEMU");
                 self.act("quit").await;
