@@ -13,7 +13,7 @@ use acp_wire_api::{
     cluster::{SetMirror, SetMirrorRequest},
     hypervisor::{KillGuest, KillGuestRequest},
 };
-use acp_wire_model::mirror::{CopyStatus, MirrorPhase, SystemMirror};
+use acp_wire_model::mirror::{CopyStatus, MirrorHealth, MirrorPhase, SystemMirror};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
@@ -227,8 +227,16 @@ impl Replication<'_> {
     ) -> Result<bool, Failure> {
         let is_careful = discards && mirror.is_forced;
         // DRBD has refused the other copy, and this one has changes of its own.
-        self.copy.state.lock().has_diverged |=
-            is_careful && std::mem::take(&mut self.was_careful) && device.out_of_sync.0 > 0;
+        if is_careful && self.was_careful && device.out_of_sync.0 > 0 {
+            // After a restore of the cluster, the log may name the older copy. Only an operator can choose between the two.
+            let is_chosen = |other: CopyStatus| other.version == mirror.version && other.state != MirrorHealth::Blocked;
+            if !self.copy.declared().and_then(|declared| self.copy.other_copy(&declared)).is_some_and(is_chosen) {
+                return Err(Failure::precondition(
+                    "its copy has writes that the other one lacks; power off the node with the unwanted copy, and run `acpctl mirror promote`",
+                ));
+            }
+            (self.copy.state.lock().has_diverged, self.was_careful) = (true, false);
+        }
         let is_ready = device.disk != DiskState::Diskless && !self.copy.state.lock().has_diverged;
         let Some(peer) = other.filter(|_| is_ready) else { return Ok(false) };
         if !Devices::has_tunnel(self.copy.here) {
