@@ -7,7 +7,7 @@
 . "$(dirname "$0")/lib.sh"
 . "$journeys/two-servers/lib.sh"
 
-# The pool has a disk of its own, so that it can fail without its server.
+# The pool has a disk of its own, so that it can fail without its server. Its loop device has a volatile cache: the page cache.
 plug_disk() {
     on "$1" sh -ec "modprobe dm_mod; mkdir -p $disk; [ -e /run/disk/pool ] || { truncate -s 4G /run/disk/pool; mkfs.ext4 -q /run/disk/pool; }
         dmsetup --noudevsync create pool --table \"0 8388608 linear \$(losetup --find --show /run/disk/pool) 0\"

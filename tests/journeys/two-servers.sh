@@ -86,6 +86,7 @@ run on n1 acpctl node join 10.200.1.2 --token-file "$work/token"
 eventually are_protected
 
 step "Both servers reboot, and the virtual machine keeps running"
+commits db ledger
 booted=$(started_at db)
 run acpctl --yes node reboot n1 n2 --no-wait
 for node in n1 n2; do

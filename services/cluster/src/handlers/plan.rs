@@ -233,13 +233,16 @@ impl App {
         });
         let mut data_loss = systems.map(|(old, new)| detached(old, new)).unwrap_or_default();
         let ignored = systems.map(|(old, new)| new.first_start_changes(old)).filter(|fields| !fields.is_empty());
-        let warnings = Vec::from_iter(ignored.map(|fields| {
+        let mut warnings = Vec::from_iter(ignored.map(|fields| {
             format!(
                 "the change of {} has no effect if {name} has run before, because cloud-init applies it only at the first start; \
                  make it inside the guest, or replace the system",
                 fields.join(" and ")
             )
         }));
+        if runs && systems.is_some_and(|(old, new)| new.is_container() && old.wants_mirror() != new.wants_mirror()) {
+            warnings.push(format!("{name} restarts once, because its files move"));
+        }
         if let (Kind::Provider, Some(old), Some(new)) = (kind, before, after) {
             data_loss.extend(self.database.look(move |state| unlinked(state, &old, &new)).await?);
         }

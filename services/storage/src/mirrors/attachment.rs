@@ -112,6 +112,9 @@ async fn reconcile(copy: &MirrorCopy, declared: &DeclaredMirror, last: &mut Opti
     let (opened, files) = api.await_reply(pool, api.worker(pool).call_fds::<OpenMirror>(request, Vec::new())).await?;
     copy.state.lock().superseded = opened.superseded.iter().map(|file| format!("{}/{file}", local.path())).collect();
     *last = Some(Instant::now());
+    if !is_detached {
+        copy.check_distance(declared).await;
+    }
     // A primary without a disk can only take one while its partner has the data.
     let operation = match is_detached {
         true if device.is_primary && !matches!(device.connection, Connection::Connected { .. }) => return Ok(()),

@@ -8,7 +8,7 @@ use acp_core_storage::mirror::{DiskState, device::DeviceState};
 use acp_io_rpc::{Helper, Unit};
 use acp_wire_api::{
     Empty,
-    cluster::GetStatus,
+    cluster::{GetDomain, GetStatus},
     worker::{RemoveMirror, RemoveMirrorRequest},
 };
 use acp_wire_model::{
@@ -36,6 +36,9 @@ pub(super) const HANDOVER_PACE: Duration = Duration::from_millis(20);
 /// Pause before a copy that is no longer used is checked again.
 const UNUSED_PACE: Duration = Duration::from_secs(5);
 
+/// Round trip to the partner from which the operator is warned, in milliseconds.
+const ROUND_TRIP_MAX_MS: u64 = 5;
+
 /// State that the parts of the task share.
 #[derive(Debug, Default)]
 pub(super) struct CopyState {
@@ -52,6 +55,8 @@ pub(super) struct CopyState {
     pub(super) has_diverged: bool,
     pub(super) last_resync_bytes: ByteSize,
     pub(super) superseded: Vec<String>,
+    /// Detail of a mirror that is protected.
+    warning: String,
 }
 
 /// The copy of a mirror on this node.
@@ -173,6 +178,16 @@ impl MirrorCopy {
         Ok(())
     }
 
+    /// Notes whether the partner is far enough away to slow the guest down.
+    pub(super) async fn check_distance(&self, declared: &DeclaredMirror) {
+        let peers = self.api.cluster().call::<GetDomain>(Empty {}).await.into_iter().flat_map(|domain| domain.peers);
+        let slow = peers.filter(|peer| Some(&peer.node) == declared.system.spec.partner.as_ref()).find_map(|peer| {
+            let ms = Some(peer.round_trip_us? / 1_000).filter(|ms| *ms > ROUND_TRIP_MAX_MS)?;
+            Some(format!("each write waits {ms} ms for {}; a replica suits a slow link better", peer.node))
+        });
+        self.state.lock().warning = slow.unwrap_or_default();
+    }
+
     async fn report_while_used(&self) {
         while let Some(declared) = self.declared() {
             let device = self.devices.state();
@@ -208,7 +223,11 @@ impl MirrorCopy {
             has_images: state.has_images,
             size_bytes: self.devices.file_size(),
             state: health,
-            detail: if is_owner { detail } else { String::new() },
+            detail: match health {
+                _ if !is_owner => String::new(),
+                MirrorHealth::Protected => state.warning.clone(),
+                _ => detail,
+            },
             problem,
             out_of_sync_bytes: ByteSize(device.out_of_sync.0.next_multiple_of(ByteSize::mib(1).0)),
             last_resync_bytes: state.last_resync_bytes,
