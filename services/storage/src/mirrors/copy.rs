@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use acp_base::{ByteSize, Failure, Mutex, Uid};
+use acp_base::{ByteSize, Failure, Mutex, Name, Uid};
 use acp_core_storage::mirror::{DiskState, device::DeviceState};
 use acp_io_rpc::{Helper, Unit};
 use acp_wire_api::{
@@ -55,8 +55,8 @@ pub(super) struct CopyState {
     pub(super) has_diverged: bool,
     pub(super) last_resync_bytes: ByteSize,
     pub(super) superseded: Vec<String>,
-    /// Detail of a mirror that is protected.
-    warning: String,
+    /// The partner, and the shortest round trip to it in milliseconds.
+    round_trip: Option<(Name, u64)>,
 }
 
 /// The copy of a mirror on this node.
@@ -178,14 +178,15 @@ impl MirrorCopy {
         Ok(())
     }
 
-    /// Notes whether the partner is far enough away to slow the guest down.
+    /// Measures the round trip to the partner. The shortest one counts, because a resync fills the queues of the link.
     pub(super) async fn check_distance(&self, declared: &DeclaredMirror) {
         let peers = self.api.cluster().call::<GetDomain>(Empty {}).await.into_iter().flat_map(|domain| domain.peers);
-        let slow = peers.filter(|peer| Some(&peer.node) == declared.system.spec.partner.as_ref()).find_map(|peer| {
-            let ms = Some(peer.round_trip_us? / 1_000).filter(|ms| *ms > ROUND_TRIP_MAX_MS)?;
-            Some(format!("each write waits {ms} ms for {}; a replica suits a slow link better", peer.node))
-        });
-        self.state.lock().warning = slow.unwrap_or_default();
+        for peer in peers.filter(|peer| Some(&peer.node) == declared.system.spec.partner.as_ref()) {
+            let mut state = self.state.lock();
+            let earlier = state.round_trip.take().filter(|(node, _ms)| *node == peer.node).map(|(_node, ms)| ms);
+            let shortest = earlier.into_iter().chain(peer.round_trip_us.map(|us| us / 1_000)).min();
+            state.round_trip = shortest.map(|ms| (peer.node, ms));
+        }
     }
 
     async fn report_while_used(&self) {
@@ -223,9 +224,11 @@ impl MirrorCopy {
             has_images: state.has_images,
             size_bytes: self.devices.file_size(),
             state: health,
-            detail: match health {
+            detail: match (health, &state.round_trip) {
                 _ if !is_owner => String::new(),
-                MirrorHealth::Protected => state.warning.clone(),
+                (MirrorHealth::Protected, Some((partner, ms))) if *ms > ROUND_TRIP_MAX_MS => {
+                    format!("each write waits {ms} ms for {partner}; a replica suits a slow link better")
+                }
                 _ => detail,
             },
             problem,
