@@ -105,7 +105,7 @@ duration_ms() { on "$1" bash -ec "TIMEFORMAT=%R; time { $2; }" 2>&1 | awk 'END {
 pause_ms() { acpctl -o json system move "$1" "$2" | jq --exit-status .result.pause_ms; }
 # XFS needs a larger device.
 run on n1 sh -ec 'mkfs.ext4 -q -F /dev/drbd0; mount /dev/drbd0 /mnt'
-run acpctl system start ours-1 peer-1
+for system in ours-1 peer-1; do eventually acpctl system start $system; done
 for way in n1:n2 n2:n1 n1:n2 n2:n1; do
     from=${way%:*} to=${way#*:}
     pause_ms ours-1 "$to" >>ours
@@ -142,6 +142,7 @@ for _ in 1 2 3; do fail_over ours-1; fail_over peer-1; done
 figure 'failover, beside a system on NFS' ms '<=' 1.3
 
 step "Failover of ten systems"
+run acpctl node set n1 n2 --overcommit 250%
 for number in {2..10}; do create $number; done
 fail_over ours-{1..10}
 fail_over peer-{1..10}
