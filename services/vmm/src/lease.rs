@@ -9,7 +9,7 @@
 mod qemu;
 mod record;
 
-use std::{io, path::Path, time::Duration};
+use std::{io, path::Path, pin::pin, time::Duration};
 
 use acp_base::{BootInstant, Change, Code, Failure};
 use acp_core_lease::{DeadMan, DeadManAction, Deadlines, Timing};
@@ -167,6 +167,10 @@ impl LeaseEnforcer {
     /// Enforces the lease. Never returns.
     pub(crate) async fn run(mut self) {
         loop {
+            // These have arrived while QEMU was busy with a command.
+            while let Ok(extension) = self.extensions.try_recv() {
+                self.take(extension);
+            }
             let checked = boot_now();
             let due = self.timer.due(checked);
             self.due.send_replace(due);
@@ -232,13 +236,34 @@ impl LeaseEnforcer {
             MachineState::Shutdown | MachineState::Gone => return self.paused(false),
         }
         // After a migration of the memory, the hypervisor decides whether the machine continues, not the lease.
-        match self.machine.ask().await {
-            Ok(status) if LEAVING.contains(&status.run_state.as_str()) => return true,
-            Ok(_stands) => {}
-            Err(_ending) => return false,
+        match self.status_in_time().await {
+            Some(status) if LEAVING.contains(&status.run_state.as_str()) => return true,
+            Some(_stands) => {}
+            None => return false,
         }
         info!("the lease was renewed: resuming the processors");
         self.act("cont").await && self.paused(false)
+    }
+
+    /// Asks QEMU for its state, and takes extensions meanwhile. Returns `None` as soon as the machine may not run any more.
+    async fn status_in_time(&mut self) -> Option<MachineStatus> {
+        let machine = self.machine.clone();
+        let (mut asked, mut answer) = (pin!(machine.ask()), None);
+        loop {
+            let checked = boot_now();
+            if self.timer.due(checked) != DeadManAction::Run {
+                return None;
+            } else if answer.is_some() {
+                return answer;
+            }
+            self.set_alarm(checked, true);
+            tokio::select! {
+                biased;
+                Some(extension) = self.extensions.recv() => self.take(extension),
+                rung = self.alarm.rings() => rung.ok()?,
+                status = &mut asked => answer = Some(status.ok()?),
+            }
+        }
     }
 
     async fn pause(&mut self) -> bool {

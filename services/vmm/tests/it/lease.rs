@@ -121,6 +121,26 @@ async fn machine_resumes_on_renewal_after_an_unanswered_stop_command() {
     vmm.stop().await;
 }
 
+/// Simulates a busy host: QEMU takes long to tell its state, which the vmm needs before it resumes the machine.
+#[tokio::test]
+async fn the_lease_is_extended_and_enforced_while_qemu_does_not_answer() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let qemu = Qemu::new(folder.path());
+    let vmm = TestVmm::start(folder.path());
+    let mut machine = vmm.watch().await;
+    let mut monitor = qemu.accept_qmp().await;
+    monitor.stands(true, "running").await;
+    machine.until_state(MachineState::Running).await;
+    extend(&vmm, 1, 0, LONG).await.expect("paused from now on");
+    stopped(&mut monitor).await;
+    machine.until_state(MachineState::Paused).await;
+    extend(&vmm, 1, LONG, LONG).await.expect("a renewal");
+    monitor.hear("query-status").await;
+    timeout(LIMIT, extend(&vmm, 1, 50, 50)).await.expect("in time").expect("another one");
+    machine.until("that it is killed", |status| status.reason.contains("lease has ended")).await;
+    vmm.stop().await;
+}
+
 #[tokio::test]
 async fn externally_paused_machine_stays_paused_on_renewal_and_reports_clock_lag() {
     let folder = tempfile::tempdir().expect("a folder");
