@@ -173,7 +173,7 @@ impl Owner {
         });
     }
 
-    fn has_unit(&self, template: &str, uid: Uid) -> bool {
+    pub(super) fn has_unit(&self, template: &str, uid: Uid) -> bool {
         self.units.as_ref().is_some_and(|units| units.contains_key(&unit_name(template, uid)))
     }
 }

@@ -20,7 +20,11 @@ use acp_wire_api::{
 use acp_wire_model::{Kind, runtime::Power, system::PowerIntent};
 
 use super::{Message, Owner};
-use crate::service::entry::{Entry, StartedReply};
+use crate::{
+    guest::lease,
+    names::VMM,
+    service::entry::{Entry, StartedReply},
+};
 
 /// Time that a request waits for the log. An election takes a second or two.
 const REQUEST_MAX: Duration = Duration::from_secs(5);
@@ -117,12 +121,19 @@ impl Owner {
     }
 
     fn report_power(&mut self, uid: Uid, observed: u64) {
+        let (client, has_monitor) = (self.client.clone(), self.has_unit(VMM, uid));
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         entry.power.is_calling = true;
-        let (cluster, intent) = (self.client.service("cluster"), entry.system.durable().power);
+        let (cluster, intent) = (client.service("cluster"), entry.system.durable().power);
+        let has_begun = has_monitor && entry.power.floats_since.is_some() && intent == PowerIntent::On;
+        let deadlines = entry.lease.borrow().deadlines.filter(|_| has_begun);
         self.call_log(uid, async move {
             let report = async {
                 may_fail(intent)?;
+                // This report allows a failover, so the monitor of a guest that was pinned needs its deadlines first.
+                if let Some(deadlines) = deadlines {
+                    lease::extend(&client, uid, deadlines).await?;
+                }
                 cluster.call::<ReportPower>(ReportPowerRequest { uid, intent, observed }).await
             };
             let result = report
