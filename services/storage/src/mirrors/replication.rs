@@ -232,7 +232,7 @@ impl Replication<'_> {
             let is_chosen = |other: CopyStatus| other.version == mirror.version && other.state != MirrorHealth::Blocked;
             if !self.copy.declared().and_then(|declared| self.copy.other_copy(&declared)).is_some_and(is_chosen) {
                 return Err(Failure::precondition(
-                    "its copy has writes that the other one lacks; power off the node with the unwanted copy, and run `acpctl mirror promote`",
+                    "its copy has writes that the other one lacks; power off the node with the unwanted copy, and run: acpctl mirror promote NODE/SYSTEM",
                 ));
             }
             (self.copy.state.lock().has_diverged, self.was_careful) = (true, false);
