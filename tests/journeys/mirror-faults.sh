@@ -61,7 +61,7 @@ witness_dies() {
 quorum_is_lost() {
     bystanders=
     run lab cut 'n1|n2|n3'
-    eventually not ask "$mine" 'select 1'
+    eventually not on "$node" pidof postgres
     run lab heal
 }
 power_cut() { bystanders=; run lab kill n1; run lab kill n2; power_on n1; power_on n2; }
