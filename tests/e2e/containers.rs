@@ -4,6 +4,7 @@ mod isolation;
 mod parity;
 mod postgres;
 mod stack;
+mod starting;
 
 use std::{
     fs,
@@ -33,6 +34,7 @@ use crate::{
 cases! {
     gate {
         a_container_is_pulled_run_and_deleted: whole_life;
+        a_pause_holds_a_program_that_podman_is_still_starting: starting::pause;
     }
     slow {
         snapshots_and_backups_are_consistent: protected;

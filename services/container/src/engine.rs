@@ -178,15 +178,7 @@ impl PreparedContainer {
             console.say("conmon was killed; starting the container anew");
             return Err(io::ErrorKind::BrokenPipe.into());
         }
-        let pid = |path| {
-            fs::read_to_string(path)?
-                .trim()
-                .parse()
-                .ok()
-                .and_then(Pid::from_raw)
-                .ok_or_else(|| io::Error::other("Podman has named no process"))
-        };
-        let started = StartedProgram { first: pid(FIRST_PID)?, conmon: pid(CONMON_PID)? };
+        let started = StartedProgram { first: read_pid(FIRST_PID)?, conmon: read_pid(CONMON_PID)? };
         leaving.name(started.conmon);
         if self.has_terminal && crate::disks::writes_to_host() {
             console.say(
@@ -198,6 +190,11 @@ impl PreparedContainer {
         }
         Ok(started)
     }
+}
+
+pub(crate) fn read_pid(path: &str) -> io::Result<Pid> {
+    let pid = fs::read_to_string(path)?.trim().parse().ok().and_then(Pid::from_raw);
+    pid.ok_or_else(|| io::Error::other("Podman has named no process"))
 }
 
 /// Opens both ends of the pipe for the program's output. The reader sees its end when the second one is dropped.

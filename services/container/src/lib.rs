@@ -11,6 +11,7 @@ mod engine;
 mod error;
 mod exec;
 mod exit;
+mod gate;
 mod inherited;
 mod layer;
 mod lifecycle;

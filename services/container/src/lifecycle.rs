@@ -23,6 +23,7 @@ use crate::{
     engine::{self, PreparedContainer},
     exec::RunningContainer,
     exit,
+    gate::Gate,
     processes::{self, ProcessHandle},
 };
 
@@ -75,6 +76,8 @@ struct State {
     wish: PowerRequest,
     /// The container, while its program runs.
     running: Option<RunningContainer>,
+    /// The gate, while Podman starts the program.
+    starting: Option<Gate>,
     is_healthy: bool,
     /// Last reported phase of the program; absent: it is being prepared.
     program: Option<ProgramPhase>,
@@ -95,6 +98,16 @@ impl State {
     /// Returns whether the program must not be started now. In a stopped container, nothing may run.
     const fn is_held(&self) -> bool {
         matches!((self.phase, self.wish), (Phase::Prelaunch | Phase::Paused, PowerRequest::Run))
+    }
+
+    /// Applies the phase and the last request to a start in progress.
+    fn steer_start(&self) {
+        let Some(gate) = &self.starting else { return };
+        gate.signal(match (self.phase, self.wish) {
+            (_, PowerRequest::Quit) | (Phase::Paused, PowerRequest::PowerOff) => Signal::KILL,
+            (Phase::Paused, _) => Signal::STOP,
+            _ => Signal::CONT,
+        });
     }
 }
 
@@ -149,6 +162,7 @@ impl Machine {
         let first = {
             let mut state = self.state();
             state.phase = phase;
+            state.steer_start();
             state.running
         };
         self.changed.notify_all();
@@ -181,7 +195,10 @@ impl Machine {
 
     /// Records a request for [`Self::end_on_request`].
     fn wish(&self, wish: PowerRequest) {
-        self.state().wish = wish;
+        let mut state = self.state();
+        state.wish = wish;
+        state.steer_start();
+        drop(state);
         self.changed.notify_all();
     }
 
@@ -281,7 +298,16 @@ impl Machine {
             return Ok(());
         }
         let oom_kills = exit::oom_kills();
-        let started = engine::open_output().and_then(|pipe| Ok((pipe, prepared.start(console)?)));
+        let started = Gate::open().and_then(|gate| {
+            let mut state = self.state();
+            state.starting = Some(gate);
+            state.steer_start();
+            drop(state);
+            Ok((engine::open_output()?, prepared.start(console)?))
+        });
+        if started.is_err() {
+            self.state().starting = None;
+        }
         let ((output, writer), started) = match started {
             Ok(started) => started,
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
@@ -300,7 +326,7 @@ impl Machine {
         {
             let mut state = self.state();
             state.running = Some(RunningContainer { first: started.first, owner: prepared.owner });
-            (state.was_started, state.is_healthy) = (true, prepared.is_held);
+            (state.starting, state.was_started, state.is_healthy) = (None, true, prepared.is_held);
             if state.phase == Phase::Paused {
                 processes::signal_all(started.first, Signal::STOP);
             }

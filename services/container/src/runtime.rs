@@ -7,7 +7,7 @@ use std::{convert::Infallible, fs, io, os::unix::process::CommandExt as _, path:
 
 use serde_json::{Value, json};
 
-use crate::{options::DECOYS, paths::CGROUPS, system};
+use crate::{gate, options::DECOYS, paths::CGROUPS, system};
 
 /// File with fields of `process` that replace Podman's, and the options of each `tmpfs`.
 pub(crate) const SETTINGS: &str = "/mnt/runtime.json";
@@ -29,6 +29,8 @@ pub(crate) fn run(arguments: &[String]) -> io::Result<Infallible> {
         if system::is_marked() {
             system::enter_cgroup()?;
         }
+    } else if arguments.contains(&"start") {
+        gate::pass()?;
     }
     Err(Command::new("runc").args(["--root", "/run/runc"]).args(arguments).exec())
 }
