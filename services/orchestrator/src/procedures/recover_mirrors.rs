@@ -45,7 +45,7 @@ pub(super) async fn add_steps(
                 (row.node, (row.state == MirrorHealth::Blocked).then(|| "the last writes may be missing".to_owned()))
             }
             _ if row.node != *lost => continue,
-            MirrorPhase::Both => {
+            phase if phase == MirrorPhase::Both || mirror.is_forced => {
                 (partner, Some(format!("anything that {lost} wrote after their last contact is missing")))
             }
             _ => (partner, Some(format!("all writes since {} are missing", WallTime(mirror.since_ms)))),

@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use acp_base::{Failure, Uid};
 use acp_core_storage::mirror::{
-    Connection, DiskState, MirrorFacts, MirrorRecord, MirrorRole, MirrorState, MirrorStep, Progress,
-    device::DeviceState, next_step,
+    Connection, DiskState, MirrorFacts, MirrorRecord, MirrorRole, MirrorStep, Progress, device::DeviceState, next_step,
 };
 use acp_io_failpoint::point;
 use acp_io_rpc::Helper;
@@ -180,18 +179,12 @@ impl Replication<'_> {
 
     fn facts(&self, declared: &DeclaredMirror, device: DeviceState) -> MirrorFacts {
         let (copy, mirror) = (self.copy, &declared.system.mirror);
-        let mut record = MirrorRecord::of(mirror);
-        // The entry `Both` ends the doubt.
-        if mirror.is_forced && mirror.phase == MirrorPhase::Both && mirror.owner == copy.here && device.is_in_sync() {
-            record.state = MirrorState::Resync(copy.here);
-        }
         // DRBD goes on by itself if the partner was known to be behind. The log has to be told as well.
         let must_tell = self.has_given_up || mirror.phase == MirrorPhase::Both;
-        let is_accepted = mirror.is_forced && mirror.phase == MirrorPhase::Sole && device.disk == DiskState::Outdated;
         MirrorFacts {
             here: copy.here,
-            record,
-            disk: if is_accepted { DiskState::Consistent } else { device.disk },
+            record: MirrorRecord::of(mirror),
+            disk: device.trusted_disk(mirror),
             connection: device.connection,
             role: if must_tell && device.is_primary { MirrorRole::Primary } else { device.role() },
             progress: self.progress,

@@ -79,16 +79,16 @@ impl State {
         Ok(EntryEffects::one(Effect::Put, self.insert(moved.with_mirror(Some(mirror)))))
     }
 
-    /// Stops trusting what the log says about mirrors, because a recovery may have lost its last entries.
+    /// Stops trusting what the log says about mirrors, because a recovery may have lost its last entries. No copy counts for a
+    /// failover until the two have met again.
     pub(super) fn doubt_mirrors(&mut self) -> EntryEffects {
         let doubted = |record: &Arc<Record>| {
             let mirror = record.runtime.mirror.clone()?;
-            let phase = if mirror.phase == MirrorPhase::Sole { MirrorPhase::Resync } else { mirror.phase };
+            let phase = if mirror.phase == MirrorPhase::New { MirrorPhase::New } else { MirrorPhase::Resync };
             Some(record.with_mirror(Some(SystemMirror {
-                phase,
                 version: mirror.version + 1,
                 is_forced: true,
-                ..mirror
+                ..self.in_phase(mirror, phase)
             })))
         };
         let all: Vec<Record> = self.all_objects(Kind::System).filter_map(doubted).collect();

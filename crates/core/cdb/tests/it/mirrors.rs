@@ -3,10 +3,11 @@
 use acp_base::{Code, EpochId, Uid};
 use acp_core_cdb::{EntryEffects, Refusal};
 use acp_core_membership::Command;
+use acp_core_storage::mirror::{DiskState, device::DeviceState};
 use acp_wire_model::{
     Kind,
     entry::Action,
-    mirror::{MirrorPhase, SystemMirror},
+    mirror::{MirrorHealth, MirrorPhase, SystemMirror},
 };
 use serde_json::{Value, json};
 
@@ -162,6 +163,21 @@ fn a_new_epoch_does_not_trust_a_single_copy() {
     site.order(Action::EndEpoch { epoch: EpochId { number: 9, id: uid(9) }, reason: "recover".to_owned() })
         .expect("higher");
     assert_eq!((site.mirror().phase, site.mirror().is_forced), (MirrorPhase::Resync, true));
+}
+
+#[test]
+fn after_a_new_epoch_only_a_command_starts_the_other_copy() {
+    let mut site = Site::protected();
+    site.order(Action::EndEpoch { epoch: EpochId { number: 9, id: uid(9) }, reason: "recover".to_owned() })
+        .expect("higher");
+    assert!(site.fail_over(1, 2).expect_err("n1 may have gone on alone").message.contains("only the copy on n1"));
+    let system = site.world.state().get(site.db).and_then(|record| record.mirrored()).expect("it has a mirror");
+    // The log may also be older than a failover, after which n1 was only the secondary.
+    let secondary = DeviceState { disk: DiskState::UpToDate, ..DeviceState::ABSENT };
+    assert_eq!(system.judge(secondary, None).0, MirrorHealth::Blocked);
+    assert_eq!(system.judge(DeviceState { is_primary: true, ..secondary }, None).0, MirrorHealth::Degraded);
+    site.order(Action::PromoteMirror { system: site.db, node: uid(2), version: site.mirror().version })
+        .expect("confirmed");
 }
 
 #[test]

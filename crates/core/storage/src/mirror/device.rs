@@ -1,6 +1,7 @@
 //! State of a DRBD device, from the text of `/proc/drbd` (DRBD 8.4).
 
 use acp_base::ByteSize;
+use acp_wire_model::mirror::{MirrorPhase, SystemMirror};
 
 use super::{Connection, DiskState, MirrorRole};
 
@@ -89,6 +90,19 @@ impl DeviceState {
             false => MirrorRole::Secondary,
             true if self.is_suspended || self.partner().is_some() => MirrorRole::Primary,
             true => MirrorRole::Alone,
+        }
+    }
+
+    /// Returns the state of the local copy for the rules. It differs from DRBD's only after an operator has overruled the log.
+    pub fn trusted_disk(self, mirror: &SystemMirror) -> DiskState {
+        match (self.disk, mirror.phase) {
+            _ if !mirror.is_forced => self.disk,
+            (DiskState::Outdated, MirrorPhase::Sole) => DiskState::Consistent,
+            // A recovery may have brought back an owner that had lost the system.
+            (DiskState::UpToDate, MirrorPhase::Resync) if !self.is_primary && self.partner().is_none() => {
+                DiskState::Consistent
+            }
+            _ => self.disk,
         }
     }
 }

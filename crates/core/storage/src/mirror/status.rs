@@ -19,6 +19,15 @@ pub struct MirroredSystem {
     pub mirror: SystemMirror,
 }
 
+/// Names the writes that the partner lacks if its copy does not count. After a recovery, the log does not know since when.
+fn missing_writes(mirror: &SystemMirror, owner: &Name) -> String {
+    if mirror.is_forced {
+        format!("any writes of {owner} after their last contact")
+    } else {
+        format!("all writes since {}", WallTime(mirror.since_ms))
+    }
+}
+
 impl MirroredSystem {
     /// Returns the state as the node of the system sees it. `partner` is the last report of the other node.
     pub fn judge(&self, device: DeviceState, partner: Option<&CopyStatus>) -> (MirrorHealth, String) {
@@ -33,7 +42,7 @@ impl MirroredSystem {
         };
         let one_copy =
             |reason: String| (MirrorHealth::Degraded, format!("{name} has one copy, on {node}{since}: {reason}"));
-        match device.disk {
+        match device.trusted_disk(mirror) {
             _ if mirror.phase == MirrorPhase::New => {
                 (MirrorHealth::Syncing, format!("creating the mirror with {other}"))
             }
@@ -95,6 +104,9 @@ impl MirroredSystem {
         let other = spec.partner.as_ref().map_or("the other node", Name::as_str);
         let (mut state, detail) = match own {
             Some(own) if own.version < mirror.version => (MirrorHealth::Syncing, format!("waiting for {node}")),
+            Some(own) if own.state == MirrorHealth::Protected && !spec.wants_mirror() => {
+                (MirrorHealth::Syncing, format!("waiting for {node}"))
+            }
             Some(own) if own.state == MirrorHealth::Protected && partner.is_none() => {
                 (MirrorHealth::Degraded, format!("{other} does not answer"))
             }
@@ -105,8 +117,8 @@ impl MirroredSystem {
             None if partner.is_some_and(|partner| partner.is_usable) => (
                 MirrorHealth::Blocked,
                 format!(
-                    "the copy on {other} lacks all writes since {}; start {node}, or give them up: acpctl mirror promote {other}/{name}",
-                    WallTime(mirror.since_ms)
+                    "the copy on {other} lacks {}; start {node}, or give them up: acpctl mirror promote {other}/{name}",
+                    missing_writes(mirror, node)
                 ),
             ),
             None => (
