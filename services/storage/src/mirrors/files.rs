@@ -3,7 +3,11 @@
 //! **Invariant**: only the kernel has written the file system that it mounts. Storage owns the directory, so it can delete the files, but
 //! it can neither open them nor put others in their place: only root can set their attribute.
 
-use std::{fs::File, io, os::unix::fs::MetadataExt as _};
+use std::{
+    fs::File,
+    io::{self, Read as _},
+    os::unix::fs::MetadataExt as _,
+};
 
 use acp_base::{ByteSize, Uid};
 use acp_core_storage::mirror::SIZE_MAX;
@@ -24,6 +28,15 @@ pub(super) fn open(directory: &File, mirror: Uid, size: ByteSize) -> io::Result<
         open_one(directory, &format!("{mirror}.data"), size.min(SIZE_MAX))?,
         open_one(directory, &format!("{mirror}.meta"), META_SIZE)?,
     ])
+}
+
+/// Returns whether `mkfs.xfs` has finished on this device.
+pub(super) fn has_file_system(device: &str) -> io::Result<bool> {
+    /// Offset of `sb_inprogress` in the superblock.
+    const IN_PROGRESS: usize = 126;
+    let mut superblock = [0; 512];
+    File::open(device)?.read_exact(&mut superblock)?;
+    Ok(superblock.starts_with(b"XFSB") && superblock[IN_PROGRESS] == 0)
 }
 
 fn open_one(directory: &File, name: &str, size: ByteSize) -> io::Result<File> {

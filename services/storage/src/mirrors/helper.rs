@@ -27,6 +27,7 @@ use acp_wire_model::mirror::{MIRRORS_MAX, MOUNT_POINTS, PORT_BASE};
 use rustix::mount::{MountFlags, UnmountFlags};
 use serde::{Deserialize, Serialize};
 
+use super::files::has_file_system;
 use crate::thin_pool::run;
 
 /// Template of the helper.
@@ -92,6 +93,7 @@ pub(super) enum Operation {
         is_alone: bool,
     },
     Verify,
+    /// Creates the file system, unless there is one. A restored log can call a mirror new that has data.
     Format,
     /// Mounts the file system, with a directory for this user.
     Mount {
@@ -282,6 +284,7 @@ impl Devices {
                 .await
             }
             Operation::Verify => setup(&format!("verify {minor} --start=0")).await,
+            Operation::Format if has_file_system(&self.device()).map_err(failed("read its device"))? => Ok(()),
             Operation::Format => tool(&format!("mkfs.xfs -f -q -K {}", self.device())).await,
             Operation::Mount { user } => self.mount(user).await,
             Operation::Unmount => self.unmount(),
