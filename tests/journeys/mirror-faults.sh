@@ -79,6 +79,7 @@ good_copy_dies() {
     run lab kill "$node"
     eventually is "$mine" 'blocked .* lacks all writes since'
     run prints "only the copy on $node is current|has the lease" acpctl set "$mine" --on "$other"
+    run prints 'not known to be current' acpctl set "$mine" --copies 1
     run not ask "$mine" 'select 1'
     power_on "$node"
 }

@@ -137,9 +137,12 @@ impl App {
         {
             reasons.extend(self.obstacles_of_nodes(record, new).await?);
         }
-        // A copy that may be stale would become the source for the new partner, and the former one would then be deleted.
+        // A copy that may be stale or lost would become the only one, or the source for the new partner.
+        let gives_up_copy = |old: &SystemSpec| {
+            (old.partner != new.partner && old.node == new.node) || (old.floating && !new.wants_mirror())
+        };
         if let Some(mirror) = &record.runtime.mirror
-            && old.is_some_and(|(_record, old)| old.partner != new.partner && old.node == new.node)
+            && old.is_some_and(|(_record, old)| gives_up_copy(old))
             && !self
                 .copy_on(&mirror.pool, Some(&new.node))
                 .await?
