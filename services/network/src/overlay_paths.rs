@@ -18,7 +18,10 @@ use acp_io_daemon::{Context, Pace, Reconciler};
 use acp_io_netlink::Netlink;
 use acp_io_rpc::Client;
 use acp_wire_api::{Empty, agent::ListMembers, cluster::ListRequest};
-use acp_wire_model::{Kind, Object};
+use acp_wire_model::{
+    Kind, Object,
+    mirror::{MIRRORS_MAX, PORT_BASE},
+};
 use rustix::io::Errno;
 use tokio::sync::watch;
 
@@ -60,6 +63,7 @@ pub(crate) struct PathFinder {
     netlink: Netlink,
     reconciler: Reconciler,
     key_file: PathBuf,
+    nft: String,
     need: watch::Receiver<OverlayNeed>,
     found: watch::Sender<OverlayPaths>,
     /// Last configuration passed to `wg`.
@@ -89,6 +93,7 @@ impl PathFinder {
             netlink,
             reconciler: context.reconciler("ways to other nodes", Pace::every(config.reconcile_interval())),
             key_file: context.paths.state.join("tunnel.key"),
+            nft: config.nft.clone(),
             need,
             found,
             told: String::new(),
@@ -180,6 +185,7 @@ impl PathFinder {
         let private = self.private_key().await?;
         let wanted = configuration(&private, peers);
         if self.told != wanted {
+            Command::new(&self.nft).args(["-f", "-"]).stdin(mirror_rules()).run_ok().await?;
             self.wg(&["syncconf", TUNNEL_LINK, "/dev/stdin"], wanted.clone()).await?;
             tracing::info!(nodes = peers.len(), "configured the encrypted tunnel to other nodes");
             self.told = wanted;
@@ -224,6 +230,27 @@ impl PathFinder {
 /// Returns whether a text is a key: 32 bytes in Base64. Such a text cannot add a line to a configuration.
 fn is_key(text: &str) -> bool {
     text.len() == 44 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'='))
+}
+
+/// Returns rules that reserve the ports of mirrors for the kernel. Other nodes trust whatever has this node's address in the tunnel, so
+/// the rules come before that address.
+fn mirror_rules() -> String {
+    let ports = format!("{}-{}", PORT_BASE + 1, PORT_BASE + MIRRORS_MAX);
+    format!(
+        "table ip6 acp
+        delete table ip6 acp
+        table ip6 acp {{
+            chain output {{
+                type filter hook output priority 0;
+                oifname {TUNNEL_LINK} tcp dport {ports} meta skuid > 0 drop
+                oifname {TUNNEL_LINK} tcp sport {ports} meta skuid > 0 drop
+            }}
+            chain forward {{
+                type filter hook forward priority 0;
+                oifname {TUNNEL_LINK} meta l4proto tcp drop
+            }}
+        }}\n"
+    )
 }
 
 /// Returns the input for `wg syncconf`.
