@@ -31,6 +31,8 @@ struct FileSystem<'a> {
     /// Offset at which a trim continues.
     trim_from: Option<ByteSize>,
     was_resync: bool,
+    /// Whether the worker was ended for an unmount, and its successor is not started yet.
+    lacks_worker: bool,
 }
 
 pub(super) async fn run(copy: &MirrorCopy) {
@@ -41,6 +43,7 @@ pub(super) async fn run(copy: &MirrorCopy) {
         trimmed: (Instant::now(), ByteSize(0)),
         trim_from: None,
         was_resync: false,
+        lacks_worker: false,
     };
     let mut pause = HANDOVER_PACE;
     // A failover must not wait for the start of the helper.
@@ -116,10 +119,15 @@ impl FileSystem<'_> {
         let (copy, client) = (self.copy, &self.copy.api.context.client);
         self.set_mounted(declared, false);
         if !copy.devices.is_mounted() || is_suspended {
+            // A migrated guest waits for the demotion, so nothing competes with that.
+            if !copy.devices.state().is_primary && std::mem::take(&mut self.lacks_worker) {
+                copy.api.changed(&declared.system.mirror.pool).await;
+            }
             return Ok(());
         }
         // The worker has open files, and what it remembers will be outdated when the system returns.
         Unit::new(client, template(PoolDriver::Mirror), copy.devices.mirror.simple()).remove().await?;
+        self.lacks_worker = true;
         let unmounted = self.call(Operation::Unmount).await;
         if unmounted.is_err() {
             client
@@ -127,7 +135,6 @@ impl FileSystem<'_> {
                 .call::<KillGuest>(KillGuestRequest { system: declared.uid, releases_lease: false })
                 .await?;
         }
-        copy.api.changed(&declared.system.mirror.pool).await;
         copy.changed.notify_waiters();
         unmounted
     }
