@@ -365,7 +365,7 @@ fn part(what: &str, name: &str) -> Result<Name, String> {
 pub enum RecoverVerb {
     /// Bring back a lost site on this empty host: its configuration, users, images, shares and systems
     Site(SiteArgs),
-    /// Continue the systems of a lost node on other nodes, each from its newest replica or backup
+    /// Continue the systems of a lost node on other nodes, each from its mirror, or its newest replica or backup
     Node {
         /// The node, which must be powered off
         name: Name,
