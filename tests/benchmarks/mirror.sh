@@ -7,7 +7,7 @@ exec {report}>&1 >&2
 . "$journeys/two-servers/lib.sh"
 
 now_ms() { date +%s%3N; }
-median() { sort --numeric-sort "$1" | awk '{ values[NR] = $1 } END { print values[int((NR + 1) / 2)] }'; }
+median() { sort --numeric-sort "$1" | awk '{ values[NR] = $1 } END { print (values[int((NR + 1) / 2)] + values[int(NR / 2) + 1]) / 2 }'; }
 
 # figure NAME UNIT OPERATOR LIMIT: records the ratio of the medians of the files `ours` and `peer`, and deletes them.
 figure() {
@@ -35,9 +35,10 @@ run lab down --purge
 
 step "One virtual machine has two copies, and one is on NFS. DRBD is set up by hand on a spare disk"
 start_servers --devices
+# A shared pool needs locks. Those of a dead node delay a failover, so the server gets the shortest lease.
 run on n2 sh -ec 'modprobe nfsd; mkdir -p /var/lib/nfs; install -d -m 777 /run/disk/export; mount -t nfsd nfsd /proc/fs/nfsd; rpcbind
-    exportfs -o rw,fsid=1,no_root_squash,no_subtree_check "*:/run/disk/export"; rpc.nfsd; rpc.mountd'
-for node in n1 n2; do run on $node sh -ec 'mkdir -p /srv/nas; mount -t nfs -o vers=3,nolock 10.200.1.2:/run/disk/export /srv/nas'; done
+    exportfs -o rw,fsid=0,no_root_squash,no_subtree_check "*:/run/disk/export"; rpc.nfsd --lease-time 10 --grace-time 10; rpc.mountd'
+for node in n1 n2; do run on $node sh -ec 'mkdir -p /srv/nas; mount -t nfs -o vers=4.2 10.200.1.2:/ /srv/nas'; done
 run acpctl pool create nas --source /srv/nas --shared
 # The guests have empty disks, so they take no processor time from the servers.
 create() {
