@@ -91,6 +91,9 @@ booted=$(started_at db)
 run acpctl --yes node reboot n1 n2 --no-wait
 for node in n1 n2; do
     eventually on $node test -e "$work/lab/$node/run/reboot"
+    # As systemd does. A leader hands over then, so the other server needs no election.
+    run on $node sh -c 'kill $(pgrep --oldest acp-shim)'
+    eventually not on $node pidof acp-hub
     on $node sync
     run lab kill $node
     run lab start $node
