@@ -68,6 +68,8 @@ pub(crate) struct PathFinder {
     found: watch::Sender<OverlayPaths>,
     /// Last configuration passed to `wg`.
     told: String,
+    /// Public key of this node in that configuration.
+    public_key: String,
     /// Public keys of other nodes.
     keys: BTreeMap<Uid, String>,
 }
@@ -97,6 +99,7 @@ impl PathFinder {
             need,
             found,
             told: String::new(),
+            public_key: String::new(),
             keys: BTreeMap::new(),
         }
     }
@@ -184,8 +187,11 @@ impl PathFinder {
         }
         let private = self.private_key().await?;
         let wanted = configuration(&private, peers);
-        if self.told != wanted {
+        if self.told != wanted || !self.has_mirror_rules().await {
             Command::new(&self.nft).args(["-f", "-"]).stdin(mirror_rules()).run_ok().await?;
+        }
+        if self.told != wanted {
+            self.public_key = self.wg(&["pubkey"], private).await?.trim().to_owned();
             self.wg(&["syncconf", TUNNEL_LINK, "/dev/stdin"], wanted.clone()).await?;
             tracing::info!(nodes = peers.len(), "configured the encrypted tunnel to other nodes");
             self.told = wanted;
@@ -197,7 +203,14 @@ impl PathFinder {
             added.map_err(|error| unable(&error))?;
         }
         self.netlink.set_up(link.index).await.map_err(|error| unable(&error))?;
-        Ok(self.wg(&["pubkey"], private).await?.trim().to_owned())
+        Ok(self.public_key.clone())
+    }
+
+    /// Returns whether the kernel still has all of [`mirror_rules`]. A reload of the host's firewall may have removed them.
+    async fn has_mirror_rules(&self) -> bool {
+        let listing = Command::new(&self.nft).args(["list", "table", "ip6", "acp"]).run_ok().await;
+        let count = |rules: &str| rules.matches(" drop").count();
+        listing.is_ok_and(|listing| count(&String::from_utf8_lossy(&listing.stdout)) == count(&mirror_rules()))
     }
 
     /// Returns whether the tunnel's link has this node's address. Otherwise packets for the tunnel would leave

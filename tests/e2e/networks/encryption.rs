@@ -48,5 +48,9 @@ fn is_encrypted(release: &Release) -> Result<()> {
         let counted = exec(node, "nft list table inet watch")?;
         ensure!(counted.contains("counter packets 0 "), "{node} has sent in the clear: {counted}");
     }
+    exec("n1", "nft flush ruleset")?;
+    wait_for("the ports of mirrors to be reserved again", LIMIT, || {
+        exec("n1", "nft list table ip6 acp | grep skuid").map_err(|error| error.to_string())
+    })?;
     xtask(&["lab", "down", "--purge"], &lab).map(drop)
 }
