@@ -17,9 +17,13 @@ use acp_core_storage::{PoolFile, mirror::status::MirroredSystem};
 use acp_wire_api::storage::{CheckMirrorReply, CheckMirrorRequest};
 use acp_wire_model::{Kind, Object, Slot, mirror::CopyStatus};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::{
+    sync::watch,
+    task::AbortHandle,
+    time::{MissedTickBehavior, interval},
+};
 
-use self::copy::MirrorCopy;
+use self::copy::{FAST_PACE, MirrorCopy};
 use crate::{api::Api, slots::ready_scan, view::View};
 use acp_io_rpc::Change;
 
@@ -104,11 +108,21 @@ pub(crate) struct CopyRecord {
     verified_ms: u64,
 }
 
-/// Starts a task for each copy that this node has or should have.
+/// Starts a task for each copy that this node has or should have, and reads the state of DRBD for all of them.
 pub(crate) async fn run(api: Api, reports: CopyReports) {
-    let (mut view, mut tasks) = (api.watch(), BTreeMap::<Uid, tokio::task::AbortHandle>::new());
-    let mut stored = api.records.mirrors();
-    while view.changed().await.is_ok() {
+    let (mut view, mut tasks) = (api.watch(), BTreeMap::<Uid, (Arc<MirrorCopy>, AbortHandle)>::new());
+    let (mut stored, mut looks) = (api.records.mirrors(), interval(FAST_PACE));
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            changed = view.changed() => if changed.is_err() { return },
+            _tick = looks.tick(), if !tasks.is_empty() => {
+                let states = std::fs::read_to_string(helper::STATES).unwrap_or_default();
+                tasks.retain(|_mirror, (_copy, task)| !task.is_finished());
+                tasks.values().for_each(|(copy, _task)| copy.check_idle(&states));
+                continue;
+            }
+        }
         let Some(here) = api.context.node_uid().filter(|_| view.borrow().is_synced && view.borrow().knows_all_systems)
         else {
             continue;
@@ -127,10 +141,11 @@ pub(crate) async fn run(api: Api, reports: CopyReports) {
             });
             new.collect::<Vec<_>>()
         });
-        tasks.retain(|_mirror, task| !task.is_finished());
+        tasks.retain(|_mirror, (_copy, task)| !task.is_finished());
         for record in std::mem::take(&mut stored).into_iter().chain(declared) {
             tasks.entry(record.mirror).or_insert_with(|| {
-                api.context.spawn("mirror", Arc::new(MirrorCopy::new(api.clone(), here, record, reports.clone())).run())
+                let copy = Arc::new(MirrorCopy::new(api.clone(), here, record, reports.clone()));
+                (copy.clone(), api.context.spawn("mirror", copy.run()))
             });
         }
     }

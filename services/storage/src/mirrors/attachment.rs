@@ -62,14 +62,13 @@ pub(super) fn used_size(view: &View, declared: &DeclaredMirror) -> ByteSize {
 pub(super) async fn watch_disk(copy: &MirrorCopy) {
     let mut last = (None, Instant::now());
     while let Some(declared) = copy.declared() {
-        let (progress, device, mirror) =
-            (copy.devices.progress_while_busy(), copy.devices.state(), &declared.system.mirror);
+        let (progress, mirror) = (copy.devices.progress_while_busy(), &declared.system.mirror);
         if progress.is_none() || progress != last.0 {
             last = (progress, Instant::now());
         }
         let hangs = last.1.elapsed() >= HANG_MAX;
         let can_leave = mirror.owner == copy.here && mirror.phase == MirrorPhase::Both && declared.system.spec.floating;
-        if hangs && can_leave && device.partner() == Some(DiskState::UpToDate) {
+        if hangs && can_leave && copy.devices.state().partner() == Some(DiskState::UpToDate) {
             let request = KillGuestRequest { system: declared.uid, releases_lease: true };
             copy.note("lease", &copy.api.context.client.service("hypervisor").call::<KillGuest>(request).await);
         } else {
@@ -77,7 +76,7 @@ pub(super) async fn watch_disk(copy: &MirrorCopy) {
         }
         let problem = || Failure::unavailable(format!("the disk of pool {} {HANGS}", mirror.local_pool));
         copy.note("disk", &if hangs { Err(problem()) } else { Ok(()) });
-        copy.pause(WATCH_EVERY).await;
+        tokio::time::sleep(WATCH_EVERY).await;
     }
 }
 

@@ -15,17 +15,23 @@ use acp_wire_model::{
     Kind,
     mirror::{CopyStatus, MirrorHealth, MirrorPhase},
 };
-use tokio::{sync::Notify, time::timeout};
+use tokio::{
+    sync::{Notify, watch},
+    time::{sleep, timeout},
+};
 
 use super::{
     CopyRecord, CopyReport, CopyReports, DeclaredMirror, attachment, disk_moves, file_system,
     helper::{self, Devices, Operation},
     replication, verification,
 };
-use crate::api::Api;
+use crate::{api::Api, view::View};
 
 /// Interval of the reports, and of work that is not urgent.
 pub(super) const SLOW_PACE: Duration = Duration::from_secs(1);
+
+/// Time that is added to the intervals of a copy that needs nothing.
+const IDLE_PACE: Duration = Duration::from_secs(10);
 
 /// Interval at which the state of DRBD is read. Guests wait this much longer when their partner is lost.
 pub(super) const FAST_PACE: Duration = Duration::from_millis(250);
@@ -69,6 +75,8 @@ pub(super) struct MirrorCopy {
     pub(super) record: Mutex<CopyRecord>,
     /// Wakes the other parts after a step of one.
     pub(super) changed: Notify,
+    /// See [`Self::check_idle`].
+    is_idle: watch::Sender<bool>,
     reports: CopyReports,
 }
 
@@ -83,6 +91,7 @@ impl MirrorCopy {
             state: Mutex::new(state),
             record: Mutex::new(record),
             changed: Notify::new(),
+            is_idle: watch::Sender::new(false),
             reports,
         }
     }
@@ -113,7 +122,7 @@ impl MirrorCopy {
         }
     }
 
-    fn is_used(&self, view: &crate::view::View) -> bool {
+    fn is_used(&self, view: &View) -> bool {
         let mirror = view.mirrors.get(&self.devices.mirror).map(|declared| &declared.system.mirror);
         mirror.is_some_and(|mirror| mirror.owner == self.here || mirror.partner == Some(self.here))
     }
@@ -135,20 +144,53 @@ impl MirrorCopy {
         helper_of(&self.api, self.devices.mirror, part)
     }
 
-    /// Waits for a step of another part or a change of the log, but not longer than this.
+    /// Notes whether this copy needs nothing, from the text with the states of all devices. Its parts then rest, so that the load of
+    /// a node does not grow with its mirrors.
+    pub(super) fn check_idle(&self, states: &str) {
+        let (device, declared) = (self.devices.state_in(states), self.declared());
+        let is_idle = declared.is_some_and(|declared| {
+            let (system, state) = (&declared.system, self.state.lock());
+            let is_owner = system.mirror.owner == self.here;
+            device.needs_nothing(is_owner)
+                && system.mirror.phase == MirrorPhase::Both
+                && system.spec.floating
+                && system.spec.wants_mirror()
+                && state.problems.is_empty()
+                && state.is_mounted == is_owner
+                && if is_owner { state.has_room } else { state.has_images }
+        });
+        if is_idle != *self.is_idle.borrow() {
+            self.is_idle.send_replace(is_idle);
+            // Each part sees the final state before it rests.
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Waits for a step of another part or a change of the log, but not longer than this. An idle copy then rests until its
+    /// system, its size or the other copy changes.
     pub(super) async fn pause(&self, limit: Duration) {
-        let version = self.declared().map(|declared| declared.system.mirror.version);
-        let is_new = |view: &crate::view::View| {
-            view.mirrors.get(&self.devices.mirror).map(|one| one.system.mirror.version) != version
+        let inputs = |view: &View| {
+            let declared = view.mirrors.get(&self.devices.mirror).cloned();
+            let size = declared.as_ref().map(|declared| attachment::wanted_size(view, declared));
+            (declared, size, view.remote_copies.get(&self.devices.mirror).cloned())
         };
-        let mut view = self.api.watch();
+        let version = |view: &View| view.mirrors.get(&self.devices.mirror).map(|one| one.system.mirror.version);
+        let (first, before) = self.api.look(|view| (version(view), inputs(view)));
+        let (mut view, mut is_idle) = (self.api.watch(), self.is_idle.subscribe());
         let news = async {
-            tokio::select! {
-                () = self.changed.notified() => {}
-                Ok(()) = async { view.wait_for(is_new).await.map(drop) } => {}
+            let is_over = timeout(limit, view.wait_for(|view| version(view) != first)).await.is_err();
+            if is_over && limit >= FAST_PACE {
+                tokio::select! {
+                    _busy = is_idle.wait_for(|is_idle| !is_idle) => {}
+                    _changed = view.wait_for(|view| inputs(view) != before) => {}
+                    () = sleep(IDLE_PACE) => {}
+                }
             }
         };
-        drop(timeout(limit, news).await);
+        tokio::select! {
+            () = self.changed.notified() => {}
+            () = news => {}
+        }
     }
 
     /// Records the result of a part.

@@ -136,7 +136,12 @@ impl Devices {
 
     pub(super) fn state(self) -> DeviceState {
         let text = self.is_claimed().then(|| fs::read_to_string(STATES).ok()).flatten();
-        text.map_or(DeviceState::ABSENT, |text| DeviceState::parse(&text, self.minor()))
+        text.map_or(DeviceState::ABSENT, |text| self.state_in(&text))
+    }
+
+    /// Finds the device with this mirror's number in the text of [`STATES`].
+    pub(super) fn state_in(self, states: &str) -> DeviceState {
+        DeviceState::parse(states, self.minor())
     }
 
     /// Returns the node to which DRBD was last told to connect.

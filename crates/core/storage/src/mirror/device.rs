@@ -84,6 +84,12 @@ impl DeviceState {
         self.disk == DiskState::UpToDate && self.partner() == Some(DiskState::UpToDate)
     }
 
+    /// Whether the device is as it should be in a mirror with two equal copies.
+    pub fn needs_nothing(self, is_owner: bool) -> bool {
+        let connected = Connection::Connected { partner: DiskState::UpToDate, is_partner_primary: !is_owner };
+        self == Self { disk: DiskState::UpToDate, connection: connected, is_primary: is_owner, ..Self::ABSENT }
+    }
+
     /// Returns the role of this node.
     pub const fn role(self) -> MirrorRole {
         match self.is_primary {
@@ -163,5 +169,24 @@ mod tests {
         assert_eq!([syncing.seconds_left, frozen.seconds_left], [Some(65), None]);
         assert_eq!((frozen.connection, alone.connection), (Connection::Connecting, Connection::StandAlone));
         assert_eq!([1, 2].map(|minor| DeviceState::parse(TEXT, minor)), [DeviceState::ABSENT; 2]);
+    }
+
+    #[test]
+    fn every_deviation_from_two_equal_copies_needs_attention() {
+        let well = "1: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C r-----\n ns:8 oos:0";
+        let needs_nothing = |text: &str, is_owner| DeviceState::parse(text, 1).needs_nothing(is_owner);
+        assert!(needs_nothing(well, true) && !needs_nothing(well, false));
+        assert!(needs_nothing(&well.replace("Primary/Secondary", "Secondary/Primary"), false));
+        for (good, bad) in [
+            ("Connected", "WFConnection"),
+            ("Connected", "VerifyS"),
+            ("Primary/", "Secondary/"),
+            ("UpToDate/", "Diskless/"),
+            ("/UpToDate", "/Diskless"),
+            (" r-", " s-"),
+            ("oos:0", "oos:4"),
+        ] {
+            assert!(!needs_nothing(&well.replace(good, bad), true), "{bad}");
+        }
     }
 }
