@@ -21,6 +21,7 @@ use acp_wire_api::{
     Empty,
     cluster::{Drain, RebootPlan},
     framework::{GetBootId, ListUnits, PowerOffHost, RebootHost},
+    hub::{GetQuorum, Transfer, TransferRequest},
 };
 use acp_wire_model::{
     entry::NodeVerdict,
@@ -39,6 +40,9 @@ use crate::{packages::Packages, peers::Peers, placing::Placer, service::Handle};
 
 /// Pause before a failed or blocked step is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Time limit for handing over the leadership before the host goes down.
+const HANDOVER_LIMIT: Duration = Duration::from_secs(15);
 
 /// Performs the maintenance of this node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -213,6 +217,9 @@ impl Maintainer {
 
     /// Tells the host to reboot or to power off. If it refuses, the maintenance fails.
     async fn go_down(&self, own: &NodeRecord, maintenance: &Maintenance) -> Result<(), Failure> {
+        if let Err(failure) = self.hand_over_leadership().await {
+            tracing::info!(%failure, "cannot transfer the leadership before the host goes down");
+        }
         tracing::info!(by = maintenance.by, "beginning the {} of the host", maintenance.action.word());
         let told = match maintenance.action {
             MaintenanceAction::Shutdown => self.framework().call::<PowerOffHost>(Empty {}).await,
@@ -224,6 +231,19 @@ impl Maintainer {
             }
             told => told.map(drop),
         }
+    }
+
+    /// Lets another voter lead, if this node does. The hub also tries that when it ends, but has little time then, and the guests
+    /// of other nodes need a leader for their leases.
+    async fn hand_over_leadership(&self) -> Result<(), Failure> {
+        if self.peers.borrow().is_alone() {
+            return Ok(());
+        }
+        let hub = self.client.own("hub").by(&self.actor()).deadline(HANDOVER_LIMIT);
+        if hub.call::<GetQuorum>(Empty {}).await?.leader == Some(self.here()) {
+            hub.call::<Transfer>(TransferRequest { to: None }).await?;
+        }
+        Ok(())
     }
 
     /// Returns why this node is not ready after its boot.

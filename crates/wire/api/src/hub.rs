@@ -70,7 +70,7 @@ interface! {
     /// Returns the voters, the leader, and the position of each.
     Once GetQuorum(Empty) -> QuorumStatus, Read, ["node"], cluster => GET getQuorum "/quorum";
     /// Transfers the leadership to another voter.
-    Once Transfer(TransferRequest) -> QuorumStatus, Admin, [], cluster => POST transferLeadership "/quorum/transfer" "hub transfer";
+    Once Transfer(TransferRequest) -> QuorumStatus, Admin, ["cluster"], cluster => POST transferLeadership "/quorum/transfer" "hub transfer";
     /// Sets the maximum number of voters: 1, 3 or 5.
     Once SetVoters(VotersRequest) -> QuorumStatus | Empty, Admin, [], cluster => POST setVoters "/quorum/voters" "cluster voters";
     /// Returns the feature level, and whether it can be raised.
