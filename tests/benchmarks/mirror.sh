@@ -74,7 +74,7 @@ step "Writes to allocated blocks"
 directory=/run/acp-mirror/$(mirror_field ours-1 number)
 # write_speed FIELD FILE OPTION...: prints a result of fio.
 write_speed() {
-    on n1 fio --name write --filename "$2" --size 64M --output-format json "${@:3}" | jq ".jobs[0].write.$1 | round"
+    on n1 fio --name write --filename "$2" --size 24M --output-format json "${@:3}" | jq ".jobs[0].write.$1 | round"
 }
 # Layers in a mirror are written through the page cache, and a raw device directly.
 compare_writes() {
@@ -83,7 +83,7 @@ compare_writes() {
         write_speed "$1" /dev/drbd0 --direct 1 "${@:2}" >>peer
     done
 }
-for file in "$directory/fio" /dev/drbd0; do run on n1 dd if=/dev/zero of=$file bs=1M count=64 conv=fsync; done
+for file in "$directory/fio" /dev/drbd0; do run on n1 dd if=/dev/zero of=$file bs=1M count=24 conv=fsync; done
 compare_writes iops --rw randwrite --bs 4k --fdatasync 1 --time_based --runtime 4
 figure 'writes of 4 KiB with fdatasync, beside DRBD by hand' 'per second' '>=' 0.6
 compare_writes bw --rw write --bs 1M --end_fsync 1
