@@ -35,8 +35,11 @@ run lab down --purge
 
 step "One virtual machine has two copies, and one is on NFS. DRBD is set up by hand on a spare disk"
 start_servers --devices
+# An orderly end would wait for the NFS server.
+stop_nodes() { lab kill n1; lab kill n2; lab down --purge; }
 # A shared pool needs locks. Those of a dead node delay a failover, so the server gets the shortest lease.
-run on n2 sh -ec 'modprobe nfsd; mkdir -p /var/lib/nfs; install -d -m 777 /run/disk/export; mount -t nfsd nfsd /proc/fs/nfsd; rpcbind
+# It grants no delegations, because their recall would add to the pause of a migration.
+run on n2 sh -ec 'modprobe nfsd; sysctl -q fs.leases-enable=0; mkdir -p /var/lib/nfs; install -d -m 777 /run/disk/export; mount -t nfsd nfsd /proc/fs/nfsd; rpcbind
     exportfs -o rw,fsid=0,no_root_squash,no_subtree_check "*:/run/disk/export"; rpc.nfsd --lease-time 10 --grace-time 10; rpc.mountd'
 for node in n1 n2; do run on $node sh -ec 'mkdir -p /srv/nas; mount -t nfs -o vers=4.2 10.200.1.2:/ /srv/nas'; done
 run acpctl pool create nas --source /srv/nas --shared
