@@ -20,6 +20,18 @@ const NFT_TIME_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of attempts to set the table while another program changes it.
 const ATTEMPTS_MAX: u32 = 3;
 
+/// The generation of the ruleset at the last check of a table.
+#[derive(Debug, Default)]
+pub(crate) struct LastCheck(Option<u32>);
+
+impl LastCheck {
+    /// Returns whether any program may have changed the ruleset since the last call. If so, the caller checks its table.
+    pub(crate) fn is_outdated(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.0, acp_io_netlink::ruleset_generation());
+        before.is_none() || before != self.0
+    }
+}
+
 /// Keeps the table of one family in its desired state.
 #[derive(Debug)]
 pub(crate) struct Filter {

@@ -25,7 +25,7 @@ use acp_wire_model::{
 use rustix::io::Errno;
 use tokio::sync::watch;
 
-use crate::{config::Config, observe::find};
+use crate::{config::Config, filter::LastCheck, observe::find};
 
 /// Time limit for answers of other services.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
@@ -64,6 +64,7 @@ pub(crate) struct PathFinder {
     reconciler: Reconciler,
     key_file: PathBuf,
     nft: String,
+    rules_check: LastCheck,
     need: watch::Receiver<OverlayNeed>,
     found: watch::Sender<OverlayPaths>,
     /// Last configuration passed to `wg`.
@@ -96,6 +97,7 @@ impl PathFinder {
             reconciler: context.reconciler("ways to other nodes", Pace::every(config.reconcile_interval())),
             key_file: context.paths.state.join("tunnel.key"),
             nft: config.nft.clone(),
+            rules_check: LastCheck::default(),
             need,
             found,
             told: String::new(),
@@ -187,7 +189,9 @@ impl PathFinder {
         }
         let private = self.private_key().await?;
         let wanted = configuration(&private, peers);
-        if self.told != wanted || !self.has_mirror_rules().await {
+        if self.told != wanted || (self.rules_check.is_outdated() && !self.has_mirror_rules().await) {
+            // A failed attempt changes nothing in the ruleset, but has to be repeated.
+            self.rules_check = LastCheck::default();
             Command::new(&self.nft).args(["-f", "-"]).stdin(mirror_rules()).run_ok().await?;
         }
         if self.told != wanted {

@@ -40,7 +40,7 @@ use crate::{
     dhcp,
     effects::perform,
     faults::Faults,
-    filter::Filter,
+    filter::{Filter, LastCheck},
     guests::Guests,
     handlers::OpenTap,
     host_network::{HostNetwork, monitor::HostMonitor},
@@ -99,6 +99,7 @@ pub(crate) struct Service {
     objects: Mirror,
     netlink: Netlink,
     filter: Filter,
+    filter_check: LastCheck,
     flows: crate::flows::Flows,
     /// Table that prevents guests from using the addresses of others.
     guard: Filter,
@@ -158,6 +159,7 @@ impl Service {
             objects,
             netlink: outputs.netlink,
             filter: Filter::new(config.nft.clone(), TABLE_FAMILY),
+            filter_check: LastCheck::default(),
             guard: Filter::new(config.nft.clone(), BRIDGE_FAMILY),
             guarded: BTreeSet::new(),
             flows: crate::flows::Flows::default(),
@@ -319,7 +321,8 @@ impl Service {
             seen = observe(&self.netlink, desired, self.name_servers.as_ref()).await?;
         }
         let document = nft_document(desired, &seen.observed);
-        let filtered = self.filter.ensure(document, is_round).await.map_err(|failure| failure.to_string());
+        let is_checked = is_round && self.filter_check.is_outdated();
+        let filtered = self.filter.ensure(document, is_checked).await.map_err(|failure| failure.to_string());
         if let Err(reason) = &filtered {
             tracing::warn!(reason, "cannot set the nftables table");
             faults.without_filter(desired, reason);

@@ -21,9 +21,11 @@ mod monitor;
 mod neighbours;
 mod netlink;
 mod overlay;
+mod ruleset;
 mod tap;
 
 pub use link::{Kind, Link, Route, Stats, Vxlan};
 pub use monitor::Monitor;
 pub use netlink::{Driver, Netlink, NetlinkError};
+pub use ruleset::ruleset_generation;
 pub use tap::{TUN_DEVICE, TapError, open_tap, open_tap_queues};

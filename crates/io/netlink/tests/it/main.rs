@@ -2,4 +2,5 @@
 
 mod links;
 mod namespace;
+mod ruleset;
 mod taps;
