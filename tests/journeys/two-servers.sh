@@ -46,12 +46,14 @@ remember 2
 
 step "Only the inside of the tunnel has plain text"
 for link in lab0 acpw0; do
-    on n1 timeout 20 tcpdump --interface $link --immediate-mode -w - '(host 10.200.1.1 and host 10.200.1.2) or ip6' >$link.pcap 2>$link.log &
+    on n1 tcpdump --interface $link --immediate-mode --packet-buffered -w - '(host 10.200.1.1 and host 10.200.1.2) or ip6' >$link.pcap 2>$link.log &
+    eventually grep --quiet listening $link.log
 done
-eventually grep --quiet listening lab0.log acpw0.log
 run ask ledger "select pg_logical_emit_message(true, '', repeat('PLAIN' || 'TEXT', 50))"
-eventually grep --quiet captured lab0.log
 eventually grep --count PLAINTEXT acpw0.pcap
+run on n1 sh -c 'kill $(pidof tcpdump)'
+eventually grep --quiet captured lab0.log
+run test "$(stat --format %s lab0.pcap)" -gt 4096
 run not grep --count PLAINTEXT lab0.pcap
 
 step "A snapshot, and a live migration that copies no disk"
