@@ -30,6 +30,9 @@ const HANDOVER_MAX: [Duration; 2] = [Duration::from_secs(60), Duration::from_sec
 /// Time after which an attempt to connect is given up. Only under `Sole` could this node start alone after a reboot.
 const CONNECT_MAX: Duration = Duration::from_secs(30);
 
+/// Time within which DRBD learns that the partner has skipped the first resync.
+const REPORT_MAX: Duration = Duration::from_secs(5);
+
 /// First and longest pause before the next attempt.
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(600);
@@ -204,6 +207,12 @@ impl Replication<'_> {
             (Connection::StandAlone, ..) => self.connect(mirror, device, other, false).await,
             _ if mirror.owner != self.copy.here => Ok(false),
             (_, DiskState::Inconsistent, Some(DiskState::Inconsistent)) => self.call(Operation::SkipFirstSync).await,
+            // A report of the partner has crossed that step, so DRBD waits for a resync that never starts. A new connection corrects it.
+            (_, DiskState::UpToDate, Some(DiskState::Inconsistent))
+                if device.out_of_sync.0 == 0 && self.unchanged.2.elapsed() > REPORT_MAX =>
+            {
+                self.call(Operation::Disconnect).await
+            }
             _ if !device.is_in_sync() => Ok(false),
             _ if !device.is_primary => self.call(Operation::Promote).await,
             _ if self.copy.state.lock().is_formatted => self.propose(declared, MirrorPhase::Both).await,
