@@ -50,8 +50,10 @@ pub(super) async fn run(copy: &MirrorCopy) {
     drop(files.call(Operation::Nothing).await);
     while let Some(declared) = copy.declared() {
         let result = files.reconcile(&declared).await;
-        copy.note("file system", &result);
-        // After a migration, the unmount fails until the guest has ended here.
+        // After a migration, the unmount fails until the guest has ended here. So only a lasting failure is reported.
+        if result.is_ok() || pause == SLOW_PACE {
+            copy.note("file system", &result);
+        }
         copy.pause(if result.is_ok() { SLOW_PACE } else { pause }).await;
         pause = if result.is_ok() { HANDOVER_PACE } else { SLOW_PACE.min(pause * 3 / 2) };
     }
