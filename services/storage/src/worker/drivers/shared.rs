@@ -202,16 +202,18 @@ impl StagingArea {
     /// Writes a sign of life, and checks the locks of the other workers. A worker that has no visible lock but continues to write signs is
     /// still running.
     pub(crate) fn compare(&mut self) -> Result<(), WorkerError> {
-        let own = open(&self.area, &self.lock_name)?;
-        // A server forgets the locks of a node that was silent for too long.
-        let was_lost = !is_locked(&own, 0)? && try_lock(&own, 0, Kind::Exclusive)?;
         self.signs += 1;
-        if let Err(error) = own.write_all_at(&self.signs.to_le_bytes(), 0) {
+        let written = self.lock.write_all_at(&self.signs.to_le_bytes(), 0).and_then(|()| self.lock.sync_data());
+        if let Err(error) = &written {
             // The pool may be full, which is no reason to stop using it.
             tracing::debug!(%error, "cannot write this worker's heartbeat for the other nodes");
         }
-        if was_lost {
-            drop(std::mem::replace(&mut self.lock, own));
+        // A server forgets the locks of a node that was silent for too long. The NFS client still lists such a lock, but fails the
+        // writes of its owner.
+        let own = open(&self.area, &self.lock_name)?;
+        if written.is_err_and(|error| Errno::from_io_error(&error) == Some(Errno::IO)) || !is_locked(&own, 0)? {
+            self.lock = own;
+            try_lock(&self.lock, 0, Kind::Exclusive)?;
         }
         let names = names(&self.area).map_err(WorkerError::errno("list the pool's staging area"))?;
         let before = std::mem::take(&mut self.ended);
