@@ -8,11 +8,11 @@ use acp_base::BootInstant;
 /// each single call, so it only expires if the driver has lost an answer.
 pub const PREPARE_MAX: Duration = Duration::from_secs(60);
 
-/// Time limit for starting the process of a guest. The framework allows 100 s for mounting the disks of a container.
+/// Time limit for starting the process of a guest, until its first answer. The framework allows 100 s for mounting the
+/// disks of a container, and after a failover all guests of a node start at once.
 pub const SPAWN_MAX: Duration = Duration::from_secs(120);
 
-/// Time limit for QEMU from its start to its first answer on QMP. It takes seconds on a loaded host with slow disks. A
-/// QEMU that has not answered after 30 s never will.
+/// Time limit for the first answer of a QEMU that was already running when the hypervisor started.
 pub const QMP_READY_MAX: Duration = Duration::from_secs(30);
 
 /// Time limit for starting the processors. This is one QMP command with a shorter limit of its own, unless the guest's

@@ -75,9 +75,7 @@ impl System {
             Err(failure) => self.remove(AfterRemoval::Undo(failure), out),
             Ok(()) if self.is_spawning() => {}
             Ok(()) => {
-                let ready_by = now + policy::QMP_READY_MAX;
-                self.deadline =
-                    Some(self.deadline.map_or(ready_by, |deadline| deadline.min(ready_by)) + self.start_delay);
+                self.deadline = Some(self.deadline.unwrap_or(now + policy::SPAWN_MAX) + self.start_delay);
                 self.resume_when_ready(now, out);
             }
         }

@@ -94,9 +94,9 @@ fn slow_mounts_do_not_use_up_the_time_for_the_monitor() {
             if step == Step::SpawnQemu { spawn = Some(done) } else { inputs.push(done) }
         }
     }
-    world.now = world.now + policy::QMP_READY_MAX * 2;
+    world.now = world.now + policy::SPAWN_MAX / 2;
     world.take(Input::Tick, &Ok(()));
     world.take(spawn.expect("it spawns"), &Ok(()));
     assert_eq!(world.system.phase_name(), "spawning");
-    assert_eq!(world.wait(&Ok(())), policy::QMP_READY_MAX);
+    assert_eq!(world.wait(&Ok(())), policy::SPAWN_MAX / 2);
 }
