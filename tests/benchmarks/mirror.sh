@@ -107,8 +107,8 @@ step "Pause of a live migration"
 # duration_ms NODE LINE: prints how long a line of shell takes.
 duration_ms() { on "$1" bash -ec "TIMEFORMAT=%R; time { $2; }" 2>&1 | awk 'END { print $1 * 1000 }'; }
 pause_ms() { acpctl -o json system move "$1" "$2" | jq --exit-status .result.pause_ms; }
-# XFS needs a larger device.
-run on n1 sh -ec 'mkfs.ext4 -q -F /dev/drbd0; mount /dev/drbd0 /mnt'
+# The same file system as in a mirror. Without the option, it needs a larger device.
+run on n1 sh -ec 'mkfs.xfs -q -f -K --unsupported /dev/drbd0; mount /dev/drbd0 /mnt'
 for system in ours-1 peer-1; do eventually acpctl system start $system; done
 for way in n1:n2 n2:n1 n1:n2 n2:n1; do
     from=${way%:*} to=${way#*:}
@@ -142,6 +142,7 @@ run_on_n2() {
 }
 
 step "Failover of one system"
+# The later rounds also show that a node gets its locks on NFS back.
 for _ in 1 2 3; do fail_over ours-1; fail_over peer-1; done
 figure 'failover, beside a system on NFS' ms '<=' 1.3
 
