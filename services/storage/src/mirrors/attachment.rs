@@ -60,7 +60,8 @@ pub(super) fn used_size(view: &View, declared: &DeclaredMirror) -> ByteSize {
 
 /// Lets the system fail over if the local disk hangs. DRBD's own `disk-timeout` can corrupt memory.
 pub(super) async fn watch_disk(copy: &MirrorCopy) {
-    let mut last = (None, Instant::now());
+    let (mut last, mut ticks) = ((None, Instant::now()), tokio::time::interval(WATCH_EVERY));
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while let Some(declared) = copy.declared() {
         let (progress, mirror) = (copy.devices.progress_while_busy(), &declared.system.mirror);
         if progress.is_none() || progress != last.0 {
@@ -76,7 +77,7 @@ pub(super) async fn watch_disk(copy: &MirrorCopy) {
         }
         let problem = || Failure::unavailable(format!("the disk of pool {} {HANGS}", mirror.local_pool));
         copy.note("disk", &if hangs { Err(problem()) } else { Ok(()) });
-        tokio::time::sleep(WATCH_EVERY).await;
+        ticks.tick().await;
     }
 }
 

@@ -17,7 +17,7 @@ use acp_wire_model::{
 };
 use tokio::{
     sync::{Notify, watch},
-    time::{sleep, timeout},
+    time::timeout,
 };
 
 use super::{
@@ -181,9 +181,8 @@ impl MirrorCopy {
             let is_over = timeout(limit, view.wait_for(|view| version(view) != first)).await.is_err();
             if is_over && limit >= FAST_PACE {
                 tokio::select! {
-                    _busy = is_idle.wait_for(|is_idle| !is_idle) => {}
+                    _busy = timeout(IDLE_PACE, is_idle.wait_for(|is_idle| !is_idle)) => {}
                     _changed = view.wait_for(|view| inputs(view) != before) => {}
-                    () = sleep(IDLE_PACE) => {}
                 }
             }
         };
