@@ -65,14 +65,33 @@ quorum_is_lost() {
     run lab heal
 }
 power_cut() { bystanders=; run lab kill n1; run lab kill n2; power_on n1; power_on n2; }
-only_one_returns() {
+restart_only_one() {
     bystanders=
     # Neither may see the loss of the other.
     run lab freeze n1 & run lab freeze n2; wait $!
     run lab kill n1; run lab kill n2; power_on "$node"
     eventually is "$mine" 'blocked .* may lack the last writes'
     run not ask "$mine" 'select 1'
+}
+only_one_returns() { restart_only_one; power_on "$other"; }
+copy_is_promoted() {
+    restart_only_one
+    run acpctl --yes mirror promote "$node/$mine"
+    commits "$mine"
+    has_every_row "$mine"
     power_on "$other"
+}
+memory_is_short() {
+    bystanders+=" $mine"
+    local server writer
+    for server in n1 n2; do
+        run on $server sh -ec 'mount -t tmpfs -o size=100% ballast /mnt
+            fallocate -l $(awk "/MemAvailable/ { print \$2 - 100 * 1024 }" /proc/meminfo)K /mnt/ballast'
+    done
+    run ask first 'create table filler as select generate_series(1, 200000); drop table filler' & writer=$!
+    run ask second 'create table filler as select generate_series(1, 200000); drop table filler'
+    wait $writer
+    for server in n1 n2; do run on $server umount /mnt; done
 }
 good_copy_dies() {
     block "$node"; go_on_alone
@@ -92,7 +111,7 @@ copies_differ() {
     eventually acpctl mirror verify "$mine"
 }
 faults=(${FAULTS:-replication_is_cut disk_fails disk_hangs helpers_die server_is_cut_off server_hangs servers_lose_each_other good_copy_dies
-    witness_dies disk_is_full link_flaps quorum_is_lost only_one_returns server_dies power_cut copies_differ})
+    witness_dies disk_is_full link_flaps quorum_is_lost only_one_returns copy_is_promoted memory_is_short server_dies power_cut copies_differ})
 
 suffer() {
     if ((RANDOM % 2)); then node=n1 mine=first other=n2 theirs=second; else node=n2 mine=second other=n1 theirs=first; fi
