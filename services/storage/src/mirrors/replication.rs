@@ -206,13 +206,19 @@ impl Replication<'_> {
         match (device.connection, device.disk, device.partner()) {
             (Connection::StandAlone, ..) => self.connect(mirror, device, other, false).await,
             _ if mirror.owner != self.copy.here => Ok(false),
+            // The partner still sends reports at the start of a connection.
+            _ if self.connected.is_none_or(|since| since.elapsed() < SLOW_PACE) => Ok(false),
             (_, DiskState::Inconsistent, Some(DiskState::Inconsistent)) => self.call(Operation::SkipFirstSync).await,
             // A report of the partner has crossed that step, so DRBD waits for a resync that never starts. A new connection corrects it.
             (_, DiskState::UpToDate, Some(DiskState::Inconsistent))
-                if device.out_of_sync.0 == 0 && self.unchanged.2.elapsed() > REPORT_MAX =>
+                if !device.is_primary && self.unchanged.2.elapsed() > REPORT_MAX =>
             {
                 self.call(Operation::Disconnect).await
             }
+            // A primary has not replicated its writes in that state. After a new connection, only the bitmap shows that.
+            _ if device.is_in_sync() && device.out_of_sync.0 > 0 => Err(Failure::precondition(
+                "the new copies differ; set the system to --copies 1, and then to --copies 2 again",
+            )),
             _ if !device.is_in_sync() => Ok(false),
             _ if !device.is_primary => self.call(Operation::Promote).await,
             _ if self.copy.state.lock().is_formatted => self.propose(declared, MirrorPhase::Both).await,
