@@ -83,6 +83,8 @@ pub(super) enum Operation {
     Disconnect,
     Flush,
     SkipFirstSync,
+    /// Overwrites the whole copy of the partner.
+    CopyAll,
     Promote,
     /// Becomes the primary without a partner, and resumes I/O.
     GoOnAlone,
@@ -271,6 +273,7 @@ impl Devices {
             Operation::Disconnect => self.disconnect().await,
             Operation::Flush => File::open(data).and_then(|file| file.sync_all()).map_err(failed("flush its copy")),
             Operation::SkipFirstSync => setup(&format!("new-current-uuid {minor} --clear-bitmap")).await,
+            Operation::CopyAll => setup(&format!("invalidate-remote {minor}")).await,
             Operation::Promote => setup(&format!("primary {minor}")).await,
             // `--force` would accept any copy.
             Operation::GoOnAlone

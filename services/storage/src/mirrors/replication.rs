@@ -209,16 +209,13 @@ impl Replication<'_> {
             // The partner still sends reports at the start of a connection.
             _ if self.connected.is_none_or(|since| since.elapsed() < SLOW_PACE) => Ok(false),
             (_, DiskState::Inconsistent, Some(DiskState::Inconsistent)) => self.call(Operation::SkipFirstSync).await,
-            // A report of the partner has crossed that step, so DRBD waits for a resync that never starts. A new connection corrects it.
-            (_, DiskState::UpToDate, Some(DiskState::Inconsistent))
-                if !device.is_primary && self.unchanged.2.elapsed() > REPORT_MAX =>
-            {
-                self.call(Operation::Disconnect).await
+            // A report of the partner can cross that step. DRBD then replicates nothing, and starts no resync.
+            _ if device.lacks_resync() && self.unchanged.2.elapsed() < REPORT_MAX => Ok(false),
+            // A new connection corrects the state of the partner, but does not send what was written meanwhile.
+            _ if device.lacks_resync() => {
+                tracing::warn!(system = %declared.system.name, ?device, "the new copies differ");
+                self.call(if device.out_of_sync.0 > 0 { Operation::CopyAll } else { Operation::Disconnect }).await
             }
-            // A primary has not replicated its writes in that state. After a new connection, only the bitmap shows that.
-            _ if device.is_in_sync() && device.out_of_sync.0 > 0 => Err(Failure::precondition(
-                "the new copies differ; set the system to --copies 1, and then to --copies 2 again",
-            )),
             _ if !device.is_in_sync() => Ok(false),
             _ if !device.is_primary => self.call(Operation::Promote).await,
             _ if self.copy.state.lock().is_formatted => self.propose(declared, MirrorPhase::Both).await,

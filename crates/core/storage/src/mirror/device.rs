@@ -18,6 +18,8 @@ pub struct DeviceState {
     pub is_suspended: bool,
     /// Whether the copies are being compared.
     pub is_verifying: bool,
+    /// Whether a resync runs, is paused or is being prepared.
+    pub is_resyncing: bool,
     /// Data that is known to differ between the copies.
     pub out_of_sync: ByteSize,
     /// Time that a resync or a comparison still needs, in seconds.
@@ -32,6 +34,7 @@ impl DeviceState {
         is_primary: false,
         is_suspended: false,
         is_verifying: false,
+        is_resyncing: false,
         out_of_sync: ByteSize(0),
         seconds_left: None,
     };
@@ -45,9 +48,9 @@ impl DeviceState {
         let (Some(connection), Some(roles), Some(disks)) = (value(states, "cs:"), pair("ro:"), pair("ds:")) else {
             return Self::ABSENT;
         };
-        let is_connected = ["Connected", "Sync", "PausedSync", "StartingSync", "Verify", "WFBitMap", "WFSyncUUID"]
-            .iter()
-            .any(|start| connection.starts_with(start));
+        let is_resyncing = connection.contains("Sync") || connection.starts_with("WFBitMap");
+        let is_verifying = connection.starts_with("Verify");
+        let is_connected = connection == "Connected" || is_resyncing || is_verifying;
         let finish = lines
             .take_while(|line| !line.contains(" cs:"))
             .find_map(|line| line.strip_prefix("finish: ")?.split(' ').next());
@@ -64,7 +67,8 @@ impl DeviceState {
             },
             is_primary: roles.0 == "Primary",
             is_suspended: states.rsplit(' ').next().is_some_and(|flags| flags.starts_with('s')),
-            is_verifying: connection.starts_with("Verify"),
+            is_verifying,
+            is_resyncing,
             out_of_sync: ByteSize(
                 value(counters, "oos:").and_then(|kib| kib.parse::<u64>().ok()).unwrap_or_default() << 10,
             ),
@@ -82,6 +86,12 @@ impl DeviceState {
     /// Whether both copies are connected and up to date.
     pub fn is_in_sync(self) -> bool {
         self.disk == DiskState::UpToDate && self.partner() == Some(DiskState::UpToDate)
+    }
+
+    /// Whether the connected copies differ, and DRBD does nothing about it.
+    pub fn lacks_resync(self) -> bool {
+        let differs = |partner| partner == DiskState::Inconsistent || self.is_in_sync() && self.out_of_sync.0 > 0;
+        self.disk == DiskState::UpToDate && !self.is_resyncing && self.partner().is_some_and(differs)
     }
 
     /// Whether the device is as it should be in a mirror with two equal copies.
@@ -169,6 +179,17 @@ mod tests {
         assert_eq!([syncing.seconds_left, frozen.seconds_left], [Some(65), None]);
         assert_eq!((frozen.connection, alone.connection), (Connection::Connecting, Connection::StandAlone));
         assert_eq!([1, 2].map(|minor| DeviceState::parse(TEXT, minor)), [DeviceState::ABSENT; 2]);
+    }
+
+    #[test]
+    fn copies_that_differ_without_a_resync_are_noticed() {
+        let lacks_resync = |(connection, partner, kib)| {
+            let text = format!("1: cs:{connection} ro:Primary/Secondary ds:UpToDate/{partner} C r-----\n oos:{kib}");
+            DeviceState::parse(&text, 1).lacks_resync()
+        };
+        assert_eq!([("Connected", "Inconsistent", 0), ("Connected", "UpToDate", 4)].map(lacks_resync), [true; 2]);
+        let others = [("Connected", "UpToDate", 0), ("Connected", "Diskless", 4), ("WFBitMapS", "Inconsistent", 4)];
+        assert_eq!(others.map(lacks_resync), [false; 3]);
     }
 
     #[test]
