@@ -130,7 +130,8 @@ fail_over() {
     run acpctl hub transfer n2
     run lab silence n1
     begun=$(now_ms)
-    until run_on_n2 $#; do (($(now_ms) - begun < limit_s * 1000)) && sleep 0.2; done
+    # Each list loads the emulated server, so a longer failover is checked less often.
+    until run_on_n2 $#; do (($(now_ms) - begun < limit_s * 1000)) && sleep $(($# * 5))e-1; done
     echo $(($(now_ms) - begun)) >>"${1%-*}"
     run lab heal
     eventually are_protected

@@ -22,6 +22,7 @@ mod requests;
 mod resize;
 mod snapshots;
 mod start_order;
+mod start_queue;
 mod stop_order;
 mod trash;
 mod units;
@@ -191,6 +192,7 @@ pub(crate) struct Owner {
     arrivals: IncomingMigrations,
     usb: crate::operations::hotplug::usb_client::UsbClients,
     turns: start_order::StartOrderState,
+    starts: start_queue::StartQueue,
     /// Shutdown of all guests, if one is in progress.
     shutdown: Option<stop_order::Shutdown>,
     cpu_limits: watch::Sender<priority::WantedLimits>,
@@ -226,6 +228,7 @@ impl Owner {
             notes: setup.notes,
             arrivals: setup.arrivals,
             turns: start_order::StartOrderState::default(),
+            starts: start_queue::StartQueue::default(),
             shutdown: None,
             cpu_limits,
             node_status: NodeStatus::default(),

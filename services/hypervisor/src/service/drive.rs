@@ -11,6 +11,7 @@ use acp_core_system::{
 };
 use acp_io_daemon::boot_now;
 use acp_wire_model::node::{NodeSpec, NodeStatus};
+use tokio_util::sync::CancellationToken;
 
 use super::{Message, Owner};
 use crate::{
@@ -77,6 +78,9 @@ impl Owner {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         if !entry.system.wants_descriptors() {
             entry.gathered = crate::service::entry::OpenResources::default();
+        }
+        if !entry.system.is_starting() {
+            entry.work.start_turn = None;
         }
         if !entry.system.holds_memory() {
             entry.limit = None;
@@ -148,6 +152,12 @@ impl Owner {
             replicas: crate::guest::replicas::to_check(&entry.replicas, entry.guest.was_running),
             verdict: self.verdict.clone(),
         };
+        let ended = CancellationToken::new();
+        // This step has no time limit. It ends with the wait, so a start that lacks its image or its lease holds up no other.
+        let queued = (step == Step::TakeLease).then(|| {
+            entry.work.start_turn = Some(ended.clone().drop_guard());
+            self.starts.clone().wait(entry.job().cloned(), entry.leased.then(|| entry.lease.subscribe()))
+        });
         let act = StepContext {
             purpose: Purpose::Run,
             context: self.context.clone(),
@@ -166,9 +176,18 @@ impl Owner {
         let inbox = self.inbox.clone();
         tracing::debug!(system = %act.system.name, ?step, attempt, "step begun");
         self.context.spawn("step", async move {
-            let result = act.perform(step).await;
+            let (mut result, mut turn) = (act.perform(step).await, None);
+            if let Some(queued) = queued.filter(|_| result.is_ok()) {
+                turn = ended.run_until_cancelled(queued).await;
+                if turn.is_none() {
+                    result = Err(Failure::new(Code::Cancelled, "the start was cancelled"));
+                }
+            }
             // The owner task may have ended.
             drop(inbox.send(Message::Done { uid, step, attempt, result }).await);
+            if let Some(turn) = turn {
+                turn.keep_until(ended).await;
+            }
         });
     }
 

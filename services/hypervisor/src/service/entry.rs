@@ -19,7 +19,7 @@ use tokio::{
     sync::{oneshot, watch},
     task::AbortHandle,
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     guest::{
@@ -118,6 +118,8 @@ pub(crate) struct WorkState {
     pub(crate) was_asked: bool,
     /// Time at which the current start began, for the metrics.
     pub(crate) start_began: Option<tokio::time::Instant>,
+    /// Keeps the place of the current start in the queue of the node, and then its turn.
+    pub(crate) start_turn: Option<DropGuard>,
 }
 
 /// A system, as the owner task sees it.
