@@ -58,7 +58,7 @@ struct Replication<'a> {
     has_given_up: bool,
     /// Time before which the copies do not connect again, and the next pause.
     retry: (Instant, Duration),
-    /// Whether the last attempt to connect would have kept diverged data.
+    /// Whether the last attempt to connect would have kept diverged data, and only DRBD can have ended it.
     was_careful: bool,
     turn: Option<SemaphorePermit<'static>>,
 }
@@ -174,7 +174,7 @@ impl Replication<'_> {
         if self.connected.is_some_and(|since| since.elapsed() > STABLE_AFTER) {
             self.retry.1 = Duration::ZERO;
         }
-        self.was_careful &= device.partner().is_none();
+        self.was_careful &= device.partner().is_none() && device.disk != DiskState::Diskless;
         self.has_given_up |= device.role() == MirrorRole::Alone
             && device.connection == Connection::Connecting
             && self.unchanged.2.elapsed() > CONNECT_MAX;
@@ -231,13 +231,13 @@ impl Replication<'_> {
         discards: bool,
     ) -> Result<bool, Failure> {
         let is_careful = discards && mirror.is_forced;
-        // DRBD has refused the other copy, and this one has changes of its own.
-        if is_careful && self.was_careful && device.out_of_sync.0 > 0 {
+        // DRBD has refused the other copy. An empty bitmap proves nothing here: this copy may have got its writes from a third node.
+        if is_careful && self.was_careful {
             // After a restore of the cluster, the log may name the older copy. Only an operator can choose between the two.
             let is_chosen = |other: CopyStatus| other.version == mirror.version && other.state != MirrorHealth::Blocked;
             if !self.copy.declared().and_then(|declared| self.copy.other_copy(&declared)).is_some_and(is_chosen) {
                 return Err(Failure::precondition(
-                    "its copy has writes that the other one lacks; power off the node with the unwanted copy, and run: acpctl mirror promote NODE/SYSTEM",
+                    "its copy may have writes that the other one lacks; power off the node with the unwanted copy, and run: acpctl mirror promote NODE/SYSTEM",
                 ));
             }
             (self.copy.state.lock().has_diverged, self.was_careful) = (true, false);
@@ -287,6 +287,7 @@ impl Replication<'_> {
     }
 
     async fn call(&mut self, operation: Operation) -> Result<bool, Failure> {
+        self.was_careful &= !matches!(operation, Operation::Disconnect);
         self.copy.devices.call(&mut self.helper, operation).await.map(|()| true)
     }
 }
