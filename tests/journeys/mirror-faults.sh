@@ -105,13 +105,27 @@ good_copy_dies() {
 copies_differ() {
     bystanders+=" $mine"
     run on "$other" sh -c "echo rot | dd of=\$(find $disk -name $(mirror_field "$mine" uid).data) bs=4096 seek=200000 conv=notrunc,fsync"
-    run prints 'differ in 4' acpctl mirror verify "$mine"
+    # The monthly comparison becomes due.
+    run on "$node" sh -ec "sed -i 's/\(verified_ms.:\)[0-9]*/\10/' $work/lab/$node/state/storage/mirrors/$(mirror_field "$mine" uid)"
+    run lab kill "$node" --unit storage
     eventually prints 'the copies differ' acpctl health
+    eventually prints 'differ in 4' acpctl mirror verify "$mine"
     run acpctl mirror verify "$mine" --repair
     eventually acpctl mirror verify "$mine"
 }
+server_is_replaced() {
+    run lab kill "$node"
+    fails_over
+    run acpctl --yes node remove "$node"
+    rm "lab/$node/disk"
+    run lab start "$node"
+    plug_disk "$node"
+    acpctl node token create >token
+    run on "$node" acpctl node join "10.200.1.${other#n}" --token-file "$work/token"
+}
 faults=(${FAULTS:-replication_is_cut disk_fails disk_hangs helpers_die server_is_cut_off server_hangs servers_lose_each_other good_copy_dies
-    witness_dies disk_is_full link_flaps quorum_is_lost only_one_returns copy_is_promoted memory_is_short server_dies power_cut copies_differ})
+    witness_dies disk_is_full link_flaps quorum_is_lost only_one_returns copy_is_promoted memory_is_short server_dies power_cut copies_differ
+    server_is_replaced})
 
 suffer() {
     if ((RANDOM % 2)); then node=n1 mine=first other=n2 theirs=second; else node=n2 mine=second other=n1 theirs=first; fi
