@@ -21,6 +21,21 @@ commits db ledger
 eventually prints 'without a witness' acpctl health
 run prints 'by command' acpctl what-if lose n1
 
+step "A system is not protected while its partner could not start it"
+run acpctl node drain n2
+eventually is ledger 'degraded .*cannot fail over: n2 is drained'
+run acpctl node undrain n2
+eventually are_protected
+
+step "A takeover is refused while only DRBD answers"
+run on n1 nft 'add table inet cut; add chain inet cut input { type filter hook input priority 0; }; add rule inet cut input th dport 9932 drop
+    add rule inet cut input th sport 9932 drop'
+desk=n2
+eventually prints 'n1 still answers through the mirror' acpctl --yes recover node n1
+unblock n1
+eventually are_protected
+commits db ledger
+
 step "The voter n1 dies. Nothing starts by itself, and one command takes over"
 desk=n2
 run lab kill n1
@@ -67,3 +82,30 @@ has_every_row db
 run acpctl --yes system delete ledger --force --purge
 for node in n1 n2; do eventually not prints . files_on $node '*'; done
 run acpctl system stop --force db
+
+# The emulator of a server aborts when OVMF writes the register CR8 under KVM. So this guest is emulated too.
+step "A virtual machine with UEFI and a TPM migrates, and keeps the variables that it sets on each server"
+for node in n1 n2; do
+    run on $node sh -c "echo 'accelerator = \"tcg\"' >>$work/lab/$node/etc/hypervisor.toml"
+    run lab kill $node --unit hypervisor
+done
+# uefi_shell COMMAND: types a command, and prints the screen.
+uefi_shell() { on n1 sh -c 'printf "%s\r" "$0" | acpctl console uefi >/dev/null; acpctl console uefi --screen' "$1"; }
+variable() { uefi_shell "setvar $1 -guid 01234567-89ab-cdef-0123-456789abcdef ${2:+-nv -bs =$2}"; }
+set_variable() {
+    run variable "$1" "$2" >/dev/null
+    eventually prints "^$2 " variable "$1"
+}
+eventually acpctl node show n2 >/dev/null
+run acpctl system create uefi --firmware uefi --tpm --on n1 --cpus 1 --memory 128MiB --disk root,size=64MiB --nic none --copies 2 --start
+eventually prints 'Shell>' acpctl console uefi --screen
+set_variable First A1
+eventually is uefi protected
+run acpctl system move uefi n2
+set_variable Second B2
+run acpctl system stop --force uefi
+run acpctl system move uefi n1
+run acpctl system start uefi
+eventually prints '^A1 ' variable First
+eventually prints '^B2 ' variable Second
+run acpctl system stop --force uefi

@@ -23,7 +23,9 @@ mod tests;
 pub use balance::{BalanceFacts, Balancer, Migration, NodeLoad};
 pub use explain::explain;
 pub use fit::{Misfit, Way, departure_obstacles, fit, misfit};
-pub use rank::{RankedNode, best, common_cpu_model, common_hardware, common_machine_type, rank, refusals, turn};
+pub use rank::{
+    RankedNode, best, common_cpu_model, common_hardware, common_machine_type, failover_obstacle, rank, refusals, turn,
+};
 pub use recovery::{SystemCopy, recover};
 pub use reject_reason::{RejectReason, Share};
 pub use view::{Host, Node, Prerequisite, System, View};

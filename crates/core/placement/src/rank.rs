@@ -70,6 +70,13 @@ pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
     ranked
 }
 
+/// Returns why a failover could not start the system on this node, even without the systems of low priority there.
+pub fn failover_obstacle(view: &View, system: &System, node: &Name) -> Option<RejectReason> {
+    let obstacle = |view: &View| rank(view, system).into_iter().find(|(name, _share)| name == node)?.1.err();
+    let first = obstacle(view)?;
+    view.after_preemption(system).map_or(Some(first), |emptier| obstacle(&emptier))
+}
+
 /// Sort key for placing several systems when there may not be room for all: the highest priority first, then the lowest
 /// start order, then the largest memory.
 pub fn turn(spec: &SystemSpec) -> (Reverse<Priority>, u32, Reverse<ByteSize>) {

@@ -16,7 +16,9 @@ use acp_wire_model::{
     system::{Priority, SystemSpec, SystemType},
 };
 
-use crate::{Change, Host, Node, Prerequisite, RejectReason, System, View, best, rank, refusals, what_if};
+use crate::{
+    Change, Host, Node, Prerequisite, RejectReason, System, View, best, failover_obstacle, rank, refusals, what_if,
+};
 
 fn name(text: &str) -> Name {
     text.parse().expect("a name")
@@ -317,6 +319,17 @@ fn a_failover_prefers_high_priority_and_preempts_only_low_priority() {
     assert_eq!(stays, [("build", true), ("web", false), ("test", true)]);
     let drained = what_if(&view, &Change::Drain(name("n1"))).expect("n1 exists").remove(0);
     assert_eq!(drained.migrations, [], "a drain shuts down no other system");
+}
+
+#[test]
+fn only_systems_that_cannot_be_preempted_are_obstacles_to_a_failover() {
+    let mut view = view(&[("n1", 32), ("n2", 10)]).for_failover();
+    let db = with(system("db", "n1", 5), |spec| (spec.floating, spec.priority) = (true, Some(Priority::High)));
+    view.put(db.clone());
+    view.put(with(system("build", "n2", 6), |spec| spec.priority = Some(Priority::Low)));
+    assert_eq!(failover_obstacle(&view, &db, &name("n2")), None);
+    view.put(system("build", "n2", 6));
+    assert!(matches!(failover_obstacle(&view, &db, &name("n2")), Some(RejectReason::Memory { .. })));
 }
 
 #[test]

@@ -118,6 +118,8 @@ pub struct CopyStatus {
     pub is_attached: bool,
     /// Whether the copy can be read as a whole. It may still lack the latest writes.
     pub is_usable: bool,
+    /// Whether DRBD is connected to the other node.
+    pub is_connected: bool,
     /// Whether the node has the images that the system needs to start.
     pub has_images: bool,
     /// Size of the copy, including unwritten space.

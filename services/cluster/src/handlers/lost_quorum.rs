@@ -8,7 +8,7 @@ use std::time::Duration;
 use acp_base::{Change, Code, Failure, Name, listed};
 use acp_core_cdb::State;
 use acp_io_daemon::Call;
-use acp_io_rpc::{Client, until};
+use acp_io_rpc::until;
 use acp_wire_api::{
     Empty, Method,
     daemon::GetHealth,
@@ -52,7 +52,7 @@ pub(super) async fn record_down<M: Method>(app: &App, call: &Call<M>, name: &Nam
     });
     let Some(node) = online.await? else { return Ok(()) };
     let offline = app.hubs.ask::<ListNodes>(NodeFilter { online: Some(false), ..NodeFilter::default() }).await?.nodes;
-    if !offline.iter().any(|one| one.node.uid == node) || check_silent(&app.maintainer.client, name).await.is_err() {
+    if !offline.iter().any(|one| one.node.uid == node) || check_silent(app, name).await.is_err() {
         return Ok(());
     }
     let evidence = "it does not answer, and an operator has confirmed that it is off".to_owned();
@@ -71,8 +71,7 @@ pub(super) async fn take_over(
     powered_off: &[Name],
     no_quorum: Failure,
 ) -> Result<(), Failure> {
-    let client = &app.maintainer.client;
-    let hub = client.own("hub").deadline(RECOVER_MAX);
+    let hub = app.maintainer.client.own("hub").deadline(RECOVER_MAX);
     let plan = hub.call::<Recover>(RecoverRequest { plan: true }).await;
     let plan = plan.map_err(|refusal| no_quorum.context(format!("cannot take over here: {}", refusal.message)))?;
     let here = app.here();
@@ -85,7 +84,7 @@ pub(super) async fn take_over(
         return Err(Failure::precondition(format!("there is no quorum; to take over, run the command on {target}")));
     }
     for node in &lost {
-        check_silent(client, node).await?;
+        check_silent(app, node).await?;
     }
     if !lost.iter().all(|node| powered_off.contains(node)) {
         let lost = listed(&lost, NAMES_MAX);
@@ -104,15 +103,19 @@ pub(super) async fn take_over(
     ready.map_err(|failure| failure.context(partial).changed(Change::Partial))
 }
 
-/// Fails if the agent of a node answers.
-pub(super) async fn check_silent(client: &Client, node: &Name) -> Result<(), Failure> {
-    match client.on(Some(node)).service("agent").deadline(ANSWER_MAX).call::<GetHealth>(Empty {}).await {
-        Ok(_health) => Err(Failure::precondition(format!(
-            "node {node} still answers, so its systems may be running: power it off first, or restore the quorum; see: \
-             acpctl cluster status"
-        ))),
-        Err(_silent) => Ok(()),
-    }
+/// Fails if the agent of a node answers, or if a mirror of this node is still connected to it.
+pub(super) async fn check_silent(app: &App, node: &Name) -> Result<(), Failure> {
+    let agent = app.maintainer.client.on(Some(node)).service("agent").deadline(ANSWER_MAX);
+    let sign = match agent.call::<GetHealth>(Empty {}).await {
+        Ok(_health) => "still answers".to_owned(),
+        Err(_silent) => match app.connected_mirror(node).await? {
+            Some(system) => format!("still answers through the mirror of {system}"),
+            None => return Ok(()),
+        },
+    };
+    Err(Failure::precondition(format!(
+        "node {node} {sign}, so its systems may be running: power it off first, or restore the quorum; see: acpctl cluster status"
+    )))
 }
 
 fn check_ready(state: &State, epoch: &str, target: &Name) -> Result<(), Failure> {

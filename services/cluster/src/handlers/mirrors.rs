@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::{Failure, Name};
 use acp_core_cdb::{Key, Record, Spec, State};
-use acp_core_placement::{RejectReason, System};
+use acp_core_placement::{RejectReason, System, failover_obstacle};
+use acp_core_storage::mirror::status::MirroredSystem;
 use acp_io_daemon::{Call, boot_now};
 use acp_wire_api::{
     Empty,
@@ -33,18 +34,31 @@ pub(super) async fn set(app: Arc<App>, call: Call<SetMirror>) -> Result<Empty, F
 }
 
 pub(super) async fn list(app: Arc<App>, call: Call<ListMirrors>) -> Result<ListMirrorsReply, Failure> {
-    let all = |state: &State| state.objects(Kind::System).filter_map(|system| system.mirrored()).collect::<Vec<_>>();
     let mut mirrors = Vec::new();
-    for system in app.database.look(all).await? {
+    for system in app.database.look(mirrored).await? {
         let own = app.copy_on(&system.mirror.pool, Some(&system.spec.node)).await?;
         let partner = app.copy_on(&system.mirror.pool, system.spec.partner.as_ref()).await?;
         mirrors.push(system.summarize(own.as_ref(), partner.as_ref()));
+    }
+    if !mirrors.is_empty() {
+        let view = app.placer.view().await?.for_failover();
+        for mirror in mirrors.iter_mut().filter(|mirror| mirror.state == MirrorHealth::Protected) {
+            let Some((system, partner)) = view.system(&mirror.system).zip(mirror.partner.as_ref()) else { continue };
+            if let Some(reason) = failover_obstacle(&view, system, partner) {
+                mirror.state = MirrorHealth::Degraded;
+                mirror.detail = format!("both copies are current, but it cannot fail over: {partner} {reason}");
+            }
+        }
     }
     let visible = |tenant: crate::tenancy::Tenant<'_>, mirror: MirrorSummary| {
         tenant.sees(Kind::System, mirror.system.as_str(), u64::MAX).then_some(mirror)
     };
     let mirrors = super::secrets::Viewer::new(&call.caller).map(&app.database, mirrors, visible, Some).await?;
     Ok(ListMirrorsReply { mirrors: mirrors.into_iter().flatten().collect() })
+}
+
+fn mirrored(state: &State) -> Vec<MirroredSystem> {
+    state.objects(Kind::System).filter_map(|system| system.mirrored()).collect()
 }
 
 pub(super) async fn promote(app: Arc<App>, call: Call<PromoteMirror>) -> Result<Empty, Failure> {
@@ -54,7 +68,7 @@ pub(super) async fn promote(app: Arc<App>, call: Call<PromoteMirror>) -> Result<
     if let (Some(other), _action) = prepare(&app, request).await? {
         match no_quorum {
             Some(no_quorum) => take_over(&app, (&other, &request.target), &request.powered_off, no_quorum).await?,
-            None => check_silent(&app.maintainer.client, &other).await?,
+            None => check_silent(&app, &other).await?,
         }
         record_down(&app, &call, &other).await?;
     }
@@ -101,6 +115,21 @@ impl App {
         let copy = slots.iter().filter(|slot| slot.reporter == reporter).find_map(|slot| slot.data.get("mirror"));
         let copy = copy.and_then(|copy| serde_json::from_value(copy.clone()).ok()).unwrap_or_default();
         Ok(self.database.look(is_online).await?.then_some(copy))
+    }
+
+    /// Returns a system whose copy on this node is connected to that on the other one. Reports of other nodes may be old.
+    pub(super) async fn connected_mirror(&self, other: &Name) -> Result<Option<Name>, Failure> {
+        let here = self.here();
+        for MirroredSystem { name, spec, mirror } in self.database.look(mirrored).await? {
+            let pair = [Some(&spec.node), spec.partner.as_ref()];
+            if pair.contains(&Some(other))
+                && pair.contains(&Some(&here))
+                && self.copy_on(&mirror.pool, Some(&here)).await?.is_some_and(|copy| copy.is_connected)
+            {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
     }
 
     /// Refuses a new mirror or partner with everything that the nodes lack. The log checks everything else.
@@ -188,14 +217,8 @@ impl App {
         let system = System { name: record.name.clone(), spec: Arc::new(spec), is_on: true };
         let mut view = self.placer.view().await?.for_failover();
         view.put(system.clone());
-        let rejected = self
-            .placer
-            .rank(view, &system)
-            .into_iter()
-            .find(|(node, _share)| node == partner)
-            .and_then(|(_, share)| share.err());
         reasons.extend(
-            rejected
+            failover_obstacle(&view, &system, partner)
                 .filter(|reason| !matches!(reason, RejectReason::Away(_)))
                 .map(|reason| format!("{partner} {reason}")),
         );

@@ -27,7 +27,7 @@ pub(super) async fn confirm_off(app: Arc<App>, call: Call<ConfirmNodeOff>) -> Re
         Some(no_quorum) => {
             lost_quorum::take_over(&app, (node, &app.here()), std::slice::from_ref(node), no_quorum).await?
         }
-        None => lost_quorum::check_silent(&app.maintainer.client, node).await?,
+        None => lost_quorum::check_silent(&app, node).await?,
     }
     lost_quorum::record_down(&app, &call, node).await.map(|()| Empty {})
 }

@@ -262,6 +262,7 @@ impl MirrorCopy {
             version: declared.system.mirror.version,
             is_attached: device.disk != DiskState::Diskless && !state.has_diverged,
             is_usable: device.disk > DiskState::Inconsistent,
+            is_connected: device.partner().is_some(),
             has_images: state.has_images,
             size_bytes: self.devices.file_size(),
             state: health,
