@@ -365,7 +365,9 @@ impl Agent {
                 let Some(far) = far else { return };
                 let ((mut near_in, mut near_out), (mut far_in, mut far_out)) = (split(near), split(far));
                 let there = tapped_copy(&mut near_in, &mut far_out, |bytes| ways.lock().hear(way, bytes));
+                // A task that runs late finds both the cut and bytes that were sent after it.
                 tokio::select! {
+                    biased;
                     () = cut.cancelled() => {}
                     _ended = there => {}
                     _ended = tokio::io::copy(&mut far_in, &mut near_out) => {}
