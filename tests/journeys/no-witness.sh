@@ -86,7 +86,7 @@ run acpctl system stop --force db
 # The emulator of a server aborts when OVMF writes the register CR8 under KVM. So this guest is emulated too.
 step "A virtual machine with UEFI and a TPM migrates, and keeps the variables that it sets on each server"
 for node in n1 n2; do
-    run on $node sh -c "echo 'accelerator = \"tcg\"' >>$work/lab/$node/etc/hypervisor.toml"
+    run on $node sed -i s/kvm/tcg/ "$work/lab/$node/etc/hypervisor.toml"
     run lab kill $node --unit hypervisor
 done
 # uefi_shell COMMAND: types a command, and prints the screen.

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use acp_base::{ByteSize, Failure};
-use acp_core_storage::mirror::{DiskState, MirrorRole};
+use acp_core_storage::mirror::{DiskState, MirrorRole, device::DeviceState};
 use acp_io_rpc::{Helper, Unit};
 use acp_wire_api::hypervisor::{KillGuest, KillGuestRequest};
 use acp_wire_model::{mirror::MirrorPhase, pool::PoolDriver};
@@ -31,6 +31,8 @@ struct FileSystem<'a> {
     /// Offset at which a trim continues.
     trim_from: Option<ByteSize>,
     was_resync: bool,
+    /// Data that differed between the copies at the last check.
+    out_of_sync: ByteSize,
     /// Whether the worker was ended for an unmount, and its successor is not started yet.
     lacks_worker: bool,
 }
@@ -43,6 +45,7 @@ pub(super) async fn run(copy: &MirrorCopy) {
         trimmed: (Instant::now(), ByteSize(0)),
         trim_from: None,
         was_resync: false,
+        out_of_sync: ByteSize(0),
         lacks_worker: false,
     };
     let mut pause = HANDOVER_PACE;
@@ -93,17 +96,19 @@ impl FileSystem<'_> {
         }
         let has_room = size >= copy.api.look(|view| attachment::wanted_size(view, declared));
         copy.state.lock().has_room = has_room;
-        self.trim(copy.api.look(|view| attachment::used_size(view, declared)), device.partner()).await
+        self.trim(copy.api.look(|view| attachment::used_size(view, declared)), device).await
     }
 
     /// Trims the next part, if that is due. A resync skips what is trimmed meanwhile, so a new partner gets only the used blocks. Without
     /// a partner, DRBD would note all free space as changed.
-    async fn trim(&mut self, used: ByteSize, partner: Option<DiskState>) -> Result<(), Failure> {
+    async fn trim(&mut self, used: ByteSize, device: DeviceState) -> Result<(), Failure> {
         self.trimmed.1 = self.trimmed.1.max(used);
-        let is_resync = partner == Some(DiskState::Inconsistent);
+        let has_progress = device.out_of_sync < std::mem::replace(&mut self.out_of_sync, device.out_of_sync);
+        // While the nodes still exchange their bitmaps, a trim clears nothing in them.
+        let is_resync = device.partner() == Some(DiskState::Inconsistent) && (self.was_resync || has_progress);
         if is_resync != std::mem::replace(&mut self.was_resync, is_resync) && is_resync {
             self.trim_from = Some(ByteSize(0));
-        } else if partner.is_none() {
+        } else if device.partner().is_none() {
             return Ok(());
         }
         if self.trim_from.is_none()
