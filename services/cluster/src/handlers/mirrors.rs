@@ -202,11 +202,10 @@ impl App {
                     let needed = *needed.get_or_insert(reply.used_bytes);
                     let has_copy = *node == spec.node && record.runtime.mirror.is_some();
                     let lacks_room = reply.obstacles.is_empty() && !has_copy && reply.free_bytes < needed;
-                    reasons.extend(
-                        lacks_room.then(|| {
-                            format!("{node} has {} free in pool {pool}, and needs {needed}", reply.free_bytes)
-                        }),
-                    );
+                    let free = reply.free_bytes;
+                    reasons.extend(lacks_room.then(|| {
+                        format!("{node} has {free} free in pool {pool}, and needs {needed}: free space, or enlarge it")
+                    }));
                     reasons.extend(reply.obstacles.iter().map(|obstacle| format!("{node} {obstacle}")));
                 }
                 Err(failure) => reasons.push(format!("{node} does not answer: {}", failure.message)),
