@@ -159,6 +159,10 @@ impl Replication<'_> {
             MirrorPhase::Resync => self.connected.is_some() || self.unchanged.2.elapsed() < CONNECT_MAX,
             MirrorPhase::New | MirrorPhase::Both => false,
         };
+        let is_paused = mirror.phase == MirrorPhase::Sole && Instant::now() < self.retry.0;
+        let notice = "the connection has failed repeatedly, so the next attempt waits for up to 10 min";
+        let has_long_pause = is_paused && mirror.owner == copy.here && self.retry.1 > RETRY_MIN * 4;
+        copy.note("retry", &if has_long_pause { Err(Failure::unavailable(notice)) } else { Ok(()) });
         let turn = self.turn.take();
         if is_due && mirror.owner == copy.here {
             self.turn = turn.or_else(|| RESYNCS.try_acquire().ok());
