@@ -17,6 +17,11 @@ power_on() { run lab start "$1" --no-wait && plug_disk "$1"; }
 has_moved() { test "$(mirror "$mine" node)" = "$other"; }
 fails_over() { eventually has_moved && commits "$mine" "$theirs"; }
 go_on_alone() { eventually is "$mine" degraded && eventually is "$theirs" degraded && commits "$mine" "$theirs"; }
+# A killed process stays until the mirror releases its writes. It has lost its memory then, or SIGKILL is pending.
+runs_postgres() {
+    on "$node" sh -c 'for pid in $(pidof postgres); do
+        grep -q VmSize /proc/$pid/status && ! grep -q "Pnd:.*[13579bdf]..$" /proc/$pid/status && exit; done; false'
+}
 
 # A fault hits the server `$node` with the system `$mine`. `$other` has `$theirs`. The systems in `$bystanders` must not restart.
 server_dies() { run lab kill "$node"; fails_over; power_on "$node"; }
@@ -61,7 +66,7 @@ witness_dies() {
 quorum_is_lost() {
     bystanders=
     run lab cut 'n1|n2|n3'
-    eventually not on "$node" pidof postgres
+    eventually not runs_postgres
     run lab heal
 }
 power_cut() { bystanders=; run lab kill n1; run lab kill n2; power_on n1; power_on n2; }
