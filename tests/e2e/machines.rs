@@ -201,7 +201,8 @@ fn live_disk_move(cluster: &Cluster) -> Result<()> {
     run(cluster, "system move-disk pc root other")?;
     has(cluster, "pc", 1)?;
     store(cluster, "pc", 2)?;
-    Failpoints::open(cluster.layout(NodeId::N1))?.arm("hypervisor.move-disk.flushed", Mode::Error, 1)?;
+    let points = Failpoints::open(cluster.layout(NodeId::N1))?;
+    points.arm("hypervisor.move-disk.flushed", Mode::Error, 1)?;
     says(cluster, "system move-disk pc root default", "was not moved")?;
     store(cluster, "pc", 3)?;
     run(cluster, "system stop --force pc; system start pc")?;
