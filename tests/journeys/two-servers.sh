@@ -40,6 +40,8 @@ step "One command protects each, and the virtual machine keeps running"
 run acpctl set ledger --copies 2
 run acpctl set db --copies 2
 eventually are_protected
+run prints 'leave out --floating' acpctl set db --floating=no
+run prints 'cannot have replicas' acpctl schedule create copies --systems db --replicate n2 --every 1h
 commits db ledger
 remembers 1
 remember 2

@@ -46,7 +46,7 @@ pub(super) async fn wait(session: &Session, name: &Name, fields: &Value) -> Resu
         return Ok(());
     }
     let progress = Progress::new();
-    session.acp().wait_for_copies(name.as_str(), |detail| progress.say(detail)).await?;
+    session.acp().wait_for_copies(name.as_str(), fields["copies"] == 2, |detail| progress.say(detail)).await?;
     drop(progress);
     let mirrors = session.acp().call::<ListMirrors>("cluster", Empty {}).await.into_iter().flat_map(|all| all.mirrors);
     mirrors.filter(|one| one.system == *name && !one.detail.is_empty()).for_each(|one| say(&one.detail));

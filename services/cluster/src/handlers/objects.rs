@@ -248,6 +248,8 @@ impl App {
             let asked = action.clone();
             self.database.look(move |state| state.check_writer(&asked)).await??;
         }
+        // The log derives `floating` for a mirror, so a request to change it would count as no change.
+        self.check_mirror(action).await?;
         if let Some(unchanged) = self.unchanged_by(action).await? {
             return Ok(Some(unchanged));
         }
@@ -267,7 +269,6 @@ impl App {
             self.database.look(move |state| state.check_volume_users(&asked, is_job)).await??;
         }
         self.check_mapping(action).await?;
-        self.check_mirror(action).await?;
         self.check_project(action).await?;
         self.keeps_an_admin(caller, action).await?;
         self.check_login(caller, action).await?;

@@ -262,7 +262,7 @@ impl NewSystem {
         calls.summarize(self.summary.clone());
         calls.applied(self.uid, version).await?;
         if self.spec["copies"] == 2 {
-            calls.run.wait(calls.acp.wait_for_copies(self.name.as_str(), |_progress| {})).await?;
+            calls.run.wait(calls.acp.wait_for_copies(self.name.as_str(), true, |_progress| {})).await?;
         }
         if calls.run.output("created_ms").is_null() {
             calls.run.set_output("created_ms", calls.system(self.uid).await?.status.map(|status| status.since_ms));

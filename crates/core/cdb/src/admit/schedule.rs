@@ -1,6 +1,6 @@
 //! Validation of schedules.
 
-use acp_wire_model::schedule::ScheduleSpec;
+use acp_wire_model::{Kind, schedule::ScheduleSpec};
 
 use super::Subject;
 use crate::{refusal::Refusal, spec::Spec, state::State};
@@ -29,6 +29,16 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &ScheduleSpec) ->
         Some(Spec::Schedule(old)) => old.replicate.as_deref().unwrap_or_default(),
         _ => &[],
     };
+    // Other filters can select other systems later. Each run reports those with a mirror.
+    let name = spec.systems.trim();
+    let is_checked = before.is_empty() && state.project_of(name) == state.project_of(subject.name.as_str());
+    let named = state.find(Kind::System, name).filter(|_| is_checked);
+    if let Some(system) = named.filter(|system| system.runtime.mirror.is_some()) {
+        return Err(Refusal::precondition(format!(
+            "replicate: {} has two copies, and cannot have replicas: use --backup instead",
+            system.name
+        )));
+    }
     nodes.iter().try_for_each(|node| super::refuse_witness(state, node))?;
     super::require_added_nodes(state, before, nodes)
 }
