@@ -113,7 +113,7 @@ fn declared(kind: Kind) -> Option<KindExample> {
             (json!({"address": "10.97.5.1/24", "nat": false}), json!({"nat": true}))
         }),
         Kind::Firewall => (&["--rule", "web,protocol=tcp,port=80"], &["--rule", "web,port=81"], || {
-            (json!({"rules": {"web": {"protocol": "tcp", "port": 80}}}), json!({"rules": {"web": {"port": 81}}}))
+            (json!({"rules": {"web": {"protocol": "tcp", "port": "80"}}}), json!({"rules": {"web": {"port": "81"}}}))
         }),
         Kind::Pipeline => {
             (&["--inputs", "alarm", "--to", "https://example.org/a"], &["--filter", "severity=error"], || {

@@ -58,7 +58,7 @@ fn rules_hold(dir: &Path, lab: &Path) -> Result<()> {
     wait_for("its neighbour to be reached", LIMIT, || if reaches("a", &b) { Ok(()) } else { Err("no answer") })?;
     ensure!(!reaches("b", &a), "without rules it lets a neighbour in");
     exec(&["sh", "-c", &format!("timeout 3 busybox nc {a} 80 </dev/null")]).context("its node does not reach it")?;
-    acpctl("firewall set web --rule http,protocol=tcp,port=80")?;
+    acpctl("firewall set web --rule http,protocol=tcp,port=79-81,8000-8100")?;
     ensure!(reaches("b", &a), "allowed traffic is blocked");
 
     // Sends its request only after the rule was removed. After a minute without a request, the server sends status 408,

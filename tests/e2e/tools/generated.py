@@ -18,7 +18,7 @@ URL, TOOLS = os.environ["ACP_URL"], Path(sys.executable).parent
 SPECS = {
     "network": {"address": "10.97.9.1/24"},
     "system": {"disks": {"root": {"image": "demo"}}, "nics": {"default": {}}},
-    "firewall": {"rules": {"web": {"protocol": "tcp", "port": 80}}},
+    "firewall": {"rules": {"web": {"protocol": "tcp", "port": "80"}}},
     "pipeline": {"inputs": ["order"], "to": "https://example.org/a", "environment": {"TOKEN": "a"}},
     "zone": {"domain": "example.org", "records": {"www": {"to": "10.0.0.9"}}},
     "ingress": {"host": "example.org", "systems": ["behind"]},

@@ -36,7 +36,7 @@ with browsers(node["net"]) as (chromium,), Tab(chromium, run=node["run"], viewpo
     dialog.get_by_role("button", name="Create").click()
     page.get_by_role("button", name="Allow ssh").click()
     expect(page.get_by_text("allows tcp 22").first).to_be_visible()
-    assert shown("firewall", "page")["rules"]["ssh"]["port"] == 22
+    assert shown("firewall", "page")["rules"]["ssh"]["port"] == "22"
 
     sidebar.get_by_role("link", name="Storage").click()
     page.get_by_role("button", name="Import").click()

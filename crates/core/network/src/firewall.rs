@@ -81,8 +81,10 @@ fn content(rule: &Rule) -> Option<Value> {
         Protocol::Udp => ("udp", any_of(["udp"])),
         Protocol::Icmp => ("icmp", any_of(["icmp", "ipv6-icmp"])),
     };
-    Some(match rule.port {
-        Some(port) => equals(payload(one, "dport"), json!(port.get())),
+    let range =
+        |(first, last): &(u16, u16)| if first == last { json!(first) } else { json!({ "range": [first, last] }) };
+    Some(match &rule.port {
+        Some(ports) => equals(payload(one, "dport"), any_of(ports.ranges().iter().map(range))),
         None => equals(meta("l4proto"), protocols),
     })
 }

@@ -7,7 +7,8 @@ use zlink::introspect::Type;
 use crate::{
     Kind,
     peer::Peer,
-    resource::{BoundedU32, Home, Named, NoStats, Resource},
+    ports::Ports,
+    resource::{Home, Named, NoStats, Resource},
 };
 
 /// Spec of a firewall.
@@ -19,8 +20,8 @@ pub struct FirewallSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<Name>>,
     /// Rules for allowed and dropped traffic. Without a matching rule, guests can send everything, and receive only
-    /// responses. If several rules match, the most specific one applies: the smaller peer network, then one with a
-    /// port, then one with a protocol, then one that drops.
+    /// responses. If several rules match, the most specific one applies: the smaller peer network, then fewer
+    /// ports, then one with a protocol, then one that drops.
     #[serde(default)]
     pub rules: Named<Rule>,
 }
@@ -39,9 +40,9 @@ pub struct Rule {
     /// Protocol. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<Protocol>,
-    /// Destination port. Default: all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub port: Option<BoundedU32<1, 65535>>,
+    /// Destination ports, like `443` or `80,8000-8100`. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "Ports::from_text_or_number")]
+    pub port: Option<Ports>,
     /// The other side: a subnet such as `192.168.1.0/24`, an address, or the name of a firewall for all its guests.
     /// Default: everybody.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -108,7 +109,7 @@ impl FirewallSpec {
         let mut rules: Vec<&Rule> = self.rules.0.values().filter(|rule| rule.direction == direction).collect();
         rules.sort_by_key(|rule| {
             let width = rule.peer.as_ref().map_or(u8::MAX, Peer::width);
-            (width, rule.port.is_none(), rule.protocol.is_none(), rule.action.is_accept())
+            (width, rule.port.as_ref().map_or(u32::MAX, Ports::count), rule.protocol.is_none(), rule.action.is_accept())
         });
         rules
     }
@@ -181,12 +182,12 @@ mod tests {
         let spec = r#"{"rules": {
             "all": {"action": "drop"}, "https": {"protocol": "tcp", "port": 443}, "tcp": {"protocol": "tcp"},
             "bad": {"action": "drop", "peer": "10.6.6.6"}, "site": {"peer": "10.0.0.0/8"}, "web": {"peer": "web", "port": 80, "protocol": "tcp"},
-            "out": {"direction": "out", "action": "drop"}
+            "out": {"direction": "out", "action": "drop"}, "low": {"action": "drop", "protocol": "tcp", "port": "1-1023"}
         }}"#;
         let spec: FirewallSpec = serde_json::from_str(spec).expect("a spec");
         let name = |rule: &&Rule| spec.rules.0.iter().find(|(_, known)| known == rule).map(|(name, _)| name.as_str());
         let names = |direction| spec.ordered(direction).iter().filter_map(name).collect::<Vec<_>>();
-        assert_eq!(names(Direction::In), ["web", "bad", "site", "https", "tcp", "all"]);
+        assert_eq!(names(Direction::In), ["web", "bad", "site", "https", "low", "tcp", "all"]);
         assert_eq!(names(Direction::Out), ["out"]);
     }
 }

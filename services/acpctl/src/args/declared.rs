@@ -332,7 +332,15 @@ pub(super) fn read(name: &str, ty: &Type<'_>, text: &str) -> Result<Value, Strin
 
 pub(super) fn read_part(part: &Type<'_>, text: &str) -> Result<Value, String> {
     let mut object = Map::new();
+    let mut words: Vec<String> = Vec::new();
     for word in text.split(',').filter(|word| !word.is_empty()) {
+        match words.last_mut() {
+            // A list of ports contains commas too.
+            Some(ports) if ports.starts_with("port=") && !word.contains('=') => *ports += &format!(",{word}"),
+            _ => words.push(word.to_owned()),
+        }
+    }
+    for word in &words {
         let (key, value) = word.split_once('=').ok_or_else(|| format!("{word:?} is not KEY=VALUE"))?;
         if let Some((field, name, inner)) = part_of(part, key) {
             let name: Name = name.parse().map_err(|error| format!("{key}: {error}"))?;

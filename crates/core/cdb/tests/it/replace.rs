@@ -55,7 +55,7 @@ fn fullest_system() -> Value {
 fn examples(kind: Kind) -> Vec<Value> {
     let examples = match kind {
         Kind::Firewall => json!([{}, {"nodes": ["n1"], "rules": {
-            "all": {}, "web": {"direction": "in", "action": "drop", "protocol": "tcp", "port": 80, "peer": "10.0.0.0/8"}}}]),
+            "all": {}, "web": {"direction": "in", "action": "drop", "protocol": "tcp", "port": "80", "peer": "10.0.0.0/8"}}}]),
         Kind::Network => json!([{"address": "10.1.0.1/24"}, {"trunk": "wire", "vlan": 4, "nat": true},
             {"uplink": "eth2+eth3", "bond": "lacp", "at": {"n2": {"uplink": "eth4"}}}, {"uplink": "vpp:10"},
             {"uplink": "eth5", "subnet": "10.2.0.0/24", "gateway": "10.2.0.1", "dns": ["10.2.0.2"]},

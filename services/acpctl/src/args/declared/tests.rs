@@ -52,8 +52,10 @@ fn flags_become_the_fields_of_a_spec() {
         json!({"notes": {"tags": {"prod": "", "rack": "12", "old": null}, "description": "disks"}, "driver": null})
     );
     assert_eq!(
-        spec("firewall create web --rule https,protocol=tcp,port=443 --rule ping,protocol=icmp --nodes n1,n2"),
-        json!({"rules": {"https": {"protocol": "tcp", "port": 443}, "ping": {"protocol": "icmp"}}, "nodes": ["n1", "n2"]})
+        spec(
+            "firewall create web --rule https,port=443,8000-8100,protocol=tcp --rule ping,protocol=icmp --nodes n1,n2"
+        ),
+        json!({"rules": {"https": {"protocol": "tcp", "port": "443,8000-8100"}, "ping": {"protocol": "icmp"}}, "nodes": ["n1", "n2"]})
     );
 }
 
