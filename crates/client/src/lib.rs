@@ -37,6 +37,7 @@ mod object_view;
 mod objects;
 mod offline;
 mod options;
+pub mod password;
 mod path_problems;
 mod pipelines;
 mod projects;

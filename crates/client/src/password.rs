@@ -1,4 +1,4 @@
-//! Password hashes in the format of `/etc/shadow`: `crypt` with SHA-512. Only the hash leaves this program.
+//! Password hashes in the format of `/etc/shadow`: `crypt` with SHA-512. Only the hash is stored.
 
 use acp_base::Failure;
 use sha_crypt::{Params, sha512_crypt};
@@ -9,8 +9,17 @@ const DIGITS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmn
 /// Length of the salt. `crypt` ignores further characters.
 const SALT: usize = 16;
 
-/// Returns the hash of a password with a random salt.
-pub(super) fn hash(password: &str) -> Result<String, Failure> {
+/// Maximum length of a password in bytes. The time for a hash grows with its square.
+const BYTES_MAX: usize = 256;
+
+/// Returns the hash of a guest's password with a random salt.
+///
+/// # Errors
+/// `InvalidArgument` if the password is empty or too long.
+pub fn hash(password: &str) -> Result<String, Failure> {
+    if !(1..=BYTES_MAX).contains(&password.len()) {
+        return Err(Failure::invalid(format!("password: it must have 1 to {BYTES_MAX} bytes")));
+    }
     let mut drawn = [0; SALT];
     getrandom::fill(&mut drawn).map_err(|error| Failure::internal(format!("no random numbers: {error}")))?;
     let salt: String = drawn.iter().map(|byte| digit(u32::from(*byte))).collect();

@@ -27,7 +27,6 @@ mod metrics;
 mod mirror;
 mod node;
 mod object;
-mod password;
 mod per_node;
 mod pipeline;
 mod procedure;
@@ -98,6 +97,14 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
             let request = acp_wire_api::backup::RunScheduleRequest { name, test };
             procedure::run::<acp_wire_api::orchestrator::RunSchedule>(session, &session.acp().clone(), request, wait)
                 .await
+        }
+        Command::Backup(BackupVerb::Setup { location, login, repository, schedule, at, keep }) => {
+            let login = login.map(Into::into);
+            repository::set_up(
+                session,
+                acp_wire_api::backup::SetUpBackupsRequest { location, login, repository, schedule, at, keep },
+            )
+            .await
         }
         Command::Backup(BackupVerb::List { name, from, which }) => backup::list(session, name, from, &which).await,
         Command::Backup(BackupVerb::Restore(arguments)) => backup::restore(session, arguments).await,

@@ -20,7 +20,7 @@ use acp_wire_api::{
     Empty,
     backup::worker::{List, ListRequest, Open, OpenReply, OpenRequest, StoredBackup},
     cluster::GetStatus,
-    framework::SpawnUnitRequest,
+    framework::{CreateDirectory, CreateDirectoryRequest, SpawnUnitRequest},
 };
 use acp_wire_model::{
     object::DeclaredObject,
@@ -171,6 +171,13 @@ impl Repository {
     /// its file system is not mounted.
     pub(crate) async fn open(&self) -> Result<OpenReply, Failure> {
         let worker = self.start_worker().await?;
+        if self.spec.location.starts_with('/') && !self.spec.read_only && self.version > 0 && !self.path().exists() {
+            let request = CreateDirectoryRequest { path: self.spec.location.clone() };
+            // If the directory is missing then, the worker reports how to create it.
+            if let Err(failure) = self.context.client.service("framework").call::<CreateDirectory>(request).await {
+                tracing::debug!(%failure, "the directory of a repository was not created");
+            }
+        }
         let request = OpenRequest {
             location: self.spec.location.clone(),
             login: self.spec.login.clone(),

@@ -1,6 +1,7 @@
 //! Handlers of the interface `acp.cluster`. They convert requests and replies, and make no decisions.
 
 mod authorize;
+mod backup_setup;
 mod balance;
 mod batch;
 mod conditions;
@@ -134,6 +135,7 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.planned::<api::Update, _>(objects::update);
     routes.planned::<api::Replace, _>(objects::replace);
     routes.once::<api::Plan, _>(plan::plan);
+    routes.planned::<api::SetUpBackups, _>(backup_setup::set_up);
     routes.planned::<api::Rename, _>(objects::rename);
     routes.planned::<api::Delete, _>(objects::delete);
     routes.planned::<api::Protect, _>(|app, call| trash::protect(app, call, DeletionChange::Protect));

@@ -8,10 +8,10 @@ use acp_io_supervised_process::guard;
 use acp_wire_api::{
     Empty,
     framework::{
-        BeginInstall, BootId, DelayShutdown, EraseUnit, FetchPackages, GetBootId, GetHost, GetInstall, GetUnit,
-        ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, OpenOutput, PowerOffHost, ReadLog, ReadLogReply,
-        RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, SetCpuLimits, SetMemoryLimit,
-        SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits, WatchUnitsReply,
+        BeginInstall, BootId, CreateDirectory, DelayShutdown, EraseUnit, FetchPackages, GetBootId, GetHost, GetInstall,
+        GetUnit, ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, OpenOutput, PowerOffHost, ReadLog,
+        ReadLogReply, RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, SetCpuLimits,
+        SetMemoryLimit, SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits, WatchUnitsReply,
     },
 };
 use rustix::process::{Signal, kill_process};
@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use crate::{
     catalog::{OWN_GROUP, UnitName},
     commands::{Command, parse_signal},
-    host_program,
+    data_directory, host_program,
     logs::LogReader,
     packages::Packages,
     prepare, replaced,
@@ -55,6 +55,13 @@ pub(crate) fn router(handle: &Handle) -> Router {
     routes.once::<SpawnUnit, _>(|own, call| own.spawn(call));
     routes.once::<RemoveUnit, _>(|own, call| own.remove(call));
     routes.once::<EraseUnit, _>(|own, call| own.erase(call));
+    routes.once::<CreateDirectory, _>(|_own, call| async move {
+        let create =
+            move || data_directory::create(call.request.path.as_ref(), &data_directory::PLACES, call.caller.uid);
+        let created =
+            tokio::task::spawn_blocking(create).await.map_err(|error| Failure::internal(error.to_string()))?;
+        created.map(|()| Empty {})
+    });
     routes.once::<SignalUnit, _>(|own, call| own.signal(call));
     routes.once::<SetCpuLimits, _>(|own, call| own.set_cpu_limits(call));
     routes.once::<SetMemoryLimit, _>(|own, call| async move {

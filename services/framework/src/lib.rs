@@ -13,6 +13,7 @@ mod adopt;
 mod catalog;
 mod commands;
 pub mod config;
+mod data_directory;
 mod devices;
 mod disk_traffic;
 mod effects;

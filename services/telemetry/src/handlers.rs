@@ -1,23 +1,26 @@
 //! Handlers for the methods of `acp.telemetry`.
 
+mod test_message;
+
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
-use acp_io_daemon::{Call, Caller, Router};
+use acp_io_daemon::{Call, Caller, Context, Router};
 use acp_wire_api::{
     Empty, Scope,
     principal::PrincipalKind,
-    telemetry::{Deliver, DeliverReply, Delivery, Replay as ReplayMethod, Send, SendReply},
+    telemetry::{Deliver, DeliverReply, Delivery, Replay as ReplayMethod, Send, SendReply, SendTest, TestPipeline},
 };
 use acp_wire_model::{message::Message, pipeline::PipelineState};
 use futures_util::future::join_all;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{Mutex, mpsc, oneshot, watch},
     time::{Instant, sleep, timeout_at},
 };
 
 use crate::{
     intake::Intake,
+    link,
     pipelines::{Pipeline, PipelineMap, check_type},
     refusal::Refusal,
     report::{Part, Report},
@@ -44,6 +47,9 @@ pub(crate) struct Handlers {
     pub(crate) intake: Intake,
     pub(crate) targets: Targets,
     pub(crate) replays: mpsc::Sender<Replay>,
+    pub(crate) context: Context,
+    /// Held while an address without a pipeline is tested.
+    pub(crate) unsaved_test: Arc<Mutex<()>>,
 }
 
 /// Creates the router with every method of the interface.
@@ -53,6 +59,8 @@ pub(crate) fn router(handlers: &Handlers) -> Router {
     routes.once::<Send, _>(|own, call| own.send(call));
     routes.once::<Deliver, _>(|own, call| own.deliver(call));
     routes.once::<ReplayMethod, _>(|own, call| own.replay(call));
+    routes.once::<TestPipeline, _>(|own, call| own.test(call));
+    routes.once::<SendTest, _>(|own, call| own.send_test(call));
     router
 }
 
@@ -84,8 +92,9 @@ impl Handlers {
 
     async fn deliver(mut self, call: Call<Deliver>) -> Result<DeliverReply, Failure> {
         let known = self.known(call.context.deadline).await?;
-        let request = call.request;
+        let mut request = call.request;
         check_count(request.messages.len())?;
+        link::add(&self.context.client, &mut request.messages).await;
         let is_asked =
             |pipeline: &&Arc<Pipeline>| request.pipelines.as_ref().is_none_or(|asked| asked.contains(&pipeline.name));
         let within = call.context.deadline.saturating_duration_since(Instant::now()).saturating_sub(MARGIN);

@@ -6,6 +6,7 @@ mod deduplicator;
 mod events;
 mod handlers;
 mod intake;
+mod link;
 mod measurements;
 mod pipelines;
 mod process;
@@ -72,7 +73,14 @@ pub fn start(config: Config, context: &Context) -> Result<(), Fatal> {
         "own measurements",
         measurements::send_measurements(context.client.clone(), intake.clone(), known_seen.clone()),
     );
-    let handlers = handlers::Handlers { known: known_seen, intake, targets: service.targets.clone(), replays };
+    let handlers = handlers::Handlers {
+        known: known_seen,
+        intake,
+        targets: service.targets.clone(),
+        replays,
+        context: context.clone(),
+        unsaved_test: Default::default(),
+    };
     context.tasks.spawn("service", service.run(replays_taken));
     context.serve(handlers::router(&handlers)).map(drop)
 }

@@ -136,7 +136,7 @@ impl Worker {
         let _turn = self.turn.lock().await;
         let (messages, spec) = (call.request.messages, &work.asked.spec);
         match &spec.to {
-            Some(to) => address::send(to.reveal(), spec.r#as, &self.context.node(), &messages).await?,
+            Some(to) => address::send(to.reveal(), spec, &self.context.node(), &messages).await?,
             None => {
                 program::take(&work, &messages, &self.output).await?;
                 // The messages count as accepted only when the resulting output is on disk.

@@ -13,7 +13,7 @@ PAGES = ["/", "/systems", "/systems?show=web", "/systems/new", "/systems/web", "
 PAGES += ["/nodes/n1/pipelines", "/storage", "/storage/default", "/network", "/network/default", "/network?pair=n1,n2", "/events", "/events?at=5", "/jobs", "/sources", "/changes", "/access"]
 PAGES += ["/alarms", "/storage/default?show=n1", "/nodes?show=lose any", "/systems/web/move", "/systems/web?why=yes", "/systems/web/snapshots", "/systems/web?console=screen"]
 PAGES += ["/systems?group=flat&sort=-cpu", "/systems?group=tag", "/systems?view=screens", "/systems?view=screens&wall=yes", "/systems/web/console", "/?lose=n1", "/protection", "/protection?show=web"]
-PAGES += ["/systems/web/snapshots?show=axe", "/trash", "/account", "/device", "/objects/zone", "/objects/network?show=default", "/objects"]
+PAGES += ["/systems/web/snapshots?show=axe", "/applications", "/trash", "/account", "/device", "/objects/zone", "/objects/network?show=default", "/objects"]
 WIDTHS = [390, 768, 1440, 2560]
 # Axe takes seconds per page, so it only checks the widths of a phone and of a desktop. There, everything is opened as well.
 LOOKED_AT = (390, 1440)

@@ -26,7 +26,7 @@ def scopes(chromium):
             page.goto("https://localhost:9943/systems/typed")
             start = page.get_by_role("button", name="Start").first
             expect(start).to_be_enabled() if starts else expect(start).to_be_disabled()
-            expect(page.get_by_label("New system")).to_have_count(0)
+            expect(page.get_by_label("New VM")).to_have_count(0)
             page.goto("https://localhost:9943/systems?import=yes")
             expect(page.get_by_role("link", name="typed")).to_be_visible()
             expect(page.get_by_role("button", name="Import")).to_have_count(0)

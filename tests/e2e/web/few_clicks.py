@@ -33,7 +33,7 @@ def life_of_a_system(page):
     """From its creation to a snapshot that it is reverted to."""
     dialog, console = page.locator(".mantine-Modal-content"), page.locator(".xterm-rows")
     with clicks(page, 2, "create a system and type into its console"):
-        page.get_by_role("link", name="New system").click()
+        page.get_by_role("link", name="New VM").click()
         page.get_by_label("Name", exact=True).fill("daily")
         page.get_by_role("button", name="Create and start").click()
         expect(console).to_contain_text("Welcome to ACP: daily is up", timeout=BOOT_MS)

@@ -24,7 +24,7 @@ with browsers(n1["net"], n3["net"]) as (here, there):
         minority.get_by_role("link", name="Storage").first.click()
         # The pool's configuration is in the log, a volume is not.
         expect(minority.get_by_role("button", name="New pool")).to_be_disabled()
-        expect(majority.get_by_role("link", name="New system")).to_be_visible()
+        expect(majority.get_by_role("link", name="New VM")).to_be_visible()
         lab("heal")
         for page in (majority, minority):
             expect(page.get_by_text("3 of 3 voters")).to_be_visible()

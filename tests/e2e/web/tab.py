@@ -52,17 +52,17 @@ def browsers(*networks, options=()):
 class Tab:
     """A tab with a session of its own, whose page has said no error when it is left."""
 
-    def __init__(self, browser, key=None, run=None, ignore_https_errors=True, **looks):
+    def __init__(self, browser, key=None, run=None, url="https://localhost:9943/", ignore_https_errors=True, **looks):
         self.context = browser.new_context(ignore_https_errors=ignore_https_errors, **looks)
         self.page = self.context.new_page()
-        self.key, self.run, self.errors = key, run, []
+        self.key, self.run, self.url, self.errors = key, run, url, []
         self.page.on("console", lambda said: said.type == "error" and not said.text.startswith(REFUSED) and self.errors.append(said.text))
         self.page.on("pageerror", lambda error: self.errors.append(str(error)))
 
     def __enter__(self):
         """Signs in with the key, else by the link that `acpctl web` prints."""
         if self.key:
-            self.page.goto("https://localhost:9943/")
+            self.page.goto(self.url)
             sign_in(self.page, self.key)
         else:
             self.page.goto(json.loads(acpctl("-o", "json", "web", run=self.run))["url"])

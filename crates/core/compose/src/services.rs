@@ -110,6 +110,7 @@ pub fn translate(name: &Name, project: &Project, source: &StackSource, cluster: 
         directory: source.directory.clone(),
         host: Some(node.clone()),
         config: Some(project.document.to_string().into()),
+        source: source.keep.then(|| serde_json::json!(source).to_string().into()),
         accepted: Vec::new(),
         copies: old.copies || source.copy,
         ..old.clone()

@@ -2,6 +2,7 @@
 //!
 //! The first comment of a script describes it. Its lines `# packages:` and `# fixtures:` name what it needs.
 //! With a line `# programs: terraform-provider-acp`, the provider is built too. With `# programs: release`, ACP is optimised.
+//! With `# programs: playwright`, `target/venv` has the driver of the browser.
 
 use std::{
     fs,
@@ -9,7 +10,7 @@ use std::{
     process::Command,
 };
 
-use acp_dev_fixtures::{command::workspace, image, out, packages, programs::Build, recipe, tools};
+use acp_dev_fixtures::{command::workspace, image, out, packages, programs::Build, python, recipe, tools};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 
@@ -63,6 +64,9 @@ pub(crate) fn prepare(script: &Path) -> Result<Command> {
     build.run()?;
     if text.lines().any(|line| line == "# programs: terraform-provider-acp") {
         tools::build_provider()?;
+    }
+    if text.lines().any(|line| line == "# programs: playwright") {
+        python::interpreter()?;
     }
     image::step()?;
     for fixture in text.lines().filter_map(|line| line.strip_prefix("# fixtures:")).flat_map(str::split_whitespace) {

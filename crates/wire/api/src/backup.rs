@@ -7,7 +7,8 @@ use acp_base::{ByteSize, Failure, Name, Uid};
 use acp_wire_model::{repository::BackupKind, resource::Secret};
 pub use repository::{
     CoverageReply, CoverageRow, InspectReply, InspectRequest, Kit, KitConfiguration, ListSeriesReply,
-    ListSeriesRequest, RewindReply, RewindRequest, RunScheduleRequest, SeriesSummary, VerifyRepositoryRequest,
+    ListSeriesRequest, RewindReply, RewindRequest, RunScheduleRequest, SeriesSummary, SetUpBackupsReply,
+    SetUpBackupsRequest, VerifyRepositoryRequest,
 };
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;

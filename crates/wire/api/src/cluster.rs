@@ -209,6 +209,10 @@ interface! {
     /// Lets a system continue from a copy that may lack writes, because the other node of its mirror is lost. If that node returns, its
     /// own writes are set aside.
     Once PromoteMirror(PromoteMirrorRequest) -> Empty, Admin, [], cluster => POST promoteMirror "/mirrors/promote";
+    /// Declares a repository, and a daily schedule for all present and future systems. The first backups begin at once. If a node
+    /// cannot open the repository, repeat the call with the corrected location or login.
+    Once SetUpBackups(crate::backup::SetUpBackupsRequest) -> crate::backup::SetUpBackupsReply | Empty, Admin, [], cluster
+        => POST setUpBackups "/backup-setup";
     /// Returns entries of the log.
     Stream ReadLog(ReadLogRequest) -> ReadLogReply, Read, [], cluster;
     /// Recomputes the hash chain of the stored log and compares it.

@@ -37,6 +37,9 @@ interface! {
     Once RemoveUnit(UnitRequest) -> RemoveUnitReply, Internal, OWNERS;
     /// Deletes the state and logs of a unit that no longer exists. Fails while the unit exists.
     Once EraseUnit(UnitRequest) -> Empty, Internal, ["hypervisor", "telemetry", "backup", "storage"];
+    /// Creates a missing directory for the caller below `/srv`, `/mnt`, `/media` or `/var/backups`. Its parent must exist, and only
+    /// root may be able to write there. An existing directory is never changed.
+    Once CreateDirectory(CreateDirectoryRequest) -> Empty, Internal, ["backup"];
     /// Opens the files with the output of a container's unit, which need not exist any more. The reply has their file
     /// descriptors, the newest first.
     Once OpenOutput(UnitRequest) -> Empty, Internal, ["hypervisor"];
@@ -240,6 +243,14 @@ pub struct Limits {
     /// Number of processes and threads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tasks: Option<u32>,
+}
+
+/// See [`CreateDirectory`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct CreateDirectoryRequest {
+    /// Its absolute path.
+    pub path: String,
 }
 
 /// See [`RemoveUnit`].

@@ -1,7 +1,7 @@
 //! `acp.telemetry`: messages, and the pipelines that process them.
 
 use acp_base::Name;
-use acp_wire_model::message::Message;
+use acp_wire_model::{message::Message, pipeline::Form, resource::Secret};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -19,6 +19,51 @@ interface! {
     Once Deliver(DeliverRequest) -> DeliverReply, Internal, ["monitor", "telemetry", "node"];
     /// Lets a pipeline process the messages in this node's queue again, starting at a given time.
     Once Replay(ReplayRequest) -> Empty, Admin, [], pipeline pipeline => POST replayPipeline "/pipelines/{name}/replay";
+    /// Sends a test message from every node, through a pipeline or to an address that is not saved yet. Returns the result of each node.
+    Once TestPipeline(TestPipelineRequest) -> TestPipelineReply, Admin, [], cluster => POST testPipeline "/pipeline-test";
+    /// Sends the test message from this node.
+    Once SendTest(TestPipelineRequest) -> Empty, Internal, ["telemetry", "node"];
+}
+
+/// See [`TestPipeline`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TestPipelineRequest {
+    /// A pipeline that takes alarms; absent: the other fields describe the receiver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pipeline: Option<Name>,
+    /// Address of the receiver, as in a pipeline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<Secret>,
+    /// Format of the message. Default: `messages`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub r#as: Option<Form>,
+    /// Sender of a mail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sender: Option<String>,
+}
+
+/// See [`TestPipeline`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct TestPipelineReply {
+    /// One result for each node that is not parked.
+    pub nodes: Vec<TestDelivery>,
+}
+
+/// Result of a test on one node.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct TestDelivery {
+    /// The node.
+    pub node: Name,
+    /// Whether the receiver has confirmed the message.
+    pub is_accepted: bool,
+    /// Error message; empty if there is no error.
+    pub reason: String,
+    /// Duration in milliseconds.
+    pub took_ms: u64,
 }
 
 /// See [`Send`].

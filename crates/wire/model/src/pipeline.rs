@@ -37,13 +37,16 @@ pub struct PipelineSpec {
     /// Filter for these messages, for example `severity=error`. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<Filter>,
-    /// Receiver of the messages: `https://...`, `smtp://SERVER:PORT/ADDRESS`, or `dashboard`. On the command line,
+    /// Receiver of the messages: `https://...`, `smtp://SERVER:PORT/ADDRESS,...`, or `dashboard`. On the command line,
     /// `@FILE` reads it from a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<Secret>,
     /// Format of the messages for the receiver.
     #[serde(default)]
     pub r#as: Form,
+    /// Sender of mails. Default: `acp` at the domain of the first recipient.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sender: Option<String>,
     /// Whether it is active. `pipeline start` and `stop` change this.
     #[serde(default = "yes")]
     pub on: bool,
@@ -110,8 +113,50 @@ pub enum Form {
     /// A list of messages as JSON.
     #[default]
     Messages,
-    /// `{"text": ...}` with one line per message, for chat services.
+    /// `{"text": ...}` with one line per message, for Slack, Mattermost and similar chat services.
     Text,
+    /// `{"content": ...}`, for Discord.
+    Discord,
+    /// Plain text with a priority and a link, for a topic of ntfy.
+    Ntfy,
+}
+
+/// Supported URL schemes of a receiver.
+const SCHEMES: [&str; 4] = ["https://", "http://", "smtp://", "smtps://"];
+
+/// Checks the URL of a receiver, with the format and the sender that belong to it.
+///
+/// # Errors
+/// A sentence that begins with the name of the field. It never contains the URL, which is a secret.
+pub fn check_receiver(to: &str, form: Form, sender: Option<&str>) -> Result<(), &'static str> {
+    let has_gap = |text: &str| text.chars().any(|c| c.is_control() || c.is_whitespace());
+    let is_mailbox = |text: &str| {
+        let parts = text.split_once('@').filter(|_| !has_gap(text) && !text.contains(['<', '>', ',']));
+        parts.is_some_and(|(user, domain)| !user.is_empty() && !domain.is_empty() && !domain.contains('@'))
+    };
+    let rest = SCHEMES.iter().find_map(|scheme| to.strip_prefix(scheme));
+    let Some(rest) = rest.filter(|rest| !rest.is_empty() && !has_gap(rest)) else {
+        return Err("to: the address must begin with https://, http://, smtp:// or smtps://, and contain no spaces");
+    };
+    if !to.starts_with("smtp") {
+        return sender.map_or(Ok(()), |_sender| Err("sender: only a mail has one"));
+    }
+    let (relay, mailboxes) = rest.rsplit_once('/').unwrap_or((rest, ""));
+    let server = relay.rsplit('@').next().unwrap_or(relay);
+    let port = server.rsplit_once(':').map(|(_host, port)| port).filter(|port| !port.ends_with(']'));
+    if !mailboxes.split(',').all(is_mailbox) {
+        Err("to: each recipient must be a mail address; they are the end of smtp://SERVER:587/ops@example.org")
+    } else if port.is_some_and(|port| port.parse::<std::num::NonZeroU16>().is_err()) {
+        Err("to: the port must be a number from 1 to 65535")
+    } else if server.is_empty() || server.contains('/') {
+        Err("to: the mail server must be a host name or an IP address")
+    } else if matches!(form, Form::Discord | Form::Ntfy) {
+        Err("as: a mail is always plain text")
+    } else if sender.is_some_and(|sender| !is_mailbox(sender)) {
+        Err("sender: give one mail address, like acp@example.org")
+    } else {
+        Ok(())
+    }
 }
 
 /// When a pipeline runs.
@@ -238,4 +283,30 @@ pub struct SourceStatus {
     /// The problem, as a sentence; empty if there is none.
     #[serde(default)]
     pub reason: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn receivers_are_checked_field_by_field() {
+        let refused = |to, form, sender| check_receiver(to, form, sender).err().unwrap_or_default();
+        for to in ["https://h/x", "smtp://h/a@b,c@d", "smtps://me%40b:secret@[fd00::1]/a@b", "smtp://[fd00::1]:25/a@b"]
+        {
+            assert_eq!(refused(to, Form::Text, None), "", "{to}");
+        }
+        for (to, word) in [
+            ("https://h/\nurl = x", "no spaces"),
+            ("file:///etc/shadow", "must begin"),
+            ("smtp://h/a@b,c", "each recipient"),
+            ("smtp://h:70000/a@b", "the port"),
+            ("smtp://smtp://h:25/a@b", "mail server"),
+        ] {
+            assert!(refused(to, Form::Text, None).contains(word), "{to}");
+        }
+        assert!(refused("smtp://h/a@b", Form::Ntfy, None).starts_with("as:"));
+        assert!(refused("smtp://h/a@b", Form::Text, Some("a@b\r\nBcc: c")).starts_with("sender:"));
+        assert!(refused("https://h", Form::Text, Some("a@b")).starts_with("sender:"));
+    }
 }

@@ -35,6 +35,9 @@ pub struct StackSpec {
     /// Its files as Docker Compose has resolved them, in JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<Secret>,
+    /// Its files and variables as they were sent, in JSON. Only the web interface asks for them to be stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Secret>,
     /// The image that the file names for each of its systems.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
@@ -55,11 +58,11 @@ pub struct StackSpec {
 impl Resource for StackSpec {
     const KIND: Kind = Kind::Stack;
     const OWNER: &'static str = "orchestrator";
-    const OPEN_FIELDS: &'static str = "directory host config images accepted volumes copied copies";
+    const OPEN_FIELDS: &'static str = "directory host config source images accepted volumes copied copies";
     type Status = NoStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] =
         &[("HOST", "/spec/host"), ("DIRECTORY", "/spec/directory")];
-    const SECRETS: &'static [&'static str] = &["config"];
+    const SECRETS: &'static [&'static str] = &["config", "source"];
     const LEAVES: &'static str = "its containers and volumes stay";
 }

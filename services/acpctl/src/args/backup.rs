@@ -123,6 +123,26 @@ fn latest_time(text: &str) -> Result<String, String> {
 /// Commands for backups. Others are declared with their methods.
 #[derive(Clone, Debug, Subcommand)]
 pub enum BackupVerb {
+    /// Create a repository, and a daily schedule for all present and future systems
+    Setup {
+        /// A directory, `nfs:SERVER:/PATH`, `sftp:USER@SERVER/PATH`, `s3:https://SERVER/BUCKET` or `rest:https://SERVER`
+        location: String,
+        /// Login at the server, or @FILE with it
+        #[arg(long)]
+        login: Option<String>,
+        /// Name of the repository [default: backup]
+        #[arg(long, value_name = "NAME")]
+        repository: Option<Name>,
+        /// Name of the schedule [default: nightly]
+        #[arg(long, value_name = "NAME")]
+        schedule: Option<Name>,
+        /// Time of the day in UTC [default: 02:30]
+        #[arg(long, value_name = "TIME")]
+        at: Option<String>,
+        /// Backups to keep of each system [default: daily=7,weekly=4]
+        #[arg(long)]
+        keep: Option<String>,
+    },
     /// List the systems with backups, or all backups of one system
     List {
         /// One system, or REPOSITORY/stack/STACK

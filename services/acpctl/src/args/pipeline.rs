@@ -31,6 +31,21 @@ pub enum PipelineVerb {
         /// The pipeline
         name: Name,
     },
+    /// Send a test message from every node, and show the result of each
+    Test {
+        /// A pipeline that takes alarms
+        #[arg(required_unless_present = "to", conflicts_with_all = ["to", "form", "sender"])]
+        name: Option<Name>,
+        /// An address that is not saved yet, or @FILE with it
+        #[arg(long, value_name = "URL")]
+        to: Option<String>,
+        /// Format for that address
+        #[arg(long = "as", value_name = "FORMAT", value_parser = ["messages", "text", "discord", "ntfy"])]
+        form: Option<String>,
+        /// Sender of the mail
+        #[arg(long, value_name = "ADDRESS")]
+        sender: Option<String>,
+    },
     /// Send recent messages to pipelines again, from all nodes or from that of --node
     Replay {
         /// The pipelines.

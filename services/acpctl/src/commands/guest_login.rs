@@ -6,6 +6,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code, Failure};
+use acp_client::password;
 use acp_core_storage::Reference;
 use acp_wire_model::{
     Kind,
@@ -13,7 +14,7 @@ use acp_wire_model::{
 };
 use serde_json::{Value, json};
 
-use super::{guest::ssh, password};
+use super::guest::ssh;
 use crate::{args::key_lines, error, secret, session::Session};
 
 /// Size below which an image is an appliance, for which no key is created.

@@ -1,8 +1,8 @@
-//! `acpctl pipeline`: starts and stops pipelines, shows their logs and runs, and replays messages.
+//! `acpctl pipeline`: starts, stops and tests pipelines, shows their logs and runs, and replays messages.
 
 use acp_base::{Code, Failure, Name};
 use acp_client::pipeline_patch;
-use acp_wire_api::telemetry::{Replay, ReplayRequest};
+use acp_wire_api::telemetry::{Replay, ReplayRequest, TestDelivery, TestPipeline};
 use acp_wire_model::{Kind, pipeline::PipelineSpec, pipeline_run::PipelineRun};
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
@@ -36,10 +36,28 @@ pub(super) async fn run(session: &mut Session, verb: PipelineVerb) -> Result<u8,
             go_to(session, &name).await?;
             service::log(session, &format!("pipeline@{name}"), lines, follow).await
         }
+        PipelineVerb::Test { name, to, form, sender } => {
+            test(session, json!({ "pipeline": name, "to": to, "as": form, "sender": sender })).await
+        }
         PipelineVerb::Replay { pipelines, since } => {
             let replay = async |session: &mut Session, name: &Name| replay(session, name, since).await;
             in_turn(session, Kind::Pipeline, &pipelines.names, replay).await
         }
+    }
+}
+
+async fn test(session: &mut Session, request: serde_json::Value) -> Result<u8, Failure> {
+    let request = serde_json::from_value(declare::with_secrets(Kind::Pipeline, request)?);
+    let request = request.map_err(|error| Failure::invalid(error.to_string()))?;
+    let reply = session.call_patiently::<TestPipeline>("telemetry", request).await?;
+    let line = |one: &TestDelivery| match one.is_accepted {
+        true => format!("{}: accepted after {} ms", one.node, one.took_ms),
+        false => format!("{}: {}", one.node, one.reason),
+    };
+    session.out.done(&reply.nodes.iter().map(line).collect::<Vec<_>>().join("\n"), &reply)?;
+    match reply.nodes.iter().filter(|one| !one.is_accepted).count() {
+        0 => Ok(crate::DONE),
+        failed => Err(Failure::precondition(format!("the test has failed on {failed} of {} nodes", reply.nodes.len()))),
     }
 }
 

@@ -3,8 +3,8 @@
 use acp_base::{Code, Failure, Name, Uid};
 use acp_wire_api::{
     Empty,
-    backup::{Kit, RewindRepository, RewindRequest},
-    cluster::GetStatus,
+    backup::{Kit, RewindRepository, RewindRequest, SetUpBackupsRequest},
+    cluster::{GetStatus, SetUpBackups},
     hub::{ExportKit, ExportKitRequest},
 };
 use acp_wire_model::{
@@ -15,6 +15,7 @@ use acp_wire_model::{
 };
 use serde_json::json;
 
+use super::declare;
 use crate::{
     args::{KitArgs, RepositoryVerb},
     error::say,
@@ -51,6 +52,19 @@ pub(super) async fn run(session: &mut Session, verb: RepositoryVerb) -> Result<u
         }
     }
     Ok(crate::DONE)
+}
+
+/// `acpctl backup setup`. It waits until the nodes have opened the repository.
+pub(super) async fn set_up(session: &mut Session, mut request: SetUpBackupsRequest) -> Result<u8, Failure> {
+    let read = declare::with_secrets(Kind::Repository, json!({ "login": request.login }))?;
+    request.login = read["login"].as_str().map(|login| login.to_owned().into());
+    let reply = session.service("cluster")?.of_controller().call::<SetUpBackups>(request).await?;
+    declare::settle(session, Kind::Repository, reply.uid, reply.version, true).await?;
+    let name = &reply.repository;
+    let done = format!(
+        "the first backups begin now; store the kit outside this site: acpctl repository kit {name} > {name}.kit"
+    );
+    session.out.done(&done, &reply).map(|()| crate::DONE)
 }
 
 async fn export_kit(session: &mut Session, name: Name) -> Result<(), Failure> {

@@ -12,7 +12,7 @@ const LOCAL_TAGS: [&str; 5] = ["backups", "replicas", "volumes", "services", "jo
 
 /// Other operations that a node executes alone.
 const LOCAL_IDS: &str = "startSystem stopSystem resetSystem pauseSystem resumeSystem shutdownSystem restartSystem \
-    takeSnapshot revertSystem deleteSnapshot runProgram listFiles replayPipeline";
+    takeSnapshot revertSystem deleteSnapshot runProgram listFiles replayPipeline testPipeline";
 
 /// Adds the hints to the operations and their bodies. Paths that only add a node get none.
 pub(super) fn annotate(document: &mut Value, operations: &[Operation]) {

@@ -4,7 +4,10 @@ use std::{io::Write as _, os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Failure, Name, fnv1a};
 use acp_io_command::Command;
-use acp_wire_model::{message::Message, pipeline::Form};
+use acp_wire_model::{
+    message::Message,
+    pipeline::{Form, PipelineSpec},
+};
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::json;
 
@@ -21,9 +24,17 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// overload.
 const OF_MESSAGES: [&str; 4] = ["400", "413", "415", "422"];
 
+/// Maximum length of a text in bytes: Discord refuses more than 2,000 characters, and ntfy makes an attachment of more than 4 KiB.
+const DISCORD_BYTES_MAX: usize = 2_000;
+const NTFY_BYTES_MAX: usize = 4_000;
+
 /// Sends all messages in one request or one e-mail. Returns when the server has accepted them.
-pub(super) async fn send(to: &str, form: Form, node: &Name, messages: &[Message]) -> Result<(), Failure> {
-    let (settings, body) = if to.starts_with("smtp") { mail(to, node, messages) } else { request(to, form, messages) };
+pub(super) async fn send(to: &str, spec: &PipelineSpec, node: &Name, messages: &[Message]) -> Result<(), Failure> {
+    let (settings, body) = if to.starts_with("smtp") {
+        mail(to, spec.sender.as_deref(), node, messages)
+    } else {
+        request(to, spec.r#as, messages)
+    };
     let settings = format!("silent\nshow-error\nfail\nmax-time = {}\n{settings}", LIMIT.as_secs());
     let unmade = |error: std::io::Error| Failure::internal(format!("no file in memory can be made: {error}"));
     // The settings are passed in an anonymous file, because all users can read the arguments of a process.
@@ -78,33 +89,48 @@ fn key(messages: &[Message]) -> String {
 }
 
 fn request(to: &str, form: Form, messages: &[Message]) -> (String, Vec<u8>) {
+    let mut headers = vec![format!("Idempotency-Key: {}", key(messages))];
     let body = match form {
-        Form::Messages => json!(messages),
-        Form::Text => json!({ "text": messages.iter().map(text::lines).collect::<Vec<_>>().join("\n") }),
+        Form::Messages => json!(messages).to_string(),
+        Form::Text => json!({ "text": text::joined(messages, usize::MAX) }).to_string(),
+        // A text can quote a guest, which must not be able to notify everybody.
+        Form::Discord => {
+            json!({ "content": text::joined(messages, DISCORD_BYTES_MAX), "allowed_mentions": { "parse": [] } })
+                .to_string()
+        }
+        Form::Ntfy => {
+            let is_urgent = messages.iter().any(|one| one.body["severity"] == "error" && one.body["state"] == "begun");
+            headers.extend(is_urgent.then(|| "Priority: high".to_owned()));
+            headers.extend(messages.first().and_then(text::link).map(|link| format!("Click: {link}")));
+            text::joined(messages, NTFY_BYTES_MAX)
+        }
     };
+    let content = if form == Form::Ntfy { "text/plain; charset=utf-8" } else { "application/json" };
+    headers.push(format!("Content-Type: {content}"));
+    let headers: String = headers.iter().map(|header| format!("header = {}\n", quoted(header))).collect();
     let settings = format!(
-        "url = {}\nproto = \"=http,https\"\nheader = \"Content-Type: application/json\"\nheader = \"Idempotency-Key: {}\"\ndata-binary = \"@-\"\noutput = \"/dev/null\"\nwrite-out = \"%{{response_code}} %header{{retry-after}}\"\n",
-        quoted(to),
-        key(messages)
+        "url = {}\nproto = \"=http,https\"\n{headers}data-binary = \"@-\"\noutput = \"/dev/null\"\nwrite-out = \"%{{response_code}} %header{{retry-after}}\"\n",
+        quoted(to)
     );
-    (settings, body.to_string().into_bytes())
+    (settings, body.into_bytes())
 }
 
 /// Creates the settings and the text of an e-mail. The address `smtp://relay:587/ops@example.org` names the relay and
-/// the mailbox. A password is only sent over TLS.
-fn mail(to: &str, node: &Name, messages: &[Message]) -> (String, Vec<u8>) {
-    let (relay, mailbox) = to.rsplit_once('/').unwrap_or((to, ""));
-    let domain = mailbox.rsplit_once('@').map_or("localhost", |(_, domain)| domain);
-    let from = format!("acp@{domain}");
+/// the mailboxes, separated by commas. A password is only sent over TLS.
+fn mail(to: &str, sender: Option<&str>, node: &Name, messages: &[Message]) -> (String, Vec<u8>) {
+    let (relay, mailboxes) = to.rsplit_once('/').unwrap_or((to, ""));
+    let first = mailboxes.split(',').next().unwrap_or_default();
+    let domain = sender.unwrap_or(first).rsplit_once('@').map_or("localhost", |(_, domain)| domain);
+    let from = sender.map_or_else(|| format!("acp@{domain}"), str::to_owned);
     let tls = if relay.contains('@') { "ssl-reqd" } else { "ssl" };
+    let recipients: String = mailboxes.split(',').map(|one| format!("mail-rcpt = {}\n", quoted(one))).collect();
     let settings = format!(
-        "url = {}\nproto = \"=smtp,smtps\"\n{tls}\nmail-from = {}\nmail-rcpt = {}\nupload-file = \"-\"\n",
+        "url = {}\nproto = \"=smtp,smtps\"\n{tls}\nmail-from = {}\n{recipients}upload-file = \"-\"\n",
         quoted(&format!("{relay}/{node}")),
         quoted(&from),
-        quoted(mailbox)
     );
     let id = format!("{}@{domain}", key(messages));
-    (settings, text::mail(&from, mailbox, &id, messages).into_bytes())
+    (settings, text::mail(&from, &mailboxes.replace(',', ", "), &id, messages).into_bytes())
 }
 
 #[cfg(test)]
@@ -118,11 +144,30 @@ mod tests {
     }
 
     #[test]
+    fn each_chat_service_gets_its_format_within_its_limit() {
+        let mut alarm = message();
+        alarm.body =
+            json!({ "title": "ä".repeat(60), "severity": "error", "state": "begun", "link": "https://n1/nodes/n2" });
+        let (_settings, body) = request("https://h", Form::Discord, &vec![alarm.clone(); 100]);
+        let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
+        let content = body["content"].as_str().expect("a text");
+        assert!(
+            content.len() <= DISCORD_BYTES_MAX && content.ends_with("shortened; 100 messages in all]"),
+            "{content}"
+        );
+        let (settings, body) = request("https://h", Form::Ntfy, std::slice::from_ref(&alarm));
+        assert!(settings.contains("Priority: high") && settings.contains("Click: https://n1/nodes/n2"), "{settings}");
+        assert!(body.ends_with(b"\nhttps://n1/nodes/n2"));
+        alarm.body["link"] = json!("https://n1\nurl = https://elsewhere");
+        assert!(!request("https://h", Form::Ntfy, &[alarm]).0.contains("elsewhere"));
+    }
+
+    #[test]
     fn addresses_and_messages_cannot_inject_settings_or_headers() {
         let (settings, _) = request("https://h/\"\\x", Form::Text, &[message()]);
         assert!(settings.contains(r#"url = "https://h/\"\\x""#), "{settings}");
         let node = "n1".parse().expect("a name");
-        let (settings, mail) = mail("smtp://relay:587/ops@example.org", &node, &[message()]);
+        let (settings, mail) = mail("smtp://relay:587/ops@example.org", None, &node, &[message()]);
         assert!(
             settings.contains("url = \"smtp://relay:587/n1\"") && settings.contains("mail-rcpt = \"ops@example.org\""),
             "{settings}"

@@ -1,7 +1,7 @@
 //! Formats messages as text.
 
 use acp_io_daemon::wall_now;
-use acp_wire_model::message::Message;
+use acp_wire_model::message::{ALARM, Message};
 
 /// Maximum length of a subject in characters, as shown by mail clients.
 const SUBJECT_MAX: usize = 120;
@@ -15,11 +15,28 @@ fn title(message: &Message) -> String {
     text.map_or_else(|| format!("{} of {}: {}", message.r#type, message.source, message.body), str::to_owned)
 }
 
-/// Returns the title, followed by the suggested command. That has its own line so that it can be copied.
-pub(super) fn lines(message: &Message) -> String {
+/// Returns the title, followed by the suggested command and the link. Each has its own line so that it can be copied.
+fn lines(message: &Message) -> String {
     // A resolved alarm needs no command.
     let remedy = field(message, "remedy").filter(|remedy| !remedy.is_empty() && message.body["state"] != "over");
-    title(message) + &remedy.map(|remedy| format!("\n    {remedy}")).unwrap_or_default()
+    let remedy = remedy.map(|remedy| format!("\n    {remedy}")).unwrap_or_default();
+    title(message) + &remedy + &link(message).map(|link| format!("\n{link}")).unwrap_or_default()
+}
+
+/// Returns the link of an alarm, if it can be part of a header.
+pub(super) fn link(message: &Message) -> Option<&str> {
+    field(message, "link").filter(|link| message.r#type.as_str() == ALARM && link.bytes().all(|c| c.is_ascii_graphic()))
+}
+
+/// Returns all messages as one text. If it would be too long, its end says so.
+pub(super) fn joined(messages: &[Message], bytes_max: usize) -> String {
+    let mut text = messages.iter().map(lines).collect::<Vec<_>>().join("\n");
+    if text.len() > bytes_max {
+        let end = format!("\n[shortened; {} messages in all]", messages.len());
+        text.truncate(text.floor_char_boundary(bytes_max - end.len()));
+        text.push_str(&end);
+    }
+    text
 }
 
 fn field<'a>(message: &'a Message, name: &str) -> Option<&'a str> {

@@ -2,16 +2,13 @@
 
 use acp_wire_model::{
     message::{ALARM, EVENT},
-    pipeline::PipelineSpec,
+    pipeline::{PipelineSpec, check_receiver},
 };
 
 use crate::{
     limits::{COMMAND_BYTES_MAX, SECRET_BYTES_MAX, TYPES_MAX},
     refusal::Refusal,
 };
-
-/// Supported URL schemes of `to`.
-const SCHEMES: [&str; 4] = ["https://", "http://", "smtp://", "smtps://"];
 
 /// Maximum length of a unit, which must fit into a table cell.
 const UNIT_CHARS_MAX: usize = 12;
@@ -68,17 +65,11 @@ pub(super) fn admit(spec: PipelineSpec) -> Result<PipelineSpec, Refusal> {
         return refuse(format!("run: a command must have 1 to {COMMAND_BYTES_MAX} bytes"));
     }
     if let Some(to) = spec.to.as_ref().map(|to| to.reveal()) {
-        let is_known =
-            to == "dashboard" || SCHEMES.iter().any(|scheme| to.len() > scheme.len() && to.starts_with(scheme));
-        // The address is a secret, so errors must not contain it.
-        if !is_known || to.len() > SECRET_BYTES_MAX || to.chars().any(|c| c.is_control() || c.is_whitespace()) {
-            let known = "https://HOST/PATH, http://..., smtp://RELAY:PORT/ADDRESS, smtps://..., or dashboard";
-            return refuse(format!("to: the address must be one of {known}, without spaces"));
+        if to.len() > SECRET_BYTES_MAX {
+            return refuse(format!("to: an address can have at most {SECRET_BYTES_MAX} bytes"));
         }
-        if to.starts_with("smtp") && !to.rsplit('/').next().is_some_and(|address| address.contains('@')) {
-            return refuse(
-                "to: a mail address must be at the end, like smtp://relay.example.org:587/ops@example.org".to_owned(),
-            );
+        if to != "dashboard" {
+            check_receiver(to, spec.r#as, spec.sender.as_deref()).map_err(Refusal::invalid)?;
         }
         if to == "dashboard" && spec.takes_events() {
             return refuse("inputs: a dashboard cannot show events; see: acpctl event list".to_owned());
@@ -86,6 +77,9 @@ pub(super) fn admit(spec: PipelineSpec) -> Result<PipelineSpec, Refusal> {
         if to == "dashboard" && run {
             return refuse("to: a pipeline to the dashboard cannot run a program".to_owned());
         }
+    }
+    if spec.sender.is_some() && spec.to.as_ref().is_none_or(|to| !to.reveal().starts_with("smtp")) {
+        return refuse("sender: only a mail has one".to_owned());
     }
     check_fields(&spec)?;
     match spec

@@ -81,6 +81,42 @@ pub struct VerifyRepositoryRequest {
     pub name: Name,
 }
 
+/// See [`SetUpBackups`](crate::cluster::SetUpBackups).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SetUpBackupsRequest {
+    /// Where the backups are stored, as in a repository.
+    pub location: String,
+    /// Login at its server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<Secret>,
+    /// Name of the repository. Default: `backup`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repository: Option<Name>,
+    /// Name of the schedule. Default: `nightly`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Name>,
+    /// Time of the day in UTC. Default: `02:30`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
+    /// Backups to keep of each system. Default: `daily=7,weekly=4`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<String>,
+}
+
+/// See [`SetUpBackups`](crate::cluster::SetUpBackups).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SetUpBackupsReply {
+    /// The repository.
+    pub repository: Name,
+    /// Its ID.
+    pub uid: Uid,
+    /// Its version. Each node reports this as `observed` when it has tried to open the repository.
+    pub version: u64,
+}
+
 /// See [`RunScheduleHere`](super::RunScheduleHere).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

@@ -46,6 +46,9 @@ pub struct StackSource {
     /// Whether the client has copied everything that the last call has listed in `copies`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_copied: bool,
+    /// Whether the stack stores this source, so that it can be edited without the client's files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep: bool,
     /// Contexts of builds, by the keys in the report.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub contexts: BTreeMap<String, BuildContext>,
@@ -115,6 +118,9 @@ pub struct UpStackRequest {
     /// Whether the name was not given by the user. A stack from another directory is then not replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_default_name: bool,
+    /// Whether an existing stack with this name is refused instead of changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
     /// Time that each container gets to become ready, in milliseconds; absent: it follows from its health check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,

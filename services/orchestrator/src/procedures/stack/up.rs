@@ -266,7 +266,13 @@ async fn image_steps(acp: &Connection, uploads: &Uploads, translation: &Translat
 }
 
 pub(crate) async fn prepare(acp: Connection, uploads: Uploads, request: UpStackRequest) -> Result<Procedure, Failure> {
-    let UpStackRequest { name, source, is_default_name, timeout_ms } = &request;
+    let UpStackRequest { name, source, is_default_name, is_new, timeout_ms } = &request;
+    if *is_new && optional(acp.objects().get_consistent(Kind::Stack, name.as_str()).await)?.is_some() {
+        return Err(Failure::new(
+            Code::AlreadyExists,
+            format!("name: stack {name} exists already; choose another name"),
+        ));
+    }
     // The name that Docker Compose chooses lacks the project.
     let has_project = acp.objects().project_of(name.as_str()).await?.is_full(name.as_str());
     let check =

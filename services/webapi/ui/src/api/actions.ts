@@ -107,7 +107,7 @@ const creation = (kind: DeclaredKind, name: string, spec: object): Action => ({
   command: ["acpctl", kind, "create", word(name || "NAME"), ...flagsOf(spec)].join(" "),
   method: "POST",
   path: LISTS[kind],
-  body: { name, spec } satisfies Record<Exclude<keyof NewSystem, "start" | "defaults">, unknown>,
+  body: { name, spec } satisfies Record<Exclude<keyof NewSystem, "start" | "defaults" | "password">, unknown>,
   scope: scopeOf(kind),
 });
 const update = ({ kind, name, uid, version }: Resource, patch: object): Action => ({

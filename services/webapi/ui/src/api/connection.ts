@@ -62,7 +62,7 @@ export interface TerminalSize {
 const FRAME_BYTES = 16 * 1024;
 /** Bytes of a request: beyond, the server ends the connection. */
 const CALL_BYTES_MAX = 64 * 1024;
-const LOOK_MS = 3_000;
+const LOOK_MS = 2_500;
 const RETRY_MS = 500;
 const RETRY_MS_MAX = 5_000;
 /** The server answers within 30 s, or says that it could not. */

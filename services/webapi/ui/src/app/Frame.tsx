@@ -4,6 +4,7 @@ import { Modal } from "@mantine/core";
 import {
   IconBell,
   IconChecklist,
+  IconCube,
   IconDatabase,
   IconFolders,
   IconHistory,
@@ -26,6 +27,7 @@ import type { Node } from "../api/schema";
 import { CommandHint, isInDialog, isTyping } from "../components/ActionButton";
 import { Bar, Waiting } from "../components/basics";
 import { ErrorBoundary, onDemand, ScriptErrors } from "../components/ErrorBoundary";
+import { OpenFlow } from "../components/FlowButton";
 import { Glyph, Ring, showIcon } from "../components/Glyph";
 import { SignIn } from "../features/access";
 import { useMemberStyle, useScore } from "../features/alarms";
@@ -44,6 +46,7 @@ import { UserMenu } from "./UserMenu";
 const NAV = [
   { to: "/", name: "Overview", icon: IconLayoutDashboard, key: "o" },
   { to: "/systems", name: "Systems", icon: IconServer2, key: "s" },
+  { to: "/applications", name: "Applications", icon: IconCube, key: "c" },
   { to: "/nodes", name: "Nodes", icon: IconStack2, key: "n" },
   { to: "/storage", name: "Storage", icon: IconDatabase, key: "d" },
   { to: "/network", name: "Network", icon: IconTopologyStar3, key: "w" },
@@ -124,6 +127,7 @@ export function Frame() {
           </Modal>
         </ErrorBoundary>
       )}
+      <OpenFlow />
       <SignIn />
       <ScriptErrors />
     </>
@@ -152,7 +156,11 @@ function Side() {
   const systems = useResources("system").resources;
   const members = useMembers();
   const { data: asked } = useApi("/v1/requests", {});
-  const counts: Record<string, number | undefined> = { Systems: systems.length, Nodes: members.length };
+  const counts: Record<string, number | undefined> = {
+    Systems: systems.length,
+    Applications: useResources("stack").resources.length,
+    Nodes: members.length,
+  };
   const { identity } = useConnection();
   const pending = usePending();
   const isShown: Record<string, boolean | undefined> = {

@@ -4,11 +4,12 @@ import { IconHistory, IconPlus, IconSearch, IconX } from "@tabler/icons-react";
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect } from "react";
 import { may, NO_QUORUM } from "../api/action";
-import { useConnection, useHeard, useLog, useQuorum, useSilence } from "../api/live";
+import { useConnection, useHeard, useLog, useQuorum, useServers, useSilence } from "../api/live";
 import { isTenant } from "../api/rights";
 import { Age, Time } from "../components/basics";
 import { ErrorBoundary } from "../components/ErrorBoundary";
 import { Ring } from "../components/Glyph";
+import { NewApplicationButton } from "../features/stacks";
 import { useAt } from "../lib/at";
 import { moment, upper } from "../lib/format";
 import { useClock } from "../lib/hooks";
@@ -75,15 +76,16 @@ export function Page({ title, up, root, children, panel, fixed, isNow, ownBanner
           (quorum?.degraded ? (
             <button type="button" className="btn" disabled title={NO_QUORUM}>
               <IconPlus size={15} stroke={1.75} className="icon" />
-              <span className="wide">New system</span>
+              <span className="wide">New VM</span>
             </button>
           ) : (
-            <Link to="/systems/new" className="btn" aria-label="New system">
+            <Link to="/systems/new" className="btn" aria-label="New VM">
               <IconPlus size={15} stroke={1.75} className="icon" />
-              <span className="wide">New system</span>
+              <span className="wide">New VM</span>
             </Link>
           ))
         )}
+        {at === undefined && may(identity?.scope, "write") && <NewApplicationButton isShort />}
       </header>
       {ownBanner ?? <Banner />}
       <main className="main" id="main">
@@ -129,6 +131,7 @@ function BackToNow() {
 
 /** After so long it may be more than a restart. */
 const DOUBT_MS = 10_000;
+const OTHERS_MAX = 5;
 
 function Banner() {
   const now = useClock();
@@ -152,6 +155,7 @@ function Banner() {
               .
             </>
           )}
+          <OtherNodes />
         </span>
       </div>
     );
@@ -167,6 +171,22 @@ function Banner() {
       </span>
     </div>
   );
+}
+
+/** Links to this page on other nodes, as they were last known. */
+function OtherNodes() {
+  const others = useServers().flatMap(({ name, address, online }) => {
+    const url = new URL(location.href);
+    const host = address?.replace(/:\d+$/, "");
+    if (!host || host === url.hostname || online === false) return [];
+    url.hostname = host;
+    return (
+      <a key={name} href={url.href} className="btn s">
+        Open on {name}
+      </a>
+    );
+  });
+  return others.length > 0 && <span className="row wrap other-nodes">{others.slice(0, OTHERS_MAX)}</span>;
 }
 
 /** A panel beside the page. Esc closes it. */

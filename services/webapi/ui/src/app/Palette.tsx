@@ -66,7 +66,7 @@ const PAGES: [string, string, string][] = [
   ["Access", "/access", "g k"],
   ["All objects", "/objects", ""],
   ["Your account", "/account", ""],
-  ["New system", "/systems/new", "n"],
+  ["New VM", "/systems/new", "n"],
 ];
 const IMPORT: (typeof PAGES)[number] = ["Import a virtual machine", "/systems?import=yes", ""];
 

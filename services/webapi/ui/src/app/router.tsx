@@ -122,6 +122,9 @@ const ProtectionPage = later("Protection", () =>
 const SnapshotsPage = later("Snapshots", () =>
   import("../features/protection/SnapshotsPage").then((pages) => pages.SnapshotsPage),
 );
+const ApplicationsPage = later("Applications", () =>
+  import("../features/stacks/ApplicationsPage").then((pages) => pages.ApplicationsPage),
+);
 const TrashPage = later("Recycle bin", () => import("../features/trash/TrashPage").then((pages) => pages.TrashPage));
 const ObjectsPage = later("All objects", () =>
   import("../features/objects/ObjectsPage").then((pages) => pages.ObjectsPage),
@@ -145,6 +148,8 @@ const routes = root.addChildren([
   page("/systems/$name/move", SystemPage),
   page("/systems/$name/console", ConsolePage),
   page("/systems/$name/snapshots", SnapshotsPage),
+  page("/applications", ApplicationsPage),
+  page("/applications/$name", ApplicationsPage),
   page("/trash", TrashPage),
   page("/protection", ProtectionPage),
   page("/nodes", NodesPage),

@@ -7,7 +7,7 @@ import { useEffect, useState } from "react";
 import type { Remedy } from "../api/schema";
 import { useAt } from "../lib/at";
 import { useIsPhone } from "../lib/hooks";
-import { actionOf, targetOf } from "../lib/remedies";
+import { actionOf, linkOf, operationOf } from "../lib/remedies";
 import { echo, IN_THE_PAST, Refusal, useObstacle, useRun } from "./ActionButton";
 import { ErrorBoundary, onDemand } from "./ErrorBoundary";
 
@@ -54,8 +54,10 @@ function Choices({ remedies, isUrgent, done }: Props & { remedies: Remedy[] }) {
   };
   const control = (remedy: Remedy, place: number) => {
     const { command: key, label, type, risk } = remedy;
-    const link = type === "view" && (targetOf(remedy) as { to: "/" });
-    const look = isUrgent && !place && type === "call" && risk !== "destructive" ? "btn s pri" : "btn s";
+    const link = linkOf(remedy) as { to: "/" } | undefined;
+    // Parking only ends the alarms of a node.
+    const isCure = type === "call" && (!!link || risk !== "destructive") && operationOf(remedy) !== "parkNode";
+    const look = isUrgent && !place && isCure ? "btn s pri" : "btn s";
     if (place >= buttons)
       return link ? (
         <Menu.Item key={key} component={Link} {...link}>

@@ -231,5 +231,5 @@ test("a part keeps its values while it has the name of another, and a list takes
   await userEvent.type(page.getByLabelText("Name", { exact: true }).last(), "ssh2");
   await field("Nodes").fill("n1");
   await button("Save").click();
-  await expect.poll(() => bodies(server)).toEqual([{ rules: { ssh2: { port: 2222 } }, nodes: ["n1"] }]);
+  await expect.poll(() => bodies(server)).toEqual([{ rules: { ssh2: { port: "2222" } }, nodes: ["n1"] }]);
 });

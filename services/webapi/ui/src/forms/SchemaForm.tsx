@@ -48,11 +48,27 @@ export interface SchemaFormProps {
   /** Returns whether it has handled the error, which ends this form. */
   failed?: (error: unknown, value: JsonObject) => boolean;
   cancel: () => void;
+  /** It is a guided flow: its fields are not those of the request, and the plan stands beside them. */
+  flow?: Flow;
+}
+
+export interface Flow {
+  /** The pointer of the field that shows an error of the server. */
+  fieldOf: (error: FieldError) => string;
+  /** Follows the fields. `check` marks the required fields without a value, and returns whether there are none. */
+  below?: (value: JsonObject, check: () => boolean, set: (value: JsonObject) => void) => React.ReactNode;
+  /** The fields for a value, if they depend on it. */
+  rootOf?: (value: JsonObject) => Field;
+  /** Returns the value with the fields that a plan asks for, or nothing if it has them. */
+  complete?: (value: JsonObject, details: Plan["details"]) => JsonObject | undefined;
+  /** The items of “What happens”. */
+  effects: (value: JsonObject, plan?: Plan) => React.ReactNode;
 }
 
 /** The state of a form: its input, the verdict of the server, and the request that is running. */
-function useForm({ id, root, initial, suggested, action, hasPlan, isEdit, done, failed }: SchemaFormProps) {
+function useForm({ id, initial, suggested, action, hasPlan, isEdit, done, failed, flow, ...props }: SchemaFormProps) {
   const draft = useDraft(id, initial, suggested);
+  const root = flow?.rootOf?.(draft.value) ?? props.root;
   const [running, setRunning] = useState<{ action: Action; job?: Job }>();
   /** Why the last attempt has failed, until the next change. */
   const [refusal, setRefusal] = useState<{ errors: FieldError[]; value: JsonObject }>();
@@ -60,6 +76,10 @@ function useForm({ id, root, initial, suggested, action, hasPlan, isEdit, done, 
   const missing = missingFields(root, draft.value);
   const overlaps = isEdit && !running ? conflicts(draft.base, draft.value, initial) : [];
   const verdict = usePlan(hasPlan && !missing.length ? request : undefined);
+  const completed = verdict && !verdict.isOutdated && !running && flow?.complete?.(draft.value, verdict.details);
+  useEffect(() => {
+    if (completed) draft.update({ value: completed });
+  });
   const isOpen = useRef(true);
   useEffect(() => {
     isOpen.current = true;
@@ -69,11 +89,14 @@ function useForm({ id, root, initial, suggested, action, hasPlan, isEdit, done, 
   }, []);
 
   const refuse = (errors: FieldError[]) => setRefusal({ errors, value: draft.value });
+  const check = () => {
+    if (missing.length) refuse(missing.map(([field, { title }]) => ({ field, message: `${title} is required.` })));
+    return !missing.length;
+  };
   const submit = async () => {
     if (running) return;
     if (draft.yaml?.error || overlaps.length) return refuse([]);
-    if (missing.length)
-      return refuse(missing.map(([field, { title }]) => ({ field, message: `${title} is required.` })));
+    if (!check()) return;
     if (request) setRunning({ action: request });
     try {
       const answer = request && (await perform(request, (job) => setRunning({ action: request, job })));
@@ -92,13 +115,13 @@ function useForm({ id, root, initial, suggested, action, hasPlan, isEdit, done, 
     setRefusal(undefined);
     planAgain();
   };
-  return { draft, request, running, missing, overlaps, verdict, errors, refusal, submit, recheck };
+  return { root, draft, request, running, missing, overlaps, verdict, errors, refusal, submit, check, recheck };
 }
 
 export function SchemaForm(props: SchemaFormProps) {
-  const { root, initial, isEdit = false, featured = {}, about } = props;
+  const { initial, isEdit = false, featured = {}, about, flow } = props;
   const form = useForm(props);
-  const { draft, refusal } = form;
+  const { root, draft, refusal } = form;
   const [isYaml, setYaml] = useState(!!draft.yaml);
   const [nested, setNested] = useState<{ kind: Kind; done: (name: string) => void }>();
   const element = useRef<HTMLFormElement>(null);
@@ -106,7 +129,8 @@ export function SchemaForm(props: SchemaFormProps) {
     if (refusal) element.current?.querySelector<HTMLElement>("[aria-invalid=true], [data-invalid]")?.focus();
   }, [refusal]);
 
-  const errors = form.errors.map((one) => ({ ...one, field: controlOf(root, draft.value, one.field ?? "") }));
+  const fieldOf = (error: FieldError) => flow?.fieldOf(error) || (error.field ?? "");
+  const errors = form.errors.map((one) => ({ ...one, field: controlOf(root, draft.value, fieldOf(one)) }));
   const general = draft.yaml?.error ? [{ message: draft.yaml.error }] : errors.filter((one) => isYaml || !one.field);
   const show = (view: string) => {
     // The form cannot show a broken text, and would lose it.
@@ -127,38 +151,53 @@ export function SchemaForm(props: SchemaFormProps) {
   };
   return (
     <>
-      <form ref={element} className="schema-form" hidden={!!nested} onSubmit={onSubmit} noValidate>
-        <div className="row top-aligned">
-          <div className="s2 grow wrapped">{about}</div>
-          {fieldsBelow(root).length > 0 && (
-            <SegmentedControl
-              aria-label="View"
-              data={["Form", "YAML"]}
-              value={isYaml ? "YAML" : "Form"}
-              onChange={show}
-            />
+      <form
+        ref={element}
+        className={flow ? "schema-form flow" : "schema-form"}
+        hidden={!!nested}
+        onSubmit={onSubmit}
+        noValidate
+      >
+        <div className="form-main">
+          <div className="row top-aligned">
+            <div className="s2 grow wrapped">{about}</div>
+            {fieldsBelow(root).length > 0 && !flow && (
+              <SegmentedControl
+                aria-label="View"
+                data={["Form", "YAML"]}
+                value={isYaml ? "YAML" : "Form"}
+                onChange={show}
+              />
+            )}
+          </div>
+          {draft.isRestored && <p className="s3 small">Your unsaved input was kept. Cancel discards it.</p>}
+          <Overlaps pointers={form.overlaps} keep={keepMine} />
+          {general.map(({ message }) => (
+            <p key={message} className="form-error" role="alert" data-invalid tabIndex={-1}>
+              <Said text={message} />
+            </p>
+          ))}
+          {isYaml ? (
+            <YamlEditor root={root} draft={draft} errors={form.errors} update={draft.update} fallback={<Waiting />} />
+          ) : (
+            <FormContext value={{ errors, isEdit, featured, createNew: (kind, done) => setNested({ kind, done }) }}>
+              <Fields
+                field={root}
+                pointer=""
+                value={draft.value}
+                set={(next) => draft.update({ value: fieldsIn(next) })}
+              />
+            </FormContext>
           )}
+          {props.needsReview && form.verdict?.plan && <PlanList plan={form.verdict.plan} />}
+          {flow?.below?.(draft.value, form.check, (value) => draft.update({ value }))}
         </div>
-        {draft.isRestored && <p className="s3 small">Your unsaved input was kept. Cancel discards it.</p>}
-        <Overlaps pointers={form.overlaps} keep={keepMine} />
-        {general.map(({ message }) => (
-          <p key={message} className="form-error" role="alert" data-invalid tabIndex={-1}>
-            <Said text={message} />
-          </p>
-        ))}
-        {isYaml ? (
-          <YamlEditor root={root} draft={draft} errors={form.errors} update={draft.update} fallback={<Waiting />} />
-        ) : (
-          <FormContext value={{ errors, isEdit, featured, createNew: (kind, done) => setNested({ kind, done }) }}>
-            <Fields
-              field={root}
-              pointer=""
-              value={draft.value}
-              set={(next) => draft.update({ value: fieldsIn(next) })}
-            />
-          </FormContext>
+        {flow && (
+          <section className="flow-plan" aria-label="What happens">
+            <h3>What happens</h3>
+            <ul className="effects">{flow.effects(draft.value, form.verdict?.plan)}</ul>
+          </section>
         )}
-        {props.needsReview && form.verdict?.plan && <PlanList plan={form.verdict.plan} />}
         <Footer {...props} form={form} />
       </form>
       {nested && (
@@ -188,6 +227,7 @@ function Footer({
   label,
   isDanger,
   needsReview,
+  flow,
   cancel,
 }: SchemaFormProps & { form: ReturnType<typeof useForm> }) {
   const { request, running, missing, errors, draft, verdict } = form;
@@ -206,7 +246,9 @@ function Footer({
           <span className="bad">{errors.length > 1 ? `${errors.length} errors` : "One error"}; see above.</span>
         ) : (
           <span className="s2">
-            {obstacle || required || (needsReview ? verdict?.unavailable : <Outcome verdict={verdict} />)}
+            {obstacle ||
+              required ||
+              (needsReview ? verdict?.unavailable : <Outcome verdict={verdict} isShort={!!flow} />)}
           </span>
         )}
       </div>
@@ -239,18 +281,20 @@ function sentencesOf({ changes, effects, warnings, unchecked }: Plan): string[] 
   return [...ofObjects, ...[...effects, ...warnings].map(upper), ...open].map((one) => one.replace(/\.?$/, "."));
 }
 
-function Outcome({ verdict }: { verdict?: Verdict }) {
+function Outcome({ verdict, isShort }: { verdict?: Verdict; isShort: boolean }) {
   if (verdict?.unavailable) return `The input could not be checked: ${verdict.unavailable}. You can still send it.`;
-  return verdict?.plan && (sentencesOf(verdict.plan).join(" ") || "Checked: no errors.");
+  return verdict?.plan && ((!isShort && sentencesOf(verdict.plan).join(" ")) || "Checked: no errors.");
 }
 
 /** The dialog around a form. Its first control gets the focus. */
 export function SchemaDialog({
   title,
   close,
+  isFlow,
   children,
 }: {
   title: string;
+  isFlow?: boolean;
   close: () => void;
   children: React.ReactNode;
 }) {
@@ -259,7 +303,14 @@ export function SchemaDialog({
     body?.querySelector(".fields :is(input, select, textarea):enabled")?.setAttribute("data-autofocus", "");
   return (
     <ErrorBoundary part="The dialog" isOver close={close}>
-      <Modal opened onClose={close} title={<b>{title}</b>} size={600} fullScreen={isPhone} className="schema-dialog">
+      <Modal
+        opened
+        onClose={close}
+        title={<b>{title}</b>}
+        size={isFlow ? 984 : 600}
+        fullScreen={isPhone}
+        className="schema-dialog"
+      >
         <div ref={markFirst}>{children}</div>
       </Modal>
     </ErrorBoundary>

@@ -14,6 +14,8 @@ const PAUSE_MS = 300;
 
 export interface Verdict {
   plan?: Plan;
+  /** Those of the plan, also if it has obstacles. */
+  details?: Plan["details"];
   errors: FieldError[];
   /** Why the server could not make a plan. */
   unavailable?: string;
@@ -36,10 +38,12 @@ export function errorsOf(error: unknown): FieldError[] {
 
 async function judge(request: ApiRequest): Promise<Verdict> {
   try {
-    return { plan: (await send({ ...request, path: withQuery(request.path, "plan=true") })) as Plan, errors: [] };
+    const plan = (await send({ ...request, path: withQuery(request.path, "plan=true") })) as Plan;
+    return { plan, details: plan.details, errors: [] };
   } catch (error) {
     const isRefused = statusOf(error) >= 400 && statusOf(error) < 500 && statusOf(error) !== 429;
-    return isRefused ? { errors: errorsOf(error) } : { errors: [], unavailable: inWords(error) };
+    const details = error instanceof ApiError ? error.problem.plan?.details : undefined;
+    return isRefused ? { errors: errorsOf(error), details } : { errors: [], unavailable: inWords(error) };
   }
 }
 

@@ -11,6 +11,7 @@ export const jobTitle = (job: Resource<"job">): string => {
   if (verb === "backup-create" && system) return `Back up ${system} to ${repository}`;
   if (verb === "replica-sync" && system) return `Replicate ${system} to ${repository}`;
   if (verb === "system-launch") return `Create and start ${name}`;
+  if (verb === "stack-up") return `Deploy ${name}`;
   if (verb === "node-balance") return "Balance the nodes";
   if (verb === "system-disk-move") return `Move a disk of ${name}`;
   if (verb === "backup-restore") return `Restore ${system ?? name}`;

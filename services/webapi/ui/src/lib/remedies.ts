@@ -26,7 +26,13 @@ export interface Target {
   search?: Record<string, string>;
 }
 
-const OWN_PAGES: Record<string, string> = { system: "/systems", node: "/nodes", pool: "/storage", network: "/network" };
+const OWN_PAGES: Record<string, string> = {
+  system: "/systems",
+  node: "/nodes",
+  pool: "/storage",
+  network: "/network",
+  stack: "/applications",
+};
 const AREAS: Record<string, string> = {
   image: "/storage",
   volume: "/storage",
@@ -81,4 +87,10 @@ export function remediesOf(problems: Partial<Pick<Problem, "name" | "node" | "re
       node: remedy.type === "host" && hosts.length ? listed(hosts) : node,
     };
   });
+}
+
+/** The page that a remedy opens: that of a view, or the page with the plan of a recovery. */
+export function linkOf(remedy: Remedy): Target | undefined {
+  if (remedy.type === "view") return targetOf(remedy);
+  return operationOf(remedy) === "recoverNode" ? { to: remedy.path!.replace(/^\/v1|\/recover$/g, "") } : undefined;
 }

@@ -148,13 +148,13 @@ test("variables are lines, and flags with nothing but their values", () => {
 });
 
 test("rules are said in words", () => {
-  expect(ruleWords({ protocol: "tcp", port: 443, peer: "10.0.0.0/8" })).toBe("tcp 443 from 10.0.0.0/8");
+  expect(ruleWords({ protocol: "tcp", port: "443", peer: "10.0.0.0/8" })).toBe("tcp 443 from 10.0.0.0/8");
   expect(
     summary({
-      https: { protocol: "tcp", port: 443 },
+      https: { protocol: "tcp", port: "443" },
       bad: { action: "drop", peer: "10.6.6.6" },
       ping: { protocol: "icmp" },
-      mail: { direction: "out", action: "drop", protocol: "tcp", port: 25 },
+      mail: { direction: "out", action: "drop", protocol: "tcp", port: "25" },
     }),
   ).toBe("allows tcp 443, icmp; blocks all traffic from 10.6.6.6; blocks outgoing tcp 25");
   expect(summary({})).toBe("blocks all incoming traffic");

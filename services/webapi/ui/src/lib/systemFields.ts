@@ -1,6 +1,6 @@
 //! What systems can be filtered by. Fields are called as the flags of `acpctl` are.
 
-import { named, nodeOf, type Resource } from "../api/resource";
+import { named, nodeOf, type Resource, statusOf } from "../api/resource";
 import type { Condition, Fields } from "./filter";
 import { systemStyle } from "./states";
 import { notesOf, tagWords } from "./tags";
@@ -8,6 +8,8 @@ import { notesOf, tagWords } from "./tags";
 export const FIELDS = [
   "name",
   "state",
+  "type",
+  "pending",
   "node",
   "memory",
   "cpus",
@@ -83,6 +85,7 @@ function read(system: Resource<"system">, word: string): Fields {
     get address() {
       return all(spec.nics, "address");
     },
+    pending: !!statusOf(system).pending?.length,
     autostart: !!spec.autostart,
     floating: !!spec.floating,
   };

@@ -20,6 +20,7 @@ import { word } from "../../lib/spec";
 import { Joining } from "../access";
 import { LaterSections } from "../objects";
 import { useScore } from "./HealthReport";
+import { Notifications } from "./Notifications";
 
 const HOUR_MS = 3_600_000;
 /** Resolved alarms that are listed. */
@@ -112,9 +113,7 @@ function Alarms() {
     <div>
       <h1 className="say">{ready ? sentence(now) : "Alarms"}</h1>
       {now.length > 0 && !now.some((same) => same.some((one) => one.spec.notified?.length)) && (
-        <p className="s2 small">
-          No notifications were sent. Add a pipeline that takes alarms to send them by mail or chat.
-        </p>
+        <p className="s2 small">No notifications were sent.</p>
       )}
       {!ready && <Waiting rows={6} />}
       <ul className="lines alarms">
@@ -122,6 +121,7 @@ function Alarms() {
           <Alarm key={same[0]!.uid} same={same} />
         ))}
       </ul>
+      <Notifications />
       <section className="sec">
         <Head
           title="Silenced"

@@ -2,6 +2,7 @@
 
 import { Link } from "@tanstack/react-router";
 import { useApi } from "../../api/client";
+import { useResources } from "../../api/resources";
 import type { Node, Problem, Score } from "../../api/schema";
 import { Said } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
@@ -117,8 +118,11 @@ export const isOfNode = ({ uid, name }: { uid: string; name: string }, kind: str
 /** How nodes look with what is wrong on them. */
 export function useMemberStyle(): (member: Node) => StatusStyle {
   const lines = useScore()?.groups ?? [];
+  const drained = useResources("node").resources.filter(({ spec }) => spec.maintenance?.action === "drain");
   return (member) => {
     const look = memberStyle(member);
+    if (look.glyph === "runs" && drained.some(({ uid }) => uid === member.uid))
+      return { glyph: "parked", word: "Drained" };
     const isTroubled =
       look.glyph === "runs" && lines.some(({ kind, problems }) => problems.some((one) => isOfNode(member, kind, one)));
     return isTroubled ? { glyph: "warn", word: "Online, with a problem" } : look;

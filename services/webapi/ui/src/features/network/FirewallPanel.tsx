@@ -11,9 +11,32 @@ import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Head, SystemLink } from "../../components/basics";
 import { Tags } from "../../components/Tags";
+import { ask, FormButton, type Question } from "../../forms/FormDialog";
+import { freeName } from "../../forms/flow";
 import { some, upper } from "../../lib/format";
 import { ObjectActions } from "../objects";
 import { COMMON, fateOf, ruleWords } from "./firewall";
+
+const adding = (firewall: Resource<"firewall">): Question =>
+  ask({
+    title: "Add rule",
+    about: "Allows incoming connections. Edit has the other kinds of rules.",
+    fields: {
+      ports: { label: "Ports", hint: "like 443 or 80,8000-8100" },
+      protocol: { label: "Protocol", choices: ["tcp", "udp"], value: "tcp" },
+      peer: { label: "From", hint: "a subnet or a firewall; empty: everybody" },
+    },
+    make: ({ ports, protocol, peer }) => {
+      if (!ports) return "Enter the ports.";
+      const rule = {
+        protocol: protocol === "udp" ? "udp" : "tcp",
+        port: ports.replaceAll(" ", ""),
+        peer: peer || undefined,
+      } as const;
+      const name = freeName(`${protocol}-${Number.parseInt(ports, 10) || "ports"}`, named(firewall.spec.rules));
+      return { ...change(firewall, { rules: { [name]: rule } }), label: "Save" };
+    },
+  });
 
 export function FirewallPanel({ firewall, close }: { firewall: Resource<"firewall">; close: () => void }) {
   const { name, spec } = firewall;
@@ -40,6 +63,7 @@ export function FirewallPanel({ firewall, close }: { firewall: Resource<"firewal
       </ul>
       {!rules.length && <p className="s2">No rules: all incoming connections are blocked.</p>}
       <div className="row wrap">
+        <FormButton question={adding(firewall)} look="s" />
         <ObjectActions resource={firewall} />
         {missing.map((rule) => (
           <ActionButton

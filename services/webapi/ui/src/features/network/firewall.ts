@@ -29,8 +29,8 @@ export function summary(rules: FirewallSpec["rules"]): string {
 
 /** Rules that most firewalls have. */
 export const COMMON: Record<string, FirewallRule> = {
-  ssh: { protocol: "tcp", port: 22 },
-  http: { protocol: "tcp", port: 80 },
-  https: { protocol: "tcp", port: 443 },
+  ssh: { protocol: "tcp", port: "22" },
+  http: { protocol: "tcp", port: "80" },
+  https: { protocol: "tcp", port: "443" },
   ping: { protocol: "icmp" },
 };

@@ -6,7 +6,7 @@ import { useCallback } from "react";
 import * as actions from "../../api/actions";
 import { unpark } from "../../api/actions";
 import { sendPlan } from "../../api/client";
-import { useMembers, useQuorum } from "../../api/live";
+import { isServer, useMembers, useQuorum } from "../../api/live";
 import { type ApiRequest, request } from "../../api/request";
 import { nodeOf, placeOn, type Resource } from "../../api/resource";
 import { useResources } from "../../api/resources";
@@ -19,7 +19,7 @@ import { ErrorBoundary, onDemand } from "../../components/ErrorBoundary";
 import { Glyph } from "../../components/Glyph";
 import { Remedies } from "../../components/Remedies";
 import { Tags } from "../../components/Tags";
-import { ask, More, type Question } from "../../forms/FormDialog";
+import { ask, FormButton, More, type Question } from "../../forms/FormDialog";
 import { listed, sizeOf, some, span, upper } from "../../lib/format";
 import { useNamed } from "../../lib/hooks";
 import { hostMemory } from "../../lib/memory";
@@ -31,6 +31,7 @@ import { askToGoDown, MaintenanceFailure, maintenanceWord, Progress } from "./Re
 import { Log, Units } from "./Services";
 
 const NodeDevices = onDemand(() => import("./NodeDevices"));
+const Recover = onDemand(() => import("./Recover"));
 const NodeLinks = onDemand(() => import("./NodeLinks"));
 
 export function NodePage() {
@@ -51,7 +52,9 @@ export function NodePage() {
   ) : undefined;
   return (
     <Page title={name} isNow up={{ to: "/nodes", title: "Nodes" }} panel={panel}>
-      {member ? (
+      {member && isServer(member) && memberStyle(member).glyph === "down" ? (
+        <DownNode member={member} members={members} key={member.uid} />
+      ) : member ? (
         <NodeDetails member={member} members={members} key={member.uid} />
       ) : members.length ? (
         <h1 className="say">There is no node {name}.</h1>
@@ -61,6 +64,50 @@ export function NodePage() {
     </Page>
   );
 }
+
+function DownNode({ member, members }: { member: Node; members: Node[] }) {
+  const { name } = member;
+  const node = useResources("node").resources.find((one) => one.uid === member.uid);
+  const maintenance = node?.spec.maintenance;
+  const mayPark = {
+    title: "Park",
+    about: `No alarms are raised for ${name} until you unpark it.`,
+    make: () => actions.park(name),
+  };
+  return (
+    <>
+      {maintenance && maintenanceWord(maintenance) !== "drained" && <Progress name={name} maintenance={maintenance} />}
+      <ErrorBoundary part="The recovery">
+        <Recover member={member} fallback={<Waiting rows={8} />} />
+      </ErrorBoundary>
+      <section className="sec">
+        <Head title="Other options" more={<More questions={useQuestions(member, members)} />} />
+        <ul className="lines">
+          <Option title={`${name} is switched off on purpose`} about="Its systems stay down, and its alarms end.">
+            <FormButton question={mayPark} />
+          </Option>
+          <Option
+            title={`${name} will not come back`}
+            about="Recover its systems first. Then remove it, and add another server."
+          >
+            <FormButton question={removing(name)} />
+          </Option>
+        </ul>
+      </section>
+      <Notes of={(kind, problem) => isOfNode(member, kind, problem)} />
+    </>
+  );
+}
+
+const Option = ({ title, about, children }: { title: string; about: string; children: React.ReactNode }) => (
+  <li className="row plan-row">
+    <span className="grow">
+      <b>{title}</b>
+      <p className="s2 small">{about}</p>
+    </span>
+    {children}
+  </li>
+);
 
 function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
   const allSystems = useResources("system").resources;
@@ -108,7 +155,7 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
         ) : (
           members.length > 1 && (
             <Link to="/nodes/$name/park" params={{ name: member.name }} className="btn">
-              Drain node
+              {maintenance?.action === "drain" ? "Park node" : "Drain node"}
             </Link>
           )
         )}
@@ -307,15 +354,16 @@ function useQuestions(member: Node, members: Node[]): (Question | false)[] {
         make: () => actions.leave(name),
         danger: true,
       },
-    members.length > 1 &&
-      !isOn && {
-        title: "Remove node",
-        about: <Removal node={name} />,
-        make: () => actions.removeNode(name),
-        danger: true,
-      },
+    members.length > 1 && !isOn && removing(name),
   ];
 }
+
+const removing = (name: string): Question => ({
+  title: "Remove node",
+  about: <Removal node={name} />,
+  make: () => actions.removeNode(name),
+  danger: true,
+});
 
 /** The effects of removing a node, and what prevents it. */
 function Removal({ node }: { node: string }) {

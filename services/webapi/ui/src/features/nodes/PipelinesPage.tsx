@@ -72,7 +72,7 @@ export function PipelinesPage() {
     >
       <div className="row top-aligned">
         <h1 className="say grow">{ready ? sentence(here) : "Pipelines"}</h1>
-        <NewButton kind="pipeline" initial={{ spec: { nodes: [node] } }} featured={FEATURED} />
+        <NewButton kind="pipeline" featured={FEATURED} />
       </div>
       {here.some(isReceiver) && (
         <p className="s2">{losses(here)} Each pipeline has its own position in the queue, so none waits for another.</p>

@@ -176,7 +176,7 @@ export function FailureReport({ failure: { outcomes, error, lost = "", outcome, 
 
 /** A line for each node, in the right column. */
 export function FailureList({ failure: { outcomes, error, lost, choose } }: { failure: Failure }) {
-  const members = useMembers();
+  const [members, quorum, heard] = [useMembers(), useQuorum(), useHeard()];
   if (members.length < 2) return null;
   return (
     <section className="sec">
@@ -194,6 +194,7 @@ export function FailureList({ failure: { outcomes, error, lost, choose } }: { fa
           members.map(({ name, uid }, at) => {
             const outcome = outcomeOf(outcomes, name);
             const down = outcome ? downOf(outcome) : 0;
+            const voters = quorum && votersWithout(quorum, heard, name);
             return (
               <li key={uid}>
                 <button
@@ -203,7 +204,11 @@ export function FailureList({ failure: { outcomes, error, lost, choose } }: { fa
                 >
                   {at < 9 && <kbd className="optional">{at + 1}</kbd>}
                   <b className="ell">{name}</b>
-                  <span className="s2">{outcome?.migrations.length ?? 0} would restart</span>
+                  {voters && !voters.isEnough ? (
+                    <span className="warn">the quorum would be lost</span>
+                  ) : (
+                    <span className="s2">{outcome?.migrations.length ?? 0} would restart</span>
+                  )}
                   <span className={down && lost === name ? "bad end" : "s3 end"}>{down || 0} down</span>
                 </button>
               </li>

@@ -24,6 +24,8 @@ import { type Failure, FailureList, FailureReport, useFailure } from "./FailureR
 import { FirstRun } from "./FirstRun";
 import { NoQuorum, NoQuorumBanner } from "./NoQuorum";
 import { Outages } from "./Outages";
+import { Setup } from "./Setup";
+import { isSmallSite, SmallSite } from "./SmallSite";
 import { Legend, NAMED_MAX, SystemMap } from "./SystemMap";
 
 export function OverviewPage() {
@@ -52,25 +54,46 @@ export function OverviewPage() {
         <FirstRun />
       </Page>
     );
+  const servers = members.filter(isServer);
+  const isSmall = isSmallSite(servers.length, systems.length) && at === undefined;
+  const top = (
+    <>
+      <ErrorBoundary part="The health report">
+        {failure.lost ? <FailureReport failure={failure} /> : <Health systems={systems} members={members} />}
+      </ErrorBoundary>
+      <ErrorBoundary part="The map of systems">
+        {isSmall && !failure.lost ? (
+          <SmallSite systems={systems} members={servers} point={failure.point} />
+        ) : (
+          <SystemsByNode systems={systems} members={servers} failure={failure} />
+        )}
+      </ErrorBoundary>
+    </>
+  );
+  const parts = at === undefined && [
+    <div key="setup">
+      <ErrorBoundary part="The setup list">
+        <Setup />
+      </ErrorBoundary>
+      <ErrorBoundary part="Capacity">
+        <Capacity members={members} lost={failure.lost} migrations={failure.outcome?.migrations} />
+      </ErrorBoundary>
+    </div>,
+    <div key="now">
+      <ErrorBoundary part="The simulation">
+        <FailureList failure={failure} />
+      </ErrorBoundary>
+      <ErrorBoundary part="The list of jobs">
+        <Running />
+      </ErrorBoundary>
+    </div>,
+  ];
   return (
     <Page title="Overview">
-      <div className="columns">
-        <div>
-          <ErrorBoundary part="The health report">
-            {failure.lost ? <FailureReport failure={failure} /> : <Health systems={systems} members={members} />}
-          </ErrorBoundary>
-          <ErrorBoundary part="The map of systems">
-            <SystemsByNode systems={systems} members={members.filter(isServer)} failure={failure} />
-          </ErrorBoundary>
-        </div>
-        <div>
-          <ErrorBoundary part="Capacity">
-            {at === undefined && (
-              <Capacity members={members} lost={failure.lost} migrations={failure.outcome?.migrations} />
-            )}
-          </ErrorBoundary>
-          <ErrorBoundary part="The simulation">{at === undefined && <FailureList failure={failure} />}</ErrorBoundary>
-          <ErrorBoundary part="The list of jobs">{at === undefined && <Running />}</ErrorBoundary>
+      <div className={isSmall ? undefined : "columns"}>
+        <div>{top}</div>
+        <div className={isSmall ? "thirds" : "beside-map"}>
+          {parts}
           <ErrorBoundary part="Recent activity">
             <Recent />
           </ErrorBoundary>
@@ -150,7 +173,7 @@ function SystemsByNode({
                   )}
                 </span>
               </Link>
-              {glyph === "parked" && !here.length ? (
+              {member.parked && !here.length ? (
                 <div className="vacant">
                   <span>Parked</span>
                   <ActionButton action={unpark(member.name)} look="s" />
@@ -191,7 +214,7 @@ function Capacity({ members, lost, migrations }: { members: Node[]; lost?: strin
   const capacity = rooms.reduce((sum, { whole }) => sum + whole, 0);
   const written = rooms.reduce((sum, { whole, free }) => sum + whole - free, 0);
   return (
-    <section>
+    <section className="sec">
       <Head
         title="Capacity"
         more={

@@ -26,6 +26,7 @@ import {
   type Protected,
   protectedSystems,
 } from "./backups";
+import { SetUpBackupsButton } from "./buttons";
 import { CauseHead } from "./CauseHead";
 import { ReplicaAge, Replicas, useReplicas } from "./ReplicaList";
 import { RestorePanel } from "./RestorePanel";
@@ -182,7 +183,10 @@ export function ProtectionPage() {
         )
       }
     >
-      <h1 className="say">{sentence(rows)}</h1>
+      <div className="row top-aligned">
+        <h1 className="say grow">{sentence(rows)}</h1>
+        <SetUpBackupsButton look={hasSchedule ? "s" : "pri"} />
+      </div>
       {!repositories.length && lines.length > 0 && (
         <div className="unscored">
           <HealthLines lines={lines} />
@@ -190,7 +194,7 @@ export function ProtectionPage() {
       )}
       {!repositories.length ? (
         <div className="nothing">
-          <p>Backups are stored in a repository: a directory outside of the pools, for example on a mounted share.</p>
+          <p>Backups are stored on an NFS, S3, SFTP or REST server, or in a directory.</p>
         </div>
       ) : (
         <>

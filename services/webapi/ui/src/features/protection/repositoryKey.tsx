@@ -3,6 +3,7 @@
 import type { Resource } from "../../api/resource";
 import type { Question } from "../../forms/FormDialog";
 import { CONCEALED } from "../../forms/values";
+import { DownloadKit } from "./buttons";
 
 export const showKey = (repository: Resource<"repository">): Question => ({
   title: "Show key",
@@ -14,7 +15,7 @@ export const showKey = (repository: Resource<"repository">): Question => ({
         With this key, restic reads the backups of systems, shares and images.
         <code className="cmd">{repository.spec.key}</code>
         To recover a lost site, you need the kit. Store it outside the cluster:
-        <code className="cmd">{`acpctl repository kit ${repository.name} > ${repository.name}.kit`}</code>
+        <DownloadKit repository={repository} />
       </>
     ),
   make: () => "The key alone does not bring back users and settings.",

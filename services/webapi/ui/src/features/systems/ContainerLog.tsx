@@ -17,7 +17,7 @@ const LINES = 500;
 const NOT_FOUND = 404;
 
 /** The output of its program, live. */
-export function ContainerLog({ system }: { system: Resource<"system"> }) {
+export function ContainerLog({ system, title = "Log" }: { system: Resource<"system">; title?: string }) {
   const [text, setText] = useState("");
   const [shown, setShown] = useState("all");
   const query = apiQuery("/v1/systems/{name}/log", { name: system.name, lines: LINES });
@@ -33,7 +33,7 @@ export function ContainerLog({ system }: { system: Resource<"system"> }) {
   return (
     <section className="output">
       <Head
-        title="Log"
+        title={title}
         beside={
           system.state === "running" && !error ? (
             <span className="ok">

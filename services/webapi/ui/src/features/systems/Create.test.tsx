@@ -5,6 +5,7 @@ import { button, expectAccessible, field, show } from "../../testing/render";
 import { FakeServer } from "../../testing/server";
 import { Create } from "./Create";
 import { Parts } from "./Hardware";
+import { newPasswords } from "./NewPassword";
 
 function withImages(images: number): FakeServer {
   const server = new FakeServer("admin");
@@ -50,4 +51,16 @@ test("W22: the values of variables are hidden until “Show”", async () => {
   expect(document.body.innerHTML).not.toContain("hunter2");
   await button("Show").click();
   await expect.element(page.getByText("DB_PASSWORD=hunter2")).toBeVisible();
+});
+
+test("W5: a cloud image gets a generated password, which no command shows", async () => {
+  const server = withImages(0);
+  server.put("image", "debian", { format: "qcow2", size_bytes: 2 ** 29 });
+  await show(() => <Create close={() => {}} />);
+  await expect.element(page.getByText("Disk from debian")).toBeVisible();
+  await button("Create and start").click();
+  const password = newPasswords.get("first") ?? "";
+  await expect.poll(() => server.changes).toMatchObject([{ body: { password } }]);
+  expect(password).toHaveLength(16);
+  expect(document.body.textContent).not.toContain(password);
 });

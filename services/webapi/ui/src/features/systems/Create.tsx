@@ -27,8 +27,9 @@ import { nameFault, readSize, size, some } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
 import { readVariables } from "../../lib/spec";
 import { memberStyle } from "../../lib/states";
-import { Cards, IMAGES_WITHOUT_SEARCH, Plan } from "./CreateParts";
+import { Cards, Plan } from "./CreateParts";
 import { type Choice, createAction, nextName, useDefaults } from "./createAction";
+import { generatePassword, newPasswords } from "./NewPassword";
 
 const GIB = 1024 ** 3;
 const SIZES = [
@@ -40,6 +41,9 @@ const SIZES = [
 
 /** The value of the card for the catalogue. No image can have this name. */
 const CATALOGUE = " ";
+
+/** A smaller image is an appliance without cloud-init, as in `acpctl`. */
+const CLOUD_IMAGE_MIN = GIB / 8;
 
 /** Where the browser keeps the key that was given last. */
 const KEY = "acp.key";
@@ -87,6 +91,7 @@ export function Create({ close }: { close: () => void }) {
   const [os, setOs] = useState("linux");
   const [firewall, setFirewall] = useState("");
   const [key, setKey] = useState(() => localStorage.getItem(KEY) ?? "");
+  const [password, setPassword] = useState(generatePassword);
   const [variables, setVariables] = useState("");
   const env = readVariables(variables);
   const firewalls = allFirewalls.map((one) => one.name);
@@ -104,6 +109,7 @@ export function Create({ close }: { close: () => void }) {
   const isRemote = catalogue.some((one) => one.name === from);
   const isContainer = specOf(from)?.format === "oci";
   const isWindows = os === "windows" && !isContainer;
+  const hasPassword = !isContainer && !isWindows && (isRemote || (specOf(from)?.size_bytes ?? 0) >= CLOUD_IMAGE_MIN);
   const defaults = useDefaults(fullName(suggestion), isRemote ? "" : chosenImage, isWindows);
   const wanted = picked ?? "default";
   const chosen = wanted === "default" && !chosenImage ? (isWindows ? "M" : "S") : wanted;
@@ -115,6 +121,7 @@ export function Create({ close }: { close: () => void }) {
     image: from,
     cd,
     key: from ? key.trim() : "",
+    password: hasPassword ? password : "",
     cpus: fixed ? fixed.cpus : Number(cpus),
     memory: fixed ? fixed.memory : (readSize(memory) ?? 0),
     disk,
@@ -136,6 +143,8 @@ export function Create({ close }: { close: () => void }) {
       localStorage.setItem(KEY, key);
       setName(typed);
       setSent(name);
+      if (choice.password) newPasswords.set(name, choice.password);
+      else newPasswords.delete(name);
       return running.run(action);
     },
   };
@@ -233,13 +242,13 @@ export function Create({ close }: { close: () => void }) {
       padding={0}
       yOffset="8vh"
       fullScreen={useIsPhone()}
-      attributes={{ content: { "aria-label": "New system" } }}
+      attributes={{ content: { "aria-label": "New VM" } }}
       transitionProps={{ duration: 120 }}
     >
       <div className="create">
         <div className="create-form">
           <div className="row">
-            <h1 className="say grow">New system</h1>
+            <h1 className="say grow">New VM</h1>
             <Link to="/systems" search={{ import: "yes" }} className="btn quiet">
               Import file
             </Link>
@@ -256,7 +265,7 @@ export function Create({ close }: { close: () => void }) {
             spellCheck={false}
             autoComplete="off"
           />
-          {images.length > IMAGES_WITHOUT_SEARCH && (
+          {images.length > 1 && (
             <TextInput
               type="search"
               label="Search images"
@@ -369,6 +378,16 @@ export function Create({ close }: { close: () => void }) {
               error={badKey}
               spellCheck={false}
               autoComplete="off"
+            />
+          )}
+          {hasPassword && (
+            <TextInput
+              type="password"
+              label="Password"
+              description="Generated. It is shown beside the console."
+              value={password}
+              onChange={(event) => setPassword(event.target.value)}
+              autoComplete="new-password"
             />
           )}
           {isContainer && (

@@ -3,7 +3,7 @@
 import type { IconServer2 } from "@tabler/icons-react";
 
 /** Images that fill two rows, with the card for an empty disk. */
-export const IMAGES_WITHOUT_SEARCH = 9;
+const IMAGES_SHOWN = 9;
 
 export function Cards<T extends string>({
   label,
@@ -18,9 +18,7 @@ export function Cards<T extends string>({
 }) {
   return (
     <fieldset
-      className={
-        cards.length === 6 ? "cards six" : cards.length > IMAGES_WITHOUT_SEARCH + 1 ? "cards scrolls" : "cards"
-      }
+      className={cards.length === 6 ? "cards six" : cards.length > IMAGES_SHOWN + 1 ? "cards scrolls" : "cards"}
     >
       <legend>{label}</legend>
       {cards.map((card) => (

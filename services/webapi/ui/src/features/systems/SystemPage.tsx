@@ -27,6 +27,7 @@ import { Hardware, Parts } from "./Hardware";
 import { LoadHistory } from "./LoadHistory";
 import { Moved, MovePlan, useMove } from "./MovePlan";
 import { Moving } from "./Moving";
+import { NewPassword } from "./NewPassword";
 import { WhyHere } from "./PlacementDetails";
 import { Ports, Program, Restarts } from "./Program";
 import { History, ProtectedMark, SystemActions } from "./SystemPanel";
@@ -197,6 +198,7 @@ function System({ system }: { system: Resource<"system"> }) {
                 </ErrorBoundary>
               </>
             )}
+            <NewPassword system={system} />
             <Console system={system} />
             {!isContainer && (
               <ErrorBoundary part="The charts">

@@ -4,10 +4,11 @@
 // biome-ignore-all lint/a11y/useFocusableInteractive: the table has one focus, and the arrow keys choose a row
 // biome-ignore-all lint/a11y/useKeyWithClickEvents: the table handles the keys of all rows
 
+import { IconCube } from "@tabler/icons-react";
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { useCallback, useEffect, useMemo, useRef } from "react";
-import { nodeOf, type Resource } from "../../api/resource";
+import { nodeOf, type Resource, statusOf } from "../../api/resource";
 import { useResources } from "../../api/resources";
 import { isInDialog, isTyping } from "../../components/ActionButton";
 import { Bar, Checkbox, Marked, NodeLink, Time } from "../../components/basics";
@@ -270,7 +271,7 @@ function SystemRow({
 }: RowProps) {
   const { spec, stats } = system;
   const { description } = notesOf(system);
-  const runs = look.word === "Running";
+  const runs = look.word === "Running" || look.word === "Ready";
   return (
     <div
       className="systems-row"
@@ -292,6 +293,9 @@ function SystemRow({
             <Marked text={system.name} words={words} />
           </b>
         </Link>
+        {spec.type === "container" && (
+          <IconCube size={14} stroke={1.75} className="icon s3 type-mark" role="img" aria-label="container" />
+        )}
         {description && (
           <span className="s3 small optional described" title={description}>
             <Marked text={description} words={words} />
@@ -312,6 +316,7 @@ function SystemRow({
         >
           {look.word}
         </span>{" "}
+        {!!statusOf(system).pending?.length && <span className="tag">Pending restart</span>}{" "}
         <span className="s3" title={system.reason}>
           {system.reason}
         </span>

@@ -30,6 +30,7 @@ export interface Choice {
   cd: string;
   /** Who may log in to what an image brings. */
   key: string;
+  password: string;
   /** Absent: the default for the image. */
   cpus?: number;
   memory?: number;
@@ -75,6 +76,7 @@ export function createAction(choice: Choice): Action {
     isContainer && "--type container",
     image && root.length === 2 ? `--image ${word(image)}` : `--disk ${root.join(",")}`,
     key && `--key ${word(key)}`,
+    choice.password && "--password-file FILE",
     !!cpus && `--cpus ${cpus}`,
     !!memory && `--memory ${flagSize(memory)}`,
     network && firewall ? `--nic ${word(network)},firewall=${word(firewall)}` : `--network ${word(network || "none")}`,
@@ -96,6 +98,13 @@ export function createAction(choice: Choice): Action {
     container,
   };
   const command = ["acpctl system create", word(name || "NAME"), ...flags].filter(Boolean).join(" ");
-  const body = { name, spec, start: true, defaults: true } satisfies NewSystem;
-  return { ...actions.create("system", name, spec), body, command, label: "Create and start", isJob: true };
+  const body = { name, spec, start: true, defaults: true, password: choice.password || undefined } satisfies NewSystem;
+  return {
+    ...actions.create("system", name, spec),
+    body,
+    command,
+    label: "Create and start",
+    isJob: true,
+    hasSecret: !!choice.password,
+  };
 }

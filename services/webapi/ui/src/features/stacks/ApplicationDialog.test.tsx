@@ -1,0 +1,23 @@
+import { expect, test } from "vitest";
+import { page } from "vitest/browser";
+import type { UpStackRequest } from "../../api/schema";
+import { button, expectAccessible, field, show } from "../../testing/render";
+import { EMPTY_PLAN, FakeServer, refusal } from "../../testing/server";
+import ApplicationDialog from "./ApplicationDialog";
+
+test("W6: the variables and the missing files of a compose file become fields", async () => {
+  const [server, path] = [new FakeServer("write"), "/application/site.conf"];
+  const plan = { ...EMPTY_PLAN, obstacles: [{ message: "a file is missing" }], details: { needs: { files: [path] } } };
+  server.plan = ({ body }) =>
+    (body as UpStackRequest).source.files?.[path] ? EMPTY_PLAN : Promise.reject(refusal("no", { plan }));
+  const router = await show(() => <ApplicationDialog close={() => {}} />);
+  await page.getByRole("tab", { name: "Compose file" }).click();
+  await field("compose.yaml").fill("name: blog\nservices: {a: {image: $IMAGE, volumes: [./site.conf:/a]}}");
+  await field("IMAGE").fill("nginx");
+  await field("./site.conf").fill("listen 80");
+  await expectAccessible();
+  await button("Deploy").click();
+  await expect.poll(() => router.state.location.pathname).toBe("/applications/blog");
+  const source = { variables: { IMAGE: "nginx" }, files: { [path]: { text: "listen 80" } } };
+  expect(server.changes).toMatchObject([{ path: "/v1/stacks/blog/up", body: { is_new: true, source } }]);
+});

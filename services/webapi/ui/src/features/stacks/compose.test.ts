@@ -1,0 +1,42 @@
+import { expect, test } from "vitest";
+import { parse } from "yaml";
+import { applicationOf, composeOf, sourceOf, variablesIn } from "./compose";
+
+test("the fields of an image become a compose file in which nothing is replaced", () => {
+  const fields = {
+    image: "host:5000/team/My_App:1",
+    ports: ["80", "22:22"],
+    volumes: ["/var/www"],
+    environment: { A: "pa$s", B: "no" },
+  };
+  expect(parse(composeOf(fields), { version: "1.1" })).toEqual({
+    services: {
+      "my-app": {
+        image: fields.image,
+        restart: "unless-stopped",
+        ports: ["80:80", "22:22"],
+        volumes: ["var-www:/var/www"],
+        environment: { A: "pa$$s", B: "no" },
+      },
+    },
+    volumes: { "var-www": {} },
+  });
+});
+
+test("variables are found with their defaults, but not in comments or after two dollar signs", () => {
+  const text = "a: $A $$B {C:-1} {D:?} {E-1} {E}\n # $F".replaceAll("{", "$$$&");
+  expect(Object.fromEntries(variablesIn(text))).toEqual({ A: false, C: true, D: false, E: false });
+});
+
+test("a stored source gives the same source again", () => {
+  const asked = ["/application/a.conf", "/application/data"];
+  const source = sourceOf({
+    text: "./a.conf ./data $A",
+    variables: { A: "1", GONE: "2" },
+    asked,
+    files: { [asked[0]!]: "x" },
+  });
+  expect(source.variables).toEqual({ A: "1" });
+  expect(sourceOf(applicationOf(JSON.stringify(source))!)).toEqual(source);
+  expect(applicationOf("***")).toBeUndefined();
+});

@@ -1,0 +1,102 @@
+//! Converts the fields of an application into a compose project, and back.
+
+import { stringify } from "yaml";
+import type { StackSource } from "../../api/schema";
+
+/** The project has no directory on any machine. Its bind mounts become volumes. */
+export const DIRECTORY = "/application";
+const FILE = `${DIRECTORY}/compose.yaml`;
+
+export type Application = Partial<{
+  name: string;
+  image: string;
+  ports: string[];
+  volumes: string[];
+  environment: Record<string, string>;
+  text: string;
+  variables: Record<string, string>;
+  /** The paths that the server has asked for, and the texts of those that are files. */
+  asked: string[];
+  files: Record<string, string>;
+  more: Partial<{ node: string; profiles: string[]; accept: boolean; grant: boolean }>;
+}>;
+
+/** A valid name for a stack or a service: `registry:5000/team/nginx:1.27` gives `nginx`. */
+export const nameFrom = (text = ""): string =>
+  (text.trim().split("@")[0]!.split("/").at(-1)?.split(":")[0] ?? "")
+    .toLowerCase()
+    .replace(/[^a-z\d]+/g, "-")
+    .replace(/^-|-$/g, "") || "app";
+
+/** The name that a compose file gives itself. */
+export const nameIn = (text = ""): string => nameFrom(/^name:\s*["']?([\w-]+)/m.exec(text)?.[1]);
+
+/** The compose file of one container. */
+export function composeOf({ image = "", ports, volumes = [], environment }: Application): string {
+  const names = volumes.map((path) => nameFrom(path.replaceAll("/", "-")));
+  const service = {
+    image: image.trim(),
+    restart: "unless-stopped",
+    ports: ports?.map((port) => (port.includes(":") ? port : `${port.split("/")[0]}:${port}`)),
+    volumes: volumes.length ? volumes.map((path, at) => `${names[at]}:${path}`) : undefined,
+    environment,
+  };
+  const top = names.length ? Object.fromEntries(names.map((name) => [name, {}])) : undefined;
+  // Docker Compose would replace a word with a dollar sign, for example in a password.
+  return stringify({ services: { [nameFrom(image)]: service }, volumes: top }, { version: "1.1" }).replaceAll(
+    "$",
+    "$$$$",
+  );
+}
+
+/** The variables that a compose file uses, each with whether it has a default. */
+export function variablesIn(text = ""): Map<string, boolean> {
+  const found = new Map<string, boolean>();
+  const lines = text.split("\n").filter((line) => !line.trimStart().startsWith("#"));
+  for (const [, braced, sign, bare] of lines
+    .join("\n")
+    .matchAll(/\$(?:\$|\{([A-Za-z_]\w*)(:?[-+])?|([A-Za-z_]\w*))/g)) {
+    const name = braced ?? bare;
+    if (name) found.set(name, !!sign && found.get(name) !== false);
+  }
+  return found;
+}
+
+/** The paths that were asked for and that a file still names. */
+export function pathsOf({ asked = [], text, files = {} }: Application): string[] {
+  const all = [text, ...Object.values(files)].join("\n");
+  return asked.filter((path) => path === DIRECTORY || all.includes(path.split("/").at(-1)!));
+}
+
+export function sourceOf(value: Application): StackSource {
+  const { text = "", variables = {}, files = {}, more } = value;
+  // A path without a text does not exist, so a bind mount of it is a new volume.
+  const others = pathsOf(value).map((path) => [path, files[path] ? { text: files[path], mode: 0o644 } : {}]);
+  const used = variablesIn(text);
+  return {
+    directory: DIRECTORY,
+    compose_files: [FILE],
+    files: { ...Object.fromEntries(others), [FILE]: { text } },
+    variables: Object.fromEntries(Object.entries(variables).filter(([name]) => used.has(name))),
+    profiles: more?.profiles,
+    accept: more?.accept,
+    grant: more?.grant,
+    copy: true,
+    keep: true,
+  };
+}
+
+/** The fields for the source that a stack has stored; nothing if it has none, or if it is concealed. */
+export function applicationOf(stored: string | null | undefined): Application | undefined {
+  if (!stored?.startsWith("{")) return undefined;
+  const { files: { [FILE]: main, ...others } = {}, variables, profiles, grant }: StackSource = JSON.parse(stored);
+  const files = Object.entries(others).flatMap(([path, { text }]) => (text ? [[path, text]] : []));
+  // The stack remembers the differences that were accepted. New ones must be accepted again.
+  return {
+    text: main?.text ?? "",
+    variables,
+    asked: Object.keys(others),
+    files: Object.fromEntries(files),
+    more: { profiles, grant },
+  };
+}

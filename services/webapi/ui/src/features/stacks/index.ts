@@ -1,0 +1,3 @@
+//! The parts of this feature that others use.
+
+export { NewApplicationButton } from "./buttons";
