@@ -15,6 +15,7 @@ for image in postgres web; do
     run at client skopeo --insecure-policy copy --quiet --dest-cert-dir trust "oci-archive:$fixtures/oci-images/$image.tar" "docker://$registry/$image:1"
 done
 run acpctl registry create site --host "$registry" --ca @trust/ca.crt
+run acpctl system create plain --on n1 --image "$registry/web:1" --port 8092:8080 --start
 run acpctl image import debian "$fixtures/cloud-disk/disk.qcow2"
 run ssh-keygen -q -t ed25519 -N '' -f key
 REGISTRY=$registry CLIENT=/run/netns/${work##*/}-client browse site_jobs

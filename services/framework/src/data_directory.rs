@@ -30,6 +30,11 @@ pub(crate) fn create(path: &Path, places: &[&str], uid: u32) -> Result<(), Failu
             return Err(refusal(&format!("others than root can write to {}", directory.display())));
         }
     }
+    let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).map_err(|error| refusal(&error));
+    // Otherwise, a share that is not mounted would be replaced by a directory on the disk of the host.
+    if parent != Path::new(place) && device(&parent)? == device(place.as_ref())? {
+        return Err(refusal(&format!("nothing is mounted at {}", parent.display())));
+    }
     match DirBuilder::new().mode(0o700).create(parent.join(name)) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         made => made.and_then(|()| lchown(parent.join(name), Some(uid), None)).map_err(|error| refusal(&error)),
@@ -60,7 +65,7 @@ mod tests {
             create(path).expect(path);
             assert_eq!(mode(path), Some(expected));
         }
-        for path in ["etc/new", "srv/link/new", "srv/../etc/new", "srv/open/in/new", "srv/typo/new"] {
+        for path in ["etc/new", "srv/link/new", "srv/../etc/new", "srv/open/in/new", "srv/typo/new", "srv/used/new"] {
             assert!(create(path).is_err() && mode(path).is_none(), "{path}");
         }
     }

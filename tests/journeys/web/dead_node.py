@@ -96,7 +96,7 @@ with browsers(os.environ["TEST_NETWORK"]) as [browser]:
         with clicks(page, 3, "recovery"):
             page.get_by_role("link", name="Recover", exact=True).click()
             assert page.url.endswith(link.split(":9943")[1])
-            expect(page.get_by_role("listitem", name="db")).to_contain_text("Backup in backup")
+            expect(page.get_by_role("listitem", name="db")).to_contain_text(re.compile(r"Backup of .* \(backup\)"))
             expect(button(page, "Recover 4 systems")).to_be_disabled()
             look_at(page, "dead-node")
             page.set_viewport_size({"width": 1440, "height": 900})

@@ -41,10 +41,12 @@ def curl(port, *words):
 
 def create_vm(page, dialog):
     """Job 1: Debian's login takes the generated password, and sshd the key."""
-    with clicks(page, 3, "first VM, with the choice of its image"):
+    with clicks(page, 2, "first VM"):
         page.get_by_role("link", name="New VM").click()
+        expect(dialog.get_by_title("debian", exact=True)).to_be_visible()
         dialog.get_by_label("Search images").fill("deb")
-        dialog.get_by_title("debian", exact=True).click()
+        expect(dialog.get_by_text("Disk from debian")).to_be_visible()
+        dialog.get_by_label("Name", exact=True).fill("first")
         dialog.get_by_label("SSH public key").fill(pathlib.Path("key.pub").read_text())
         look_at(page, "new-vm")
         button(dialog, "Create and start").click()
@@ -60,7 +62,7 @@ def create_vm(page, dialog):
 
 
 def deploy_compose_file(page, dialog):
-    """Job 3."""
+    """Job 3: a compose file with a variable and a second file."""
     with clicks(page, 3, "application"):
         button(page, "New application").click()
         dialog.get_by_role("tab", name="Compose file").click()
@@ -73,6 +75,7 @@ def deploy_compose_file(page, dialog):
         dialog.get_by_label("./orders.sql").fill(SCHEMA.read_text())
         expect(dialog.get_by_text("./orders.sql is a volume")).to_have_count(0)
         expect(dialog.get_by_text("Create system shop-db")).to_be_visible()
+        expect(dialog.get_by_role("region", name="What happens")).to_have_attribute("aria-busy", "false")
         look_at(page, "new-application")
         button(dialog, "Deploy").click()
     expect(page).to_have_url(re.compile("/applications/shop$"))
@@ -89,6 +92,15 @@ def edit(page, dialog):
     button(dialog, "Deploy").click()
     expect(dialog).to_have_count(0)
     expect(page.get_by_role("link", name="Open :8090")).to_be_visible()
+    assert "apples" in eventually(lambda: curl(8090))
+
+
+def stop_and_start(page, dialog):
+    """The buttons of the application act on all its containers."""
+    button(page, "Stop").click()
+    button(dialog, "Stop").click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("Stopped")
+    button(page, "Start").click()
     assert "apples" in eventually(lambda: curl(8090))
 
 
@@ -114,7 +126,7 @@ def deploy_image(page, dialog):
 
 def scan():
     """The states of the published ports."""
-    return client("nmap", "-Pn", "-n", "-p", "5432,8090,8091", "-oG", "-", NODE)
+    return client("nmap", "-Pn", "-n", "-p", "8091,8092", "-oG", "-", NODE)
 
 
 def open_ports(page, dialog):
@@ -124,19 +136,19 @@ def open_ports(page, dialog):
     dialog.get_by_label("Name", exact=True).fill("front")
     button(dialog, "Create").click()
     page.get_by_text("front", exact=True).first.click()
-    page.get_by_label("Interface", exact=True).select_option(page.get_by_role("option", name=re.compile("^second")).inner_text())
+    page.get_by_label("Interface", exact=True).select_option(page.get_by_role("option", name=re.compile("^plain")).inner_text())
     button(page, "Add interface").click()
-    eventually(lambda: "8091/filtered" in scan())
+    eventually(lambda: "8092/filtered" in scan())
     button(page, "Add rule").click()
     page.get_by_label("Ports").fill("80,8000-8100")
     button(page, "Save").click()
-    eventually(lambda: "8091/open" in scan())
+    eventually(lambda: "8092/open" in scan())
 
 
 with browsers(os.environ["TEST_NETWORK"]) as [browser]:
     key = pathlib.Path("browser.key").read_text().strip()
     with Tab(browser, url="https://10.200.1.1:9943/", key=key, viewport={"width": 1440, "height": 900}) as page:
-        for job in (create_vm, deploy_compose_file, edit, deploy_image, open_ports):
+        for job in (create_vm, deploy_compose_file, edit, stop_and_start, deploy_image, open_ports):
             step(job.__doc__)
             job(page, page.get_by_role("dialog"))
         page.get_by_role("link", name="Overview").first.click()

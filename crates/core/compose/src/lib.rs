@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use acp_base::Name;
 use acp_core_storage::Reference;
 use acp_wire_api::orchestrator::stack::{BuildContext, StackReport};
-use acp_wire_model::{Kind, Object, stack::StackSpec};
+use acp_wire_model::{Kind, Object, resource::Resource as _, stack::StackSpec};
 use serde_json::Value;
 
 pub use crate::{
@@ -95,10 +95,10 @@ pub struct Build {
     pub target: Option<String>,
 }
 
-/// Returns the spec of a stack without its file, which most callers may not read.
+/// Returns the spec of a stack without its files, which most callers may not read.
 pub fn stack_of(object: &Object) -> Option<StackSpec> {
     let mut object = object.clone();
-    object.spec.as_object_mut()?.remove("config");
+    object.spec.as_object_mut()?.retain(|field, _value| !StackSpec::SECRETS.contains(&field.as_str()));
     object.spec_as().ok()
 }
 

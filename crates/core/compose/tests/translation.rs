@@ -196,4 +196,13 @@ mod tests {
         assert_eq!(all.objects.keys().filter(|(kind, _name)| *kind == Kind::System).count(), 3);
         assert_eq!(spec(&all, "shop-web")["nics"]["default"]["forwards"], json!({ "udp8000": "8000-8002:80-82/udp" }));
     }
+
+    #[test]
+    fn a_stack_is_read_although_its_secrets_are_concealed() {
+        let mut spec = json!({ "host": "n2", "config": "{}", "source": "{}" });
+        acp_wire_model::resource::conceal(Kind::Stack, &mut spec);
+        let object = json!({ "kind": "stack", "name": "shop", "uid": acp_base::Uid::from_u128(1), "version": 1, "spec": spec, "slots": [] });
+        let stack = acp_core_compose::stack_of(&serde_json::from_value(object).expect("an object")).expect("a spec");
+        assert_eq!(stack.host.map(|host| host.to_string()).as_deref(), Some("n2"));
+    }
 }

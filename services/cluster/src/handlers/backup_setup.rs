@@ -25,7 +25,6 @@ pub(super) async fn set_up(
     let SetUpBackupsRequest { location, login, repository, schedule, at, keep } = call.request.clone();
     let [repository, schedule]: [Name; 2] = [(repository, "backup"), (schedule, "nightly")]
         .map(|(given, usual)| given.unwrap_or_else(|| usual.parse().expect("a name")));
-    let (at, keep) = (at.as_deref().unwrap_or("02:30"), keep.as_deref().unwrap_or("daily=7,weekly=4"));
     app.reach(Some(app.hubs.read_index().await?)).await?;
     let (old, old_schedule) =
         (app.named(Kind::Repository, &repository).await?, app.named(Kind::Schedule, &schedule).await?);
@@ -42,6 +41,10 @@ pub(super) async fn set_up(
     if old_schedule.as_ref().is_some_and(|old| !is_own(old) || !has_failed) {
         return Err(taken(Kind::Schedule, &schedule));
     }
+    // The correction of a login must not shorten the retention.
+    let earlier = |field: &str| old_schedule.as_ref()?.spec[field].as_str().map(str::to_owned);
+    let at = at.or_else(|| earlier("at")).unwrap_or_else(|| "02:30".to_owned());
+    let keep = keep.or_else(|| earlier("keep")).unwrap_or_else(|| "daily=7,weekly=4".to_owned());
     let mut spec = json!({ "location": location });
     // An earlier login must not be sent to another server.
     if login.is_some() || is_moved {

@@ -32,6 +32,9 @@ use crate::{
 /// Time for the nodes to apply an object.
 const APPLY_LIMIT: Duration = Duration::from_secs(3600);
 
+/// Maximum size of the spec of a stack, which must fit into one entry of the log.
+const SPEC_BYTES_MAX: usize = 240 << 10;
+
 /// An object that a job creates or replaces.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Declaration {
@@ -225,6 +228,10 @@ fn obstacles(checked: &CheckedProject, request: &UpStackRequest) -> Vec<String> 
         .chain(needs.contexts.keys().filter(|key| !source.contexts.contains_key(*key)));
     all.extend(
         contexts.collect::<BTreeSet<_>>().into_iter().map(|key| format!("source.contexts needs an upload for {key}")),
+    );
+    let bytes = json!(checked.translation.stack).to_string().len();
+    all.extend(
+        (bytes > SPEC_BYTES_MAX).then(|| format!("its files have {bytes} bytes; the maximum is {SPEC_BYTES_MAX}")),
     );
     let there = checked.find(Kind::Stack, &request.name).and_then(|old| old.spec["directory"].as_str());
     // The new programs would get the data of another project.

@@ -52,6 +52,7 @@ const subscribe = (listener: () => void) => {
 const PAGES: [string, string, string][] = [
   ["Overview", "/", "g o"],
   ["Systems", "/systems", "g s"],
+  ["Applications", "/applications", "g c"],
   ["Nodes", "/nodes", "g n"],
   ["Storage", "/storage", "g d"],
   ["Network", "/network", "g w"],

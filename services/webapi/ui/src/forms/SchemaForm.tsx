@@ -193,7 +193,7 @@ export function SchemaForm(props: SchemaFormProps) {
           {flow?.below?.(draft.value, form.check, (value) => draft.update({ value }))}
         </div>
         {flow && (
-          <section className="flow-plan" aria-label="What happens">
+          <section className="flow-plan" aria-label="What happens" aria-busy={!!form.verdict?.isOutdated}>
             <h3>What happens</h3>
             <ul className="effects">{flow.effects(draft.value, form.verdict?.plan)}</ul>
           </section>

@@ -14,6 +14,7 @@ import { Tags } from "../../components/Tags";
 import { ask, FormButton, type Question } from "../../forms/FormDialog";
 import { freeName } from "../../forms/flow";
 import { some, upper } from "../../lib/format";
+import { notesOf } from "../../lib/tags";
 import { ObjectActions } from "../objects";
 import { COMMON, fateOf, ruleWords } from "./firewall";
 
@@ -30,7 +31,7 @@ const adding = (firewall: Resource<"firewall">): Question =>
       if (!ports) return "Enter the ports.";
       const rule = {
         protocol: protocol === "udp" ? "udp" : "tcp",
-        port: ports.replaceAll(" ", ""),
+        port: ports.replace(/\s*([,-])\s*/g, "$1"),
         peer: peer || undefined,
       } as const;
       const name = freeName(`${protocol}-${Number.parseInt(ports, 10) || "ports"}`, named(firewall.spec.rules));
@@ -111,7 +112,8 @@ function Behind({ firewall: { name } }: { firewall: Resource<"firewall"> }) {
   const [chosen, choose] = useState("");
   const all = useInterfaces();
   const behind = all.filter((one) => one.firewall === name);
-  const others = all.filter((one) => one.firewall !== name);
+  // The compose file decides the interfaces of an application.
+  const others = all.filter((one) => one.firewall !== name && !notesOf(one.system).tags.stack);
   const next = others.find(({ key }) => key === chosen) ?? others[0];
   return (
     <section className="sec">

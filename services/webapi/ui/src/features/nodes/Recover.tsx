@@ -65,23 +65,30 @@ export default function Recover({ member }: { member: Node }) {
   const isAdmin = may(useConnection().identity?.scope, "admin");
   const job = useRecoveryJob(member);
   const isRunning = job?.state === "running";
-  const [left, setLeft] = useState<string[]>([]);
+  /** At first, the systems that have a new node are selected. */
+  const [toggled, setToggled] = useState<string[]>([]);
   const [on, setOn] = useState<string>();
   const version = systems.map(({ uid }) => uid).join();
   const whole = useRecoveryPlan(name, { on }, version, isAdmin && !isRunning);
   const rows = (whole.data?.details?.systems ?? []).filter((row) => systems.some((one) => one.name === row.name));
-  const chosen = rows.filter((row) => row.target && !left.includes(row.name));
+  const isChosen = (system: string) =>
+    toggled.includes(system) === rows.some((row) => row.name === system && !row.target);
+  const offered = [...rows, ...mirrored].map((one) => one.name);
+  const names = offered.filter(isChosen);
   // Without a filter, the job would fail because of the systems that have no copy.
-  const names = [...chosen, ...mirrored].map((one) => one.name);
-  const choice = { systems: chosen.length === rows.length ? undefined : names.join(), on };
+  const choice = { systems: names.length === offered.length ? undefined : names.join(), on };
   const plan = useRecoveryPlan(name, choice, version, isAdmin && !isRunning && names.length > 0);
   const able = rows.filter((row) => row.target).length + mirrored.filter(({ spec }) => spec.node === name).length;
   const failed = fieldsIn(fieldsIn(job?.result).failed);
   const toggle = (system: string) =>
-    setLeft(left.includes(system) ? left.filter((one) => one !== system) : [...left, system]);
+    setToggled(toggled.includes(system) ? toggled.filter((one) => one !== system) : [...toggled, system]);
   const [isOff, setOff] = useState(false);
   const not = isOff ? undefined : `Confirm first that ${name} is switched off or disconnected.`;
   const action = recovery(name, choice, `Recover ${some(names.length, "system")}`);
+  // The rows say the rest.
+  const effects = (plan.data?.effects ?? [])
+    .filter((one) => !rows.some((row) => one.startsWith(`system ${row.name} `)))
+    .map((one) => one.replace(/ for it$/, " too"));
   const isCurrent = !!plan.data && !plan.isPlaceholderData && !plan.error && !whole.isPlaceholderData;
   return (
     <div className="recover">
@@ -105,13 +112,13 @@ export default function Recover({ member }: { member: Node }) {
           <ul className="lines">
             {systems.map((system) => {
               const first = rows.find((one) => one.name === system.name);
-              const row = plan.data?.details?.systems.find((one) => one.name === system.name && one.target) ?? first;
+              const row = plan.data?.details?.systems.find((one) => one.name === system.name) ?? first;
               return (
                 <Row
                   key={system.uid}
                   system={system}
                   row={row}
-                  isChosen={!left.includes(system.name)}
+                  isChosen={isChosen(system.name)}
                   toggle={() => toggle(system.name)}
                 >
                   {row?.target && !!failed[system.name] && (
@@ -144,7 +151,7 @@ export default function Recover({ member }: { member: Node }) {
           </p>
           <ul className="effects">
             {names.length > 0 &&
-              plan.data?.effects.map((one) => <Effect key={one} icon={IconPlayerPlay} title={upper(one)} />)}
+              [...new Set(effects)].map((one) => <Effect key={one} icon={IconPlayerPlay} title={upper(one)} />)}
             {[...(plan.data?.obstacles.map((one) => one.message) ?? []), ...(plan.data?.warnings ?? [])].map((one) => (
               <Effect key={one} title={<Said text={upper(one)} />} />
             ))}
@@ -227,7 +234,11 @@ function Row({ system: { name, spec, runtime }, row, isChosen, toggle, children 
   );
   return (
     <li className="recover-row" aria-label={name}>
-      <span>{target && <Checkbox checked={isChosen} change={toggle} label={`Recover ${name}`} />}</span>
+      <span>
+        {(target || source || runtime.mirror) && (
+          <Checkbox checked={isChosen} change={toggle} label={`Recover ${name}`} />
+        )}
+      </span>
       <span className="wrapped">
         <SystemLink name={name} />
         <small className="s3 small">
@@ -239,7 +250,7 @@ function Row({ system: { name, spec, runtime }, row, isChosen, toggle, children 
           {cell(
             "Recover from",
             source
-              ? `${source.repository ? `Backup in ${source.repository}` : "Replica"}, ${when(source.taken_ms)}`
+              ? `${source.repository ? "Backup" : "Replica"} of ${when(source.taken_ms)}${source.repository ? ` (${source.repository})` : ""}`
               : "its image",
           )}
           {cell(

@@ -20,6 +20,7 @@ import {
   type Application,
   applicationOf,
   composeOf,
+  composeTexts,
   DIRECTORY,
   nameFrom,
   nameIn,
@@ -45,7 +46,7 @@ const IMAGE_FIELDS = [
 ];
 
 function composeFields(value: Application): Field[] {
-  const variables = [...variablesIn(value.text)].map(([name, hasDefault]) =>
+  const variables = [...variablesIn(composeTexts(value))].map(([name, hasDefault]) =>
     textField(name, name, {
       "x-secret": /PASS|SECRET|TOKEN|KEY/i.test(name),
       description: hasDefault ? "It has a default." : "",
@@ -112,11 +113,11 @@ export default function ApplicationDialog({ stack, close }: { stack?: Resource<"
   const nameOf = (value: Application) => stack?.name ?? fullName(value.name ?? suggested(value));
   const action = (value: Application): Action => {
     const [name, on] = [nameOf(value), value.more?.node];
-    const source = sourceOf(tab === "Image" ? { ...value, text: composeOf(value) } : value);
+    const source = sourceOf(tab === "Image" ? { ...value, text: composeOf(value) } : value, !stack);
     const options = (["accept", "grant"] as const).flatMap((one) => (source[one] ? ` --${one}` : []));
     return {
       ...act("upStack", "Deploy", { name, source, is_new: name !== begun }, on),
-      command: `acpctl ${on ? `--node ${word(on)} ` : ""}stack up ${word(name)} -f compose.yaml --copy${options.join("")}`,
+      command: `acpctl ${on ? `--node ${word(on)} ` : ""}stack up ${word(name)} -f compose.yaml${stack ? "" : " --copy"}${options.join("")}`,
       hasSecret: true,
     };
   };
@@ -144,7 +145,7 @@ export default function ApplicationDialog({ stack, close }: { stack?: Resource<"
             fieldOf: (error) => fieldOf(tab, error),
             complete,
             below,
-            effects: (value, plan) => <Effects value={value} plan={plan} />,
+            effects: (value, plan) => <Effects value={value} plan={plan} isNew={!stack} />,
           }}
           done={(_answer, value) => {
             close();
@@ -170,23 +171,27 @@ function OpenFile({ take }: { take: (text: string) => void }) {
   );
 }
 
-function Effects({ value, plan }: { value: Application; plan?: Plan }) {
+function Effects({ value, plan, isNew }: { value: Application; plan?: Plan; isNew: boolean }) {
+  const report = plan?.details as StackReport | undefined;
   if (!plan)
     return <Effect icon={IconFileText} title="The plan appears when the fields are complete and have no errors" />;
   return (
     <>
+      {report?.needs?.grants?.map((one) => (
+        <Effect key={one} title={`It gets access to the host: ${one}`} />
+      ))}
       {plan.effects.map((one) => (
         <Effect key={one} icon={IconArrowRight} title={upper(one)} />
       ))}
       {!plan.effects.length && <Effect icon={IconArrowRight} title="No container changes" />}
       {pathsOf(value)
-        .filter((path) => !value.files?.[path])
+        .filter((path) => isNew && !value.files?.[path] && (path.startsWith(DIRECTORY) || !value.more?.grant))
         .map((path) => (
           <Effect key={path} icon={IconDatabase} title={`${shortPath(path)} is a volume`}>
             it begins empty, and is no directory of the host
           </Effect>
         ))}
-      {(plan.details as StackReport | undefined)?.notes?.map((one) => (
+      {report?.notes?.map((one) => (
         <Effect key={one} title={upper(one)} />
       ))}
     </>

@@ -81,7 +81,12 @@ function List({ all }: { all: Application[] }) {
     );
   return (
     <>
-      <h1 className="say">{some(all.length, "application")}</h1>
+      <div className="row">
+        <h1 className="say grow">{some(all.length, "application")}</h1>
+        <span className="phone">
+          <NewApplicationButton />
+        </span>
+      </div>
       <ul className="lines">
         {all.map(({ stack: { uid, name, spec }, containers, style }) => (
           <li key={uid} className="row wrap application-row">

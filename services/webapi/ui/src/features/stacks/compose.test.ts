@@ -40,3 +40,9 @@ test("a stored source gives the same source again", () => {
   expect(sourceOf(applicationOf(JSON.stringify(source))!)).toEqual(source);
   expect(applicationOf("***")).toBeUndefined();
 });
+
+test("a stored source grants nothing to whoever edits it", () => {
+  const stored = JSON.stringify({ ...sourceOf({ text: "a" }), grant: true, accept: true });
+  expect(sourceOf(applicationOf(stored)!, false)).toMatchObject({ grant: undefined, accept: undefined, copy: false });
+  expect(applicationOf("{")).toBeUndefined();
+});

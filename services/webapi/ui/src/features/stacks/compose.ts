@@ -63,16 +63,21 @@ export function variablesIn(text = ""): Map<string, boolean> {
 }
 
 /** The paths that were asked for and that a file still names. */
-export function pathsOf({ asked = [], text, files = {} }: Application): string[] {
-  const all = [text, ...Object.values(files)].join("\n");
+export function pathsOf({ asked = [], text, files = {}, variables = {} }: Application): string[] {
+  const all = [text, ...Object.values(files), ...Object.values(variables)].join("\n");
   return asked.filter((path) => path === DIRECTORY || all.includes(path.split("/").at(-1)!));
 }
 
-export function sourceOf(value: Application): StackSource {
+/** The compose file, and those that it includes. */
+export const composeTexts = ({ text, files = {} }: Application): string =>
+  [text, ...Object.entries(files).flatMap(([path, one]) => (/\.ya?ml$/.test(path) ? one : []))].join("\n");
+
+/** An existing stack remembers which paths are volumes. Without `copy`, its paths of the host stay what they are. */
+export function sourceOf(value: Application, isNew = true): StackSource {
   const { text = "", variables = {}, files = {}, more } = value;
   // A path without a text does not exist, so a bind mount of it is a new volume.
   const others = pathsOf(value).map((path) => [path, files[path] ? { text: files[path], mode: 0o644 } : {}]);
-  const used = variablesIn(text);
+  const used = variablesIn(composeTexts(value));
   return {
     directory: DIRECTORY,
     compose_files: [FILE],
@@ -81,22 +86,25 @@ export function sourceOf(value: Application): StackSource {
     profiles: more?.profiles,
     accept: more?.accept,
     grant: more?.grant,
-    copy: true,
+    copy: isNew,
     keep: true,
   };
 }
 
-/** The fields for the source that a stack has stored; nothing if it has none, or if it is concealed. */
+/** The fields for the source that a stack has stored; nothing if it has none, or if it is concealed or damaged. */
 export function applicationOf(stored: string | null | undefined): Application | undefined {
-  if (!stored?.startsWith("{")) return undefined;
-  const { files: { [FILE]: main, ...others } = {}, variables, profiles, grant }: StackSource = JSON.parse(stored);
-  const files = Object.entries(others).flatMap(([path, { text }]) => (text ? [[path, text]] : []));
-  // The stack remembers the differences that were accepted. New ones must be accepted again.
-  return {
-    text: main?.text ?? "",
-    variables,
-    asked: Object.keys(others),
-    files: Object.fromEntries(files),
-    more: { profiles, grant },
-  };
+  try {
+    const { files: { [FILE]: main, ...others } = {}, variables, profiles }: StackSource = JSON.parse(stored ?? "");
+    const files = Object.entries(others).flatMap(([path, { text }]) => (text ? [[path, String(text)]] : []));
+    // Any member of the project can have written this, so it must never bring `grant` or `accept` with it.
+    return {
+      text: String(main?.text ?? ""),
+      variables,
+      asked: Object.keys(others),
+      files: Object.fromEntries(files),
+      more: { profiles },
+    };
+  } catch {
+    return undefined;
+  }
 }

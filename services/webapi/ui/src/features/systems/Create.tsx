@@ -27,17 +27,9 @@ import { nameFault, readSize, size, some } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
 import { readVariables } from "../../lib/spec";
 import { memberStyle } from "../../lib/states";
-import { Cards, Plan } from "./CreateParts";
+import { Cards, GIB, Plan, SIZES } from "./CreateParts";
 import { type Choice, createAction, nextName, useDefaults } from "./createAction";
 import { generatePassword, newPasswords } from "./NewPassword";
-
-const GIB = 1024 ** 3;
-const SIZES = [
-  { name: "S", cpus: 1, memory: GIB },
-  { name: "M", cpus: 2, memory: 4 * GIB },
-  { name: "L", cpus: 4, memory: 8 * GIB },
-  { name: "XL", cpus: 8, memory: 32 * GIB },
-];
 
 /** The value of the card for the catalogue. No image can have this name. */
 const CATALOGUE = " ";
@@ -104,6 +96,11 @@ export function Create({ close }: { close: () => void }) {
     images.find((one) => !isDisc(one)) ??
     (ready ? suggested : undefined) ??
     "";
+  const find = (text: string) => {
+    const matches = (one: string) => one.includes(text.trim().toLowerCase());
+    setSearch(text);
+    if (!matches(chosenImage)) setImage([...images, ...catalogue.map((one) => one.name)].find(matches) ?? chosenImage);
+  };
   const cd = isDisc(chosenImage) ? chosenImage : "";
   const from = cd ? "" : chosenImage;
   const isRemote = catalogue.some((one) => one.name === from);
@@ -265,12 +262,12 @@ export function Create({ close }: { close: () => void }) {
             spellCheck={false}
             autoComplete="off"
           />
-          {images.length > 1 && (
+          {images.length + catalogue.length > 1 && (
             <TextInput
               type="search"
               label="Search images"
               value={search}
-              onChange={(event) => setSearch(event.target.value)}
+              onChange={(event) => find(event.target.value)}
               spellCheck={false}
               autoComplete="off"
             />

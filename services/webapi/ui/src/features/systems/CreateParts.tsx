@@ -2,6 +2,14 @@
 
 import type { IconServer2 } from "@tabler/icons-react";
 
+export const GIB = 1024 ** 3;
+export const SIZES = [
+  { name: "S", cpus: 1, memory: GIB },
+  { name: "M", cpus: 2, memory: 4 * GIB },
+  { name: "L", cpus: 4, memory: 8 * GIB },
+  { name: "XL", cpus: 8, memory: 32 * GIB },
+];
+
 /** Images that fill two rows, with the card for an empty disk. */
 const IMAGES_SHOWN = 9;
 

@@ -75,6 +75,8 @@ export default function Terminal({ system, isShell, node, blank, leave }: Props)
       fontSize: 13,
       lineHeight: 1.2,
       scrollback: LINES,
+      // Guests print broken escape sequences, for example when systemd shortens a line.
+      logLevel: "off",
       theme: COLOURS,
       cursorBlink: false,
     });
