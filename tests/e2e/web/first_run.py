@@ -64,7 +64,7 @@ with browsers() as (chromium,), Tab(chromium) as page:
     page.get_by_label("Search images").fill("-9")
     expect(dialog.get_by_role("group", name="Image").locator("b")).to_have_text(["more-9", "Catalogue", "Empty disk"])
     dialog.get_by_title("Catalogue").click()
-    expect(dialog).to_contain_text("--image debian-13 --network default")
+    expect(dialog).to_contain_text("--image debian-13 --password-file FILE --network default")
     page.get_by_label("Search images").fill("demo")
     dialog.get_by_title("demo", exact=True).click()
     expect(dialog.get_by_title("Default")).to_contain_text("256 MiB")

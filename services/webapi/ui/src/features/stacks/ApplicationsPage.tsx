@@ -1,7 +1,7 @@
 //! The list of applications, and the page of one. An application is a stack.
 
 import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router";
-import { act } from "../../api/action";
+import { type Action, act } from "../../api/action";
 import { OPERATIONS } from "../../api/document";
 import { useMembers } from "../../api/live";
 import type { Resource } from "../../api/resource";
@@ -123,17 +123,29 @@ function Details({ stack, containers, style }: Application) {
   const shown = containers.find(({ system }) => system.name === show) ?? containers[0];
   const edit = ({ close }: { close: () => void }) => <ApplicationDialog stack={stack} close={close} />;
   const isOff = containers.every(({ style }) => style.glyph === "stopped");
-  const verb = (
-    id: "startStack" | "stopStack" | "restartStack" | "updateStack",
-    label: string,
-    about?: string,
-    rollback?: true,
-  ) => ({
-    ...act(id, label, { name }),
-    ...(rollback && { body: { rollback } }),
-    command: `acpctl stack ${id.replace("Stack", "")} ${word(name)}${rollback ? " --rollback" : ""}`,
-    ask: about ? { title: `${label} ${name}?`, about } : undefined,
+  const stackName = word(name);
+  const start = { ...act("startStack", "Start", { name }), command: `acpctl stack start ${stackName}` };
+  const asking = (action: Action, command: string, about: string): Action => ({
+    ...action,
+    command,
+    ask: { title: `${action.label} ${name}?`, about },
   });
+  const stop = asking(
+    act("stopStack", "Stop", { name }),
+    `acpctl stack stop ${stackName}`,
+    "Its containers stop. Their data stays.",
+  );
+  const restart = asking(
+    act("restartStack", "Restart", { name }),
+    `acpctl stack restart ${stackName}`,
+    "Its containers stop and start again.",
+  );
+  const update = asking(act("updateStack", "Update", { name }), `acpctl stack update ${stackName}`, UPDATE);
+  const rollBack = asking(
+    act("updateStack", "Roll back", { name, rollback: true }),
+    `acpctl stack update ${stackName} --rollback`,
+    ROLL_BACK,
+  );
   const openers = Object.entries(VERBS).map(
     ([id, title]): Opener => ({
       title,
@@ -159,13 +171,11 @@ function Details({ stack, containers, style }: Application) {
         )}
         {containers.length > 0 && (
           <>
-            <ActionButton action={verb("updateStack", "Update", UPDATE)} />
-            <ActionButton action={verb("updateStack", "Roll back", ROLL_BACK, true)} />
-            {!isOff && (
-              <ActionButton action={verb("restartStack", "Restart", "Its containers stop and start again.")} />
-            )}
-            {style.glyph !== "runs" && <ActionButton action={verb("startStack", "Start")} look="pri" />}
-            {!isOff && <ActionButton action={verb("stopStack", "Stop", "Its containers stop. Their data stays.")} />}
+            <ActionButton action={update} />
+            <ActionButton action={rollBack} />
+            {!isOff && <ActionButton action={restart} />}
+            {style.glyph !== "runs" && <ActionButton action={start} look="pri" />}
+            {!isOff && <ActionButton action={stop} />}
           </>
         )}
         <More questions={openers} />
@@ -174,7 +184,7 @@ function Details({ stack, containers, style }: Application) {
         <p className="s2 small wrapped">
           {spec.source
             ? "Only an admin can read and edit its compose file."
-            : `It was deployed with acpctl from ${spec.directory}. Edit its compose file there.`}
+            : `It was deployed from the directory ${spec.directory} of a client. Edit its compose file there.`}
         </p>
       )}
       <Notes of={(kind, problem) => kind === "system" && containers.some(({ system }) => system.uid === problem.uid)} />
