@@ -142,6 +142,8 @@ export function TextsControl({ list, ...props }: ControlProps & { list?: ReturnT
       {...PLAIN}
       {...useLabels(props)}
       {...list}
+      // An open list would take Esc, also if it is empty.
+      openOnFocus={false}
       className="many-values"
       splitChars={[]}
       allowDuplicates={!list}
