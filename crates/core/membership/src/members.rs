@@ -72,7 +72,12 @@ impl State {
         if is_learner {
             self.spare(node)?;
         }
-        self.change(node, |member| member.learner = is_learner && member.controller)
+        // The directory does not show learners, so its revision stays.
+        let is_changed = self.members.get_mut(&node).is_some_and(|member| {
+            let wanted = is_learner && member.controller;
+            std::mem::replace(&mut member.learner, wanted) != wanted
+        });
+        Ok(if is_changed { Outcome::Changed } else { Outcome::Unchanged })
     }
 
     pub(crate) fn set_voters(&mut self, wanted: u32) -> Result<Outcome, Rejection> {
