@@ -173,7 +173,7 @@ END
 keep_logs() {
     local query system
     mkdir -p "$logs"
-    for query in health 'node list' 'system list' 'job list' 'event list'; do
+    for query in health 'node list' 'system list' 'job list' 'event list' 'service log hub'; do
         limit_s=30 run acpctl $query
     done
     for system in $(limit_s=30 acpctl system list | awk 'NR > 1 { print $1 }'); do
