@@ -42,8 +42,6 @@ const ROUTER: &str = "ip -n open link add link eth0 name tagged type vlan id 40 
 /// Time limit for the job that resets a link. Its checks alone may take a minute.
 const RELEASE_LIMIT: Duration = Duration::from_secs(150);
 
-/// Time limit for operations on disks, which have low priority and are slow in an emulated machine.
-const DISK_LIMIT: Duration = Duration::from_secs(300);
 
 fn a_vlan_over_two_cables(release: &Release) -> Result<()> {
     let dir = Directory::closed("wires")?;
@@ -81,12 +79,6 @@ fn a_vlan_over_two_cables(release: &Release) -> Result<()> {
     wait_until_released(&exec)?;
     by_agreement(&exec)?;
     for_the_host(&exec)?;
-    wait_for("the health of the machine's disk", DISK_LIMIT, || {
-        match exec("acpctl device list --where state=healthy --fields name,pools") {
-            Ok(list) if list.lines().any(|line| line.split_whitespace().eq(["disk-of-n1", "default"])) => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    })?;
     xtask(&["lab", "down", "--purge"], &lab).map(drop)
 }
 

@@ -60,6 +60,7 @@ devices_of_the_host_are_rejected() {
     kill $!
     wait_for has_driver 10 vfio-pci
     has_driver 11 nvme || fail "another disk of the same model was taken"
+    wait_for sh -c 'acpctl device list --where state=healthy --fields name,pools | grep -q "^disk-of-n1 *default"'
 }
 
 a_guest_uses_its_devices() {

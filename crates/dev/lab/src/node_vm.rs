@@ -201,7 +201,9 @@ fn qemu(machines: &Machines, member: &Member, files: &Path) -> Command {
     // Ignore flushes, which would only take time, because the host itself does not lose power in the tests.
     let disk = layout.dir().join("disk");
     command.arg("-drive").arg(format!("file={},format=raw,if=none,id=disk,cache=unsafe", disk.display()));
-    command.arg("-device").arg(format!("nvme,drive=disk,serial=disk-of-{}", member.name));
+    // Under load, the NVMe controller of QEMU 7.2 can lose requests, until the kernel gives the disk up.
+    let model = if machines.has_devices { "nvme" } else { "virtio-blk-pci" };
+    command.arg("-device").arg(format!("{model},drive=disk,serial=disk-of-{}", member.name));
     command.arg("-netdev").arg(format!("tap,id=lab,ifname={TAP},script=no,downscript=no"));
     let [_, _, domain, number] = member.address().octets();
     command.arg("-device").arg(format!("virtio-net-pci,netdev=lab,mac=52:54:00:c8:{domain:02x}:{number:02x}"));
