@@ -131,9 +131,9 @@ fn declared(kind: Kind) -> Option<KindExample> {
         }),
         // Its directory does not exist.
         Kind::Repository => (
-            &["--location", "/srv/alike", "--key", "alike-alike-alike", "--no-wait"],
+            &["--location", "/var/missing/alike", "--key", "alike-alike-alike", "--no-wait"],
             &["--append-only", "--no-wait"],
-            || (json!({"location": "/srv/alike", "key": "alike-alike-alike"}), json!({"append_only": true})),
+            || (json!({"location": "/var/missing/alike", "key": "alike-alike-alike"}), json!({"append_only": true})),
         ),
         // Nothing answers at its address.
         Kind::Provider => (
@@ -141,6 +141,9 @@ fn declared(kind: Kind) -> Option<KindExample> {
             &["--recheck", "5m", "--no-wait"],
             || (json!({"issuer": "https://127.0.0.1:1", "client_id": "a"}), json!({"recheck_s": 300})),
         ),
+        Kind::TemplateList => (&["--url", "https://example.org/a"], &["--url", "https://example.org/b"], || {
+            (json!({"url": "https://example.org/a"}), json!({"url": "https://example.org/b"}))
+        }),
         Kind::Registry => {
             (&["--host", "alike"], &["--insecure"], || (json!({"host": "alike"}), json!({"insecure": true})))
         }

@@ -96,6 +96,10 @@ pub enum RemedyView {
     Roles,
     /// The packet loss between the nodes.
     Connectivity,
+    /// The network cards of a node.
+    Ports,
+    /// The compose file of a stack.
+    Compose,
 }
 
 impl Remedy {

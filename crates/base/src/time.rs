@@ -44,6 +44,16 @@ impl std::ops::Add<Duration> for BootInstant {
 #[serde(transparent)]
 pub struct WallTime(pub u64);
 
+impl WallTime {
+    /// Returns how many milliseconds the clocks of a zone like `Europe/Oslo` are ahead of UTC at this time; 0 if the
+    /// host does not know the zone.
+    pub fn offset_ms(self, zone: &str) -> i64 {
+        let time = i64::try_from(self.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+        time.zip(jiff::tz::TimeZone::get(zone).ok())
+            .map_or(0, |(time, zone)| i64::from(zone.to_offset(time).seconds()) * 1_000)
+    }
+}
+
 /// Formats the time in UTC with a resolution of one second (RFC 3339). Times that no calendar covers are shown in
 /// milliseconds.
 impl fmt::Display for WallTime {

@@ -90,6 +90,7 @@ impl Objects<'_> {
             | Kind::Proposal
             | Kind::Stack
             | Kind::Registry
+            | Kind::TemplateList
             | Kind::Issuer
             | Kind::Certificate => BTreeMap::new(),
             _ => self.online(owner).await?,

@@ -223,7 +223,14 @@ pub enum Command {
     /// Show the state of this node
     Status,
     /// Print a link that signs a browser in to the web interface; it works once
-    Web,
+    Web {
+        /// Instead, serve this certificate: a PEM file with the certificate, the intermediate ones and the private key
+        #[arg(long, value_name = "FILE")]
+        certificate: Option<PathBuf>,
+        /// Instead, return to the self-signed certificate
+        #[arg(long, conflicts_with = "certificate")]
+        self_signed: bool,
+    },
     /// Show your name, your groups and your scope
     Whoami,
     /// Sign in to a cluster from this machine; all commands then work on that cluster

@@ -94,7 +94,7 @@ const REPLICA: Columns = &[
 ];
 
 /// Columns of lists whose items are no objects, by their commands.
-const LISTS: [(&str, Columns); 13] = [
+const LISTS: [(&str, Columns); 14] = [
     ("access list", &[("WHO", "/name"), ("SCOPE", "/scope"), ("SESSIONS", "/sessions"), ("WHY", "/reason")]),
     (
         "context list",
@@ -174,6 +174,7 @@ const LISTS: [(&str, Columns); 13] = [
         "node token list",
         &[("ID", "/uid"), ("EXPIRES", "/expires_ms"), ("USES LEFT", "/uses_left"), ("NO ROOT KEY", "/no_root_key")],
     ),
+    ("template list", &[("NAME", "/name"), ("TITLE", "/title"), ("REASON", "/reason")]),
     (
         "role list",
         &[

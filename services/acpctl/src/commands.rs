@@ -98,11 +98,19 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
             procedure::run::<acp_wire_api::orchestrator::RunSchedule>(session, &session.acp().clone(), request, wait)
                 .await
         }
-        Command::Backup(BackupVerb::Setup { location, login, repository, schedule, at, keep }) => {
+        Command::Backup(BackupVerb::Setup { location, login, repository, schedule, at, time_zone, keep }) => {
             let login = login.map(Into::into);
             repository::set_up(
                 session,
-                acp_wire_api::backup::SetUpBackupsRequest { location, login, repository, schedule, at, keep },
+                acp_wire_api::backup::SetUpBackupsRequest {
+                    location,
+                    login,
+                    repository,
+                    schedule,
+                    at,
+                    time_zone,
+                    keep,
+                },
             )
             .await
         }
@@ -127,7 +135,8 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Access(AccessVerb::Why { user, object }) => user::reason(session, user, object).await,
         Command::Whoami => user::whoami(session).await,
         Command::Metrics(verb) => metrics::run(session, verb).await,
-        Command::Web => web::run(session).await,
+        Command::Web { certificate: None, self_signed: false } => web::run(session).await,
+        Command::Web { certificate, .. } => web::set_certificate(session, certificate.as_deref()).await,
         Command::Kind(command) => declare::run(session, command).await,
         Command::Method(calls) => method::run(session, calls).await,
         Command::Why(systems) => in_turn(session, Kind::System, &systems.names, why::run).await,

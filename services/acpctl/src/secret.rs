@@ -71,7 +71,10 @@ fn read(file: &Path, prompt: &str) -> Result<String, Failure> {
 /// Checks the format of a token. The error message does not contain the text, because it may be another secret.
 fn checked(text: &str) -> Result<String, Failure> {
     let is_hex = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let parts = text.strip_prefix(TOKEN_PREFIX).and_then(|rest| rest.split_once('.'));
+    // A join code has addresses before its token.
+    let token =
+        text.strip_prefix("acpj/").and_then(|code| code.split_once('/')).map_or(text, |(_addresses, token)| token);
+    let parts = token.strip_prefix(TOKEN_PREFIX).and_then(|rest| rest.split_once('.'));
     match parts {
         Some((authority, secret)) if is_hex(authority) && is_hex(secret) => Ok(text.to_owned()),
         _ => Err(Failure::invalid(
@@ -124,6 +127,7 @@ mod tests {
     #[test]
     fn token_is_validated_and_not_echoed_in_errors() {
         assert_eq!(checked("acpt.0aF.77"), Ok("acpt.0aF.77".to_owned()));
+        assert_eq!(checked("acpj/10.0.0.1:9932/acpt.0a.7"), Ok("acpj/10.0.0.1:9932/acpt.0a.7".to_owned()));
         for bad in ["", "acpt", "acpt..", "acpt.00", "acpt.00.", "acpk.00.00", "acpt.00.zz", "acpt.0.1.2"] {
             let failure = checked(bad).expect_err(bad);
             assert_eq!(failure.code, Code::InvalidArgument);

@@ -14,9 +14,12 @@ mod witness;
 use std::{future::Future, net::SocketAddr, sync::Arc};
 
 use acp_base::{Code, Failure, Name, Uid, sentence};
+use acp_io_daemon::Caller;
 use acp_io_pki::{Fingerprint, PkiError};
 use acp_wire_api::{
+    Empty,
     agent::JoinReply,
+    framework::PrepareRootKey,
     hub::{AdmissionReply, Newcomer},
 };
 pub(crate) use init::{init, introduce, with_port};
@@ -44,6 +47,14 @@ pub(crate) async fn whole<T: Send + 'static>(
         drop(done.send(change.await));
     });
     answer.await.map_err(|_dropped| Failure::unavailable("the agent is stopping").changed(acp_base::Change::Unknown))?
+}
+
+/// Gives root of this host a key for the other nodes if the caller has a key or a session, and so cannot store one.
+pub(crate) async fn add_root_key(node: &Node, caller: &Caller, hash: &mut Option<String>) -> Result<(), Failure> {
+    if hash.is_none() && caller.principal().is_some() {
+        *hash = Some(node.context.client.own("framework").call::<PrepareRootKey>(Empty {}).await?.hash);
+    }
+    Ok(())
 }
 
 /// Checks that a hash consists of 64 hexadecimal digits.

@@ -25,8 +25,10 @@ pub(crate) fn router(node: &Arc<Node>) -> Router {
     once::<api::GetStatus, _, _>(&mut router, node, |node, _call| ready(Ok(report::status(&node))));
     once::<api::ListMembers, _, _>(&mut router, node, |node, _call| ready(Ok(report::members(&node))));
     once::<api::Authenticate, _, _>(&mut router, node, |node, call| authenticate(node, call.request.key));
-    once::<api::InitCluster, _, _>(&mut router, node, |node, call| {
-        cluster::whole(Arc::clone(&node), cluster::init(node, call.request))
+    once::<api::InitCluster, _, _>(&mut router, node, |node, mut call| async move {
+        call.caller.check_recent_sign_in("creating a cluster")?;
+        cluster::add_root_key(&node, &call.caller, &mut call.request.root_key_hash).await?;
+        cluster::whole(Arc::clone(&node), cluster::init(node, call.request)).await
     });
     once::<api::Introduce, _, _>(&mut router, node, |node, call| cluster::introduce(node, call.request));
     once::<api::CheckDelegation, _, _>(&mut router, node, |node, call| async move {
@@ -43,11 +45,13 @@ pub(crate) fn router(node: &Arc<Node>) -> Router {
         cluster::whole(Arc::clone(&node), cluster::rejoin(node, call.request))
     });
     let mut routes = router.with(node);
-    routes.planned::<api::JoinCluster, _>(|node, call| async move {
+    routes.planned::<api::JoinCluster, _>(|node, mut call| async move {
         node.is_itself()?;
+        call.caller.check_recent_sign_in("joining a cluster")?;
         // The hub makes the same checks for the real call.
         let plan = if call.context.is_plan { cluster::plan(&node, &call.request).await? } else { Plan::default() };
         Ok(PreparedCall::new(plan, async move {
+            cluster::add_root_key(&node, &call.caller, &mut call.request.root_key_hash).await?;
             cluster::whole(Arc::clone(&node), cluster::join(node, call.request)).await
         }))
     });

@@ -101,8 +101,9 @@ pub(crate) async fn open(
     }
     let reply = OpenReply { node: way.node, local: matches!(way.end, Destination::Here), hops: way.hops, user };
     let (end, ground) = (way.end, way.ground);
+    let may_change_membership = asked.request.service == "agent";
     Ok((reply, move |io: UpgradedStream| -> ProxyFuture {
-        Box::pin(forward_connection(node, member, end, ground, ended, io))
+        Box::pin(forward_connection(node, member, end, (ground, may_change_membership), ended, io))
     }))
 }
 
@@ -384,13 +385,13 @@ async fn forward_connection(
     node: Arc<Node>,
     member: Option<Arc<Member>>,
     end: Destination,
-    ground: AccessBasis,
+    (ground, may_change_membership): (AccessBasis, bool),
     ended: CancellationToken,
     io: UpgradedStream,
 ) {
     let Some(member) = member else {
         return if let (Destination::Socket(socket), Some(key)) = (end, ground.key) {
-            standalone_keys::forward(node, io, socket, key, ended).await;
+            standalone_keys::forward(node, io, socket, (key, may_change_membership), ended).await;
         };
     };
     let (over, is_over) = oneshot::channel::<()>();

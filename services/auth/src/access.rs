@@ -7,10 +7,12 @@ use acp_core_access::{DecisionTime, groups, is_current, key_scope, permissions, 
 use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::{
     Empty, Method as _, Scope,
-    auth::{AccessExplanation, AccessRow, CallerIdentity, ExplainAccess, GetCaller, ListAccess, ListAccessReply},
+    auth::{
+        AccessExplanation, AccessRow, CallerIdentity, ExplainAccess, GetCaller, ListAccess, ListAccessReply, SetSshKeys,
+    },
     hub::{GetAccessList, UserAccount},
 };
-use acp_wire_model::{object::DeclaredObject, user::GrantSpec};
+use acp_wire_model::{account::AccountChange, object::DeclaredObject, user::GrantSpec};
 
 use crate::app::{App, denied};
 
@@ -33,11 +35,21 @@ pub(crate) async fn caller(app: Arc<App>, Call { caller, .. }: Call<GetCaller>) 
     Ok(CallerIdentity {
         actor: caller.actor(),
         groups: user.as_ref().map(|user| groups(&user.spec, &user.account)).unwrap_or_default(),
+        ssh_keys: user.as_ref().map(|user| user.account.ssh_keys.clone()).unwrap_or_default(),
         is_unconfirmed: user.as_ref().is_some_and(|user| user.account.is_unconfirmed),
         user: user.map(|user| user.access.name),
         scope: principal.and_then(|principal| principal.scope).unwrap_or(local),
         rights: principal.and_then(|principal| principal.rights.clone()),
     })
+}
+
+pub(crate) async fn set_ssh_keys(
+    app: Arc<App>,
+    Call { caller, request, .. }: Call<SetSshKeys>,
+) -> Result<Empty, Failure> {
+    let session = caller.principal().and_then(|principal| principal.session);
+    let session = session.ok_or_else(|| denied("only a user has SSH keys: sign in with your own account"))?;
+    app.change(session.user, &caller.actor(), &AccountChange::SshKeys { keys: request.keys }).await.map(|()| Empty {})
 }
 
 fn explanation(user: &UserAccount, grants: &[DeclaredObject<GrantSpec>]) -> AccessExplanation {

@@ -42,6 +42,8 @@ pub(crate) struct App {
     pub(crate) refresh_tokens: RefreshTokens,
     /// Notified when this daemon has changed an account.
     pub(crate) changed: Notify,
+    /// Held while the setup code is changed or redeemed.
+    pub(crate) setup: tokio::sync::Mutex<()>,
     unrecorded: Mutex<VecDeque<ChangeAccountRequest>>,
 }
 
@@ -55,6 +57,7 @@ impl App {
             code_steps: Mutex::default(),
             refresh_tokens: RefreshTokens::open(&context.paths.state),
             changed: Notify::new(),
+            setup: tokio::sync::Mutex::default(),
             unrecorded: Mutex::default(),
         }
     }

@@ -10,6 +10,7 @@ mod password_sign_in;
 mod provider_sign_in;
 mod recheck;
 mod sessions;
+mod setup_code;
 mod signatures;
 mod status;
 mod throttle;
@@ -59,6 +60,8 @@ fn router(app: &Arc<App>) -> Router {
     routes.once::<api::GetCaller, _>(access::caller);
     routes.once::<api::SignIn, _>(password_sign_in::sign_in);
     routes.once::<api::SetUp, _>(password_sign_in::set_up);
+    routes.once::<api::CreateFirstAdmin, _>(setup_code::create_admin);
+    routes.once::<api::SetSshKeys, _>(access::set_ssh_keys);
     routes.once::<api::ResetUser, _>(password_sign_in::reset);
     routes.once::<api::LinkUser, _>(provider_sign_in::link);
     routes.once::<api::ApproveProgram, _>(sessions::approve);

@@ -45,7 +45,8 @@ pub(crate) async fn options(app: Arc<App>, _call: Call<GetSignInOptions>) -> Res
     let has_users =
         all.iter().any(|provider| provider.spec.ldap.is_some()) || !app.declared::<UserSpec>().await?.is_empty();
     let providers = all.into_iter().filter(|provider| provider.spec.issuer.is_some());
-    Ok(SignInOptions { providers: providers.map(|provider| provider.name).collect(), has_users })
+    let needs_setup = crate::setup_code::refresh(&app).await.unwrap_or_default();
+    Ok(SignInOptions { providers: providers.map(|provider| provider.name).collect(), has_users, needs_setup })
 }
 
 async fn find(

@@ -33,7 +33,7 @@ pub(crate) async fn run(app: Arc<App>, reporter: Reporter) {
                     return;
                 }
                 reconciler.done(report(&app, &objects, &reporter).await);
-                if app.record_waiting().await {
+                if crate::setup_code::refresh(&app).await.is_err() | app.record_waiting().await {
                     reconciler.within(RETRY_PAUSE);
                 }
             }

@@ -229,7 +229,7 @@ fn is_backup_due(schedule: &DeclaredObject<ScheduleSpec>, item: &Item, (series, 
         .iter()
         .rfind(|backup| backup.state.system == item.uid && backup.state.schedule.as_ref() == Some(&schedule.name));
     let newest = last(now, previous.iter().map(|backup| WallTime(backup.state.taken_ms)));
-    let is_due = is_due(&schedule.spec, now, newest);
+    let is_due = is_due(&schedule.spec, now, newest, WallTime::offset_ms);
     match (item.kind, &item.system) {
         (BackupKind::Image, _) => own.iter().all(|backup| backup.damage.is_some()),
         // A recovery needs a configuration that knows each system. The old site notices its successor by it.

@@ -208,7 +208,8 @@ impl<'a> Tenant<'a> {
             return Some(if has_secrets { view } else { view.concealed() });
         }
         let is_used = self.rights.projects.keys().any(|project| self.state.may_use(project, kind, name));
-        (SHARED_KINDS.contains(&kind) && is_used).then(|| without_users(view.concealed()))
+        (kind == Kind::TemplateList || (SHARED_KINDS.contains(&kind) && is_used))
+            .then(|| without_users(view.concealed()))
     }
 }
 

@@ -43,11 +43,7 @@ pub(crate) fn open_windows(state: &State) -> OpenWindows {
         _ => None,
     });
     let nodes: Vec<_> = state.objects(Kind::Node).map(|record| record.name.clone()).collect();
-    OpenWindows::in_time_zones(windows, &nodes, wall_now(), |zone, time| {
-        let time = i64::try_from(time.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-        time.zip(jiff::tz::TimeZone::get(zone).ok())
-            .map_or(0, |(time, zone)| i64::from(zone.to_offset(time).seconds()) * 1_000)
-    })
+    OpenWindows::in_time_zones(windows, &nodes, wall_now(), |zone, time| time.offset_ms(zone))
 }
 
 /// Does the tasks of open windows. A new leader repeats a plan, and may repeat a migration that has failed.

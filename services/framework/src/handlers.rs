@@ -9,9 +9,10 @@ use acp_wire_api::{
     Empty,
     framework::{
         BeginInstall, BootId, CreateDirectory, DelayShutdown, EraseUnit, FetchPackages, GetBootId, GetHost, GetInstall,
-        GetUnit, ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, OpenOutput, PowerOffHost, ReadLog,
-        ReadLogReply, RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, SetCpuLimits,
-        SetMemoryLimit, SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits, WatchUnitsReply,
+        GetUnit, ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, OpenOutput, PowerOffHost, PrepareRootKey,
+        ReadLog, ReadLogReply, RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, RootKeyReply,
+        SetCpuLimits, SetMemoryLimit, SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits,
+        WatchUnitsReply,
     },
 };
 use rustix::process::{Signal, kill_process};
@@ -38,8 +39,11 @@ const REPLY_BYTES_MAX: usize = 256 << 10;
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Registers all methods.
-pub(crate) fn router(handle: &Handle) -> Router {
+pub(crate) fn router(handle: &Handle, state_root: std::path::PathBuf) -> Router {
     let mut router = Router::new();
+    router.once::<PrepareRootKey, _, _>(move |_call| {
+        std::future::ready(crate::root_key::prepare(&state_root).map(|hash| RootKeyReply { hash }))
+    });
     let mut routes = router.with(handle);
     routes.once::<ListUnits, _>(|own, _call| {
         let units = own.snapshot.borrow().to_vec();

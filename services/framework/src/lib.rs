@@ -32,6 +32,7 @@ mod placeholders;
 mod prepare;
 mod replaced;
 mod roles;
+mod root_key;
 mod service;
 mod shutdown_grace;
 mod socket_repair;
@@ -90,7 +91,7 @@ impl Daemon for Framework {
         context.identities = Identities::parse(&site.accounts.identities())?;
         let (service, handle) = Service::open(site, assignment, &context)?;
         context.tasks.spawn("farewell", shutdown_grace::take(told, handle.clone(), context.drain.clone()));
-        context.serve(handlers::router(&handle))?;
+        context.serve(handlers::router(&handle, context.paths.state_root.clone()))?;
         context.ready();
         let ended = service.run().await;
         context.drain.cancel();

@@ -53,7 +53,7 @@ pub(crate) struct LocalVoter {
     status: watch::Sender<Status>,
     replica: Replica,
     peers: Peers,
-    tasks: Tasks,
+    pub(crate) tasks: Tasks,
 }
 
 impl LocalVoter {

@@ -312,7 +312,7 @@ impl Schedules {
         let last = schedule::last(now, own.iter().map(|point| point.taken).chain(remembered));
         let status = system.status_as::<SystemStatus>()?;
         let is_unchanged = status.state == SystemState::Stopped && last.is_some_and(|last| status.since_ms < last.0);
-        let is_due = !is_unchanged && schedule::is_due(&schedule.spec, now, last);
+        let is_due = !is_unchanged && schedule::is_due(&schedule.spec, now, last, WallTime::offset_ms);
         Some(ScheduledSystem { uid: system.uid, name, own, is_due, disks: spec.disks.0.into_values().collect() })
     }
 

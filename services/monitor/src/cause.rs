@@ -10,7 +10,7 @@ use acp_wire_api::{
     cluster::{GetAt, GetAtRequest, ReadLog, ReadLogRequest},
     monitor::Cause,
 };
-use acp_wire_model::entry::Entry;
+use acp_wire_model::{Kind, entry::Entry, notes::NOTES, stack::STACK_TAG};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
@@ -39,6 +39,9 @@ pub(crate) async fn find(
 async fn look(client: &Client, question: &Question) -> Result<Option<Cause>, Failure> {
     let mut version = question.version;
     let Some(now) = value_at(client, question, version).await? else { return Ok(None) };
+    if !can_be_undone(client, question).await? {
+        return Ok(None);
+    }
     for _ in 0..VERSIONS_MAX {
         let Some(before) = at(client, question, version.saturating_sub(1)).await? else { return Ok(None) };
         let was = before.spec.get(&question.field).cloned().unwrap_or_default();
@@ -50,6 +53,15 @@ async fn look(client: &Client, question: &Question) -> Result<Option<Cause>, Fai
         version = before.version;
     }
     Ok(None)
+}
+
+/// A container of a stack can only return to an earlier compose file, and not every stack stores its files.
+async fn can_be_undone(client: &Client, question: &Question) -> Result<bool, Failure> {
+    let object = at(client, question, question.version).await?;
+    let stack = object.and_then(|object| object.spec[NOTES]["tags"][STACK_TAG].as_str().map(str::to_owned));
+    let Some(name) = stack else { return Ok(true) };
+    let request = GetAtRequest { kind: Kind::Stack, name: Some(name), uid: None, node: None, index: question.version };
+    Ok(!client.service("cluster").call::<GetAt>(request).await?.spec["source"].is_null())
 }
 
 async fn value_at(client: &Client, question: &Question, index: u64) -> Result<Option<Value>, Failure> {

@@ -22,7 +22,7 @@ use acp_wire_model::job::JobState;
 use crate::{
     procedures::{Procedure, backup_test, balance, batch, copy, import, launch, rebuild, recover, stack, update},
     service::Service,
-    uploads,
+    templates, uploads,
 };
 
 pub(crate) fn router(service: &Service) -> Router {
@@ -36,6 +36,11 @@ pub(crate) fn router(service: &Service) -> Router {
     procedure::<acp_wire_api::orchestrator::PruneImages, _>(&mut router, service, crate::procedures::prune::prepare);
     procedure::<acp_wire_api::orchestrator::UndoChanges, _>(&mut router, service, batch::prepare_undo);
     procedure::<acp_wire_api::orchestrator::ApproveProposal, _>(&mut router, service, batch::prepare_approval);
+    procedure::<acp_wire_api::orchestrator::CreateVlan, _>(&mut router, service, crate::procedures::vlan::prepare);
+    router.with(service).planned::<acp_wire_api::orchestrator::UndoAndRestart, _>(|service, call| {
+        let uploads = service.uploads.clone();
+        prepare_job(service, call, move |acp, request| crate::procedures::undo_restart::prepare(acp, uploads, request))
+    });
     stacks(&mut router, service);
     procedure::<TestBackup, _>(&mut router, service, backup_test::prepare);
     procedure::<Balance, _>(&mut router, service, balance::prepare);
@@ -103,6 +108,12 @@ fn stacks(router: &mut Router, service: &Service) {
             .for_each(|upload| uploads::confine(&call.caller, upload));
         let uploads = service.uploads.clone();
         prepare_job(service, call, move |acp, request| stack::up::prepare(acp, uploads, request))
+    });
+    routes.once::<acp_wire_api::orchestrator::ListTemplates, _>(|service, call| {
+        templates::list(service.uploads.context, call.request)
+    });
+    routes.once::<acp_wire_api::orchestrator::GetTemplate, _>(|service, call| {
+        templates::get(service.uploads.context, call.request)
     });
     routes.once::<CheckStack, _>(|service, call| async move {
         stack::up::check(service.on_behalf(&call.caller)?, service.uploads, call.request).await

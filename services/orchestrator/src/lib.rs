@@ -8,6 +8,7 @@ mod handlers;
 mod procedures;
 mod service;
 mod steps;
+mod templates;
 mod uploads;
 
 use acp_io_daemon::{Context, Daemon, Fatal};

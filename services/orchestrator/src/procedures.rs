@@ -16,7 +16,9 @@ pub(crate) mod recover_mirrors;
 pub(crate) mod recover_site;
 pub(crate) mod schedule_run;
 pub(crate) mod stack;
+pub(crate) mod undo_restart;
 pub(crate) mod update;
+pub(crate) mod vlan;
 
 use acp_base::Uid;
 use acp_wire_api::plan::Plan;

@@ -66,6 +66,11 @@ pub(crate) enum Step {
     DeleteUpload(Name),
     PruneImages(Vec<Name>),
     Batch(BatchStep),
+    Stop(acp_base::Uid),
+    /// Reverses the log entry with this index.
+    Undo(u64),
+    /// Sets the sentence with the result of the job.
+    Summarize(String),
 }
 
 impl fmt::Display for Step {
@@ -83,9 +88,9 @@ impl fmt::Display for Step {
             Self::DeleteBuilder(_) => "delete builder",
             Self::ReplaceDisk(_) => "replace disk",
             Self::CheckUpdate(_) => "check",
-            Self::StopForUpdate(_) => "stop",
+            Self::StopForUpdate(_) | Self::Stop(_) => "stop",
             Self::SetImage(_) => "set image",
-            Self::FinishUpdate(_) | Self::FinishRecovery(_) => "finish",
+            Self::FinishUpdate(_) | Self::FinishRecovery(_) | Self::Summarize(_) => "finish",
             Self::Recover(recovery) => return write!(f, "recover {}", recovery.row.name),
             Self::RestoreRest(rest) => return write!(f, "recover {}", rest.source.path()),
             Self::PromoteMirror(_) => "take over mirror",
@@ -98,6 +103,7 @@ impl fmt::Display for Step {
             Self::ReceiveDisks(_) => "receive disks",
             Self::DeleteUpload(_) => "delete upload",
             Self::Protect(_) => "protect",
+            Self::Undo(_) => "undo",
             Self::Batch(step) => step.name(),
             Self::PruneImages(_) => "delete images",
             Self::Migrate(migration) => return write!(f, "migrate {} to {}", migration.name, migration.to),
@@ -127,6 +133,12 @@ impl Step {
             Self::FinishUpdate(update) => update.finish(calls).await,
             Self::Stack(step) => return step.run(calls).await,
             Self::Batch(step) => step.run(calls).await,
+            Self::Undo(index) => crate::procedures::undo_restart::undo(calls, *index).await,
+            Self::Stop(system) => calls.stop(*system).await,
+            Self::Summarize(text) => {
+                calls.summarize(text.clone());
+                Ok(())
+            }
             Self::RestoreCopy(test) => test.restore(calls).await,
             Self::WaitForGuest(test) => test.wait_for_guest(calls).await,
             Self::DeleteCopy(test) => test.delete_copy(calls).await,
@@ -182,6 +194,9 @@ impl Step {
             | Self::RemoveLostNodes(_)
             | Self::FinishRecovery(_)
             | Self::Protect(_)
+            | Self::Stop(_)
+            | Self::Undo(_)
+            | Self::Summarize(_)
             | Self::PruneImages(_)
             | Self::DeleteCopy(_) => return Ok(false),
         }

@@ -180,8 +180,7 @@ async fn hand_over(
     if is_here {
         // Set the state here, because no message remains in the queue whose later success would do this.
         let (name, is_taken) = (&pipeline.name, reason.is_empty());
-        let told =
-            format!("the last alarm was not taken: {reason}; when that is repaired: acpctl pipeline start {name}");
+        let told = format!("the last alarm was not taken: {reason}; to try again: acpctl pipeline start {name}");
         let (state, told) = if is_taken { (PipelineState::Idle, String::new()) } else { (PipelineState::Failed, told) };
         report.set_state(Part::Alarms, state, &told);
     }

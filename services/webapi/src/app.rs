@@ -7,12 +7,16 @@ use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_model::user::AUTH;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Config, assets::Assets, devices::Devices, session::Sessions, upstream::Upstream};
+use crate::{
+    Config, assets::Assets, certificate::Certificate, devices::Devices, session::Sessions, upstream::Upstream,
+};
 
 /// Shared state of the request handlers.
 #[derive(Debug)]
 pub(crate) struct App {
     pub(crate) assets: Assets,
+    pub(crate) certificate: acp_base::Mutex<Certificate>,
+    pub(crate) has_configured_certificate: bool,
     /// Directory of the manual.
     pub(crate) docs_dir: PathBuf,
     pub(crate) sessions: Sessions,
@@ -30,8 +34,10 @@ pub(crate) struct App {
 }
 
 impl App {
-    pub(crate) fn new(context: &Context, assets: Assets, config: &Config) -> Self {
+    pub(crate) fn new(context: &Context, assets: Assets, config: &Config, certificate: Certificate) -> Self {
         Self {
+            certificate: acp_base::Mutex::new(certificate),
+            has_configured_certificate: config.certificate.is_some(),
             assets,
             docs_dir: config.docs_dir.clone(),
             sessions: Sessions::default(),

@@ -6,6 +6,7 @@ mod certificate;
 mod config;
 mod console;
 mod devices;
+mod downloads;
 mod draining_body;
 mod events;
 mod limits;
@@ -23,12 +24,12 @@ mod strangers;
 mod upstream;
 mod volumes;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{future::ready, net::SocketAddr, sync::Arc};
 
-use acp_io_daemon::{Call, Context, Daemon, Fatal, Router};
+use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_wire_api::{
     Interface,
-    webapi::{self, CreateLink, CreateLinkReply, Endpoint, GetEndpoint},
+    webapi::{self, CreateLink, CreateLinkReply, GetEndpoint, SetCertificate},
 };
 
 pub use config::Config;
@@ -69,18 +70,16 @@ impl Daemon for Webapi {
 pub async fn start(config: &Config, context: &Context) -> Result<SocketAddr, Fatal> {
     let assets = Assets::embedded().map_err(Fatal::internal)?;
     let certificate = certificate::open(config, &context.paths.state, context.node().as_str())?;
-    let app = Arc::new(App::new(context, assets, config));
-    let bound = serve::start(config.listen, certificate.server, &app).await?;
-    let (links, port, fingerprint) = (Arc::clone(&app), bound.port(), certificate.fingerprint);
+    let app = Arc::new(App::new(context, assets, config, certificate));
+    let bound = serve::start(config.listen, &app).await?;
+    let (port, state) = (bound.port(), context.paths.state.clone());
     let mut router = Router::new();
-    let endpoint =
-        Endpoint { port, fingerprint: fingerprint.clone(), chain: certificate.chain, names: certificate.names };
-    router.once::<GetEndpoint, _, _>(move |_call| std::future::ready(Ok(endpoint.clone())));
-    router.once::<CreateLink, _, _>(move |call: Call<CreateLink>| {
-        let link = links.sessions.link(call.request.key);
-        let reply =
-            link.map(|link| CreateLinkReply { path: format!("/#link={link}"), port, fingerprint: fingerprint.clone() });
-        std::future::ready(reply)
+    let mut routes = router.with(&app);
+    routes.once::<GetEndpoint, _>(move |app, _call| ready(Ok(app.certificate.lock().endpoint(port))));
+    routes.planned::<SetCertificate, _>(move |app, call| ready(certificate::set(app, state.clone(), port, call)));
+    routes.once::<CreateLink, _>(move |app, call| {
+        let (link, fingerprint) = (app.sessions.link(call.request.key), app.certificate.lock().fingerprint.clone());
+        ready(link.map(|link| CreateLinkReply { path: format!("/#link={link}"), port, fingerprint }))
     });
     let _server = context.serve(router)?;
     context.ready();

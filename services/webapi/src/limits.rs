@@ -75,3 +75,6 @@ pub(crate) const CODE_LIFETIME: Duration = Duration::from_secs(600);
 pub(crate) const CODES_MAX: usize = 64;
 /// Maximum number of such codes for one address.
 pub(crate) const CODES_PER_ADDRESS_MAX: usize = 4;
+
+/// Time limit for opening the disks of a backup, and maximum time without data. The first use builds the appliance of libguestfs.
+pub(crate) const FILES_TIMEOUT: Duration = Duration::from_secs(960);

@@ -18,7 +18,7 @@ use hyper::body::Incoming;
 
 use crate::{
     app::App,
-    console, draining_body,
+    console, downloads, draining_body,
     limits::{FRAME_BYTES_MAX, PART_BYTES_MAX},
     manual, messages, remote, rest,
     session::Key,
@@ -80,6 +80,15 @@ async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
             Some(_key) => refuse(StatusCode::METHOD_NOT_ALLOWED, "a volume's file is had with GET, and sent with POST"),
             None => messages::unauthenticated("write"),
         };
+    }
+    if let Some(wanted) = downloads::of(parts.uri.path()) {
+        let session = signed_in(app, &parts).filter(|_session| is_own || parts.method == Method::GET);
+        let Some(key) = messages::key(&parts).or_else(|| session.map(|(_secret, key)| key)) else {
+            return messages::unauthenticated("write");
+        };
+        return downloads::answer(app, &key, &parts.method, wanted, body)
+            .await
+            .unwrap_or_else(|failure| problem(&failure));
     }
     match (&parts.method, parts.uri.path()) {
         (_, path) if (is_session || path == "/ws") && !is_own && !is_harmless => {

@@ -9,7 +9,6 @@ use std::{
 use acp_io_daemon::{Fatal, accept};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rustls::ServerConfig;
 use tokio::{
     net::{TcpListener, TcpStream},
     time::timeout,
@@ -27,11 +26,11 @@ use crate::{
 /// # Errors
 ///
 /// If the address cannot be used.
-pub(crate) async fn start(address: SocketAddr, server: Arc<ServerConfig>, app: &Arc<App>) -> Result<SocketAddr, Fatal> {
+pub(crate) async fn start(address: SocketAddr, app: &Arc<App>) -> Result<SocketAddr, Fatal> {
     let cannot = |error: io::Error| Fatal::temporary(format!("cannot listen on {address}: {error}"));
     let listener = listen(address).await.map_err(cannot)?;
     let bound = listener.local_addr().map_err(cannot)?;
-    app.tasks.spawn("accept HTTPS", accept_all(listener, TlsAcceptor::from(server), Arc::clone(app)));
+    app.tasks.spawn("accept HTTPS", accept_all(listener, Arc::clone(app)));
     Ok(bound)
 }
 
@@ -45,9 +44,10 @@ async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
-async fn accept_all(listener: TcpListener, acceptor: TlsAcceptor, app: Arc<App>) {
+async fn accept_all(listener: TcpListener, app: Arc<App>) {
     let welcome = |(stream, peer): (TcpStream, SocketAddr)| {
-        let talk = serve_connection(with_send_timeout(stream), peer.ip(), acceptor.clone(), Arc::clone(&app));
+        let acceptor = TlsAcceptor::from(Arc::clone(&app.certificate.lock().server));
+        let talk = serve_connection(with_send_timeout(stream), peer.ip(), acceptor, Arc::clone(&app));
         if let Some(talk) = app.strangers.admit(peer.ip(), talk) {
             app.tasks.spawn("HTTPS connection", async move { talk.await.unwrap_or_default() });
         }

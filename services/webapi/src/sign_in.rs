@@ -4,8 +4,9 @@ use acp_base::{Code, Failure, Name};
 use acp_wire_api::{
     Empty,
     auth::{
-        ApproveProgram, BeginProviderSignIn, BeginRequest, EndSession, FinishProviderSignIn, FinishRequest,
-        GetSignInOptions, Origin, SessionRequest, SetUp, SetUpRequest, SignIn, SignInReply, SignInRequest,
+        ApproveProgram, BeginProviderSignIn, BeginRequest, CreateFirstAdmin, EndSession, FinishProviderSignIn,
+        FinishRequest, FirstAdminRequest, GetSignInOptions, Origin, SessionRequest, SetUp, SetUpRequest, SignIn,
+        SignInReply, SignInRequest,
     },
     principal::SessionClaims,
 };
@@ -52,6 +53,15 @@ struct FirstPassword {
     password: Secret,
 }
 
+/// Body of `POST /session/first-admin`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FirstAdmin {
+    code: Secret,
+    user: String,
+    password: Secret,
+}
+
 /// Body of `POST /session/provider`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -87,6 +97,11 @@ async fn route(app: &App, parts: &Parts, body: Body) -> Result<Response<Body>, F
         (&Method::POST, "/session/setup") => {
             let FirstPassword { link, password } = read(body).await?;
             Ok(ok(&app.auth().call::<SetUp>(SetUpRequest { from, link, password }).await?))
+        }
+        (&Method::POST, "/session/first-admin") => {
+            let FirstAdmin { code, user, password } = read(body).await?;
+            let request = FirstAdminRequest { from, code, user, password };
+            Ok(ok(&acp_io_rpc::Client::new(app.client.run_dir()).own(AUTH).call::<CreateFirstAdmin>(request).await?))
         }
         (&Method::POST, "/session/provider") => {
             let ProviderChoice { provider } = read(body).await?;

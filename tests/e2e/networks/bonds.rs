@@ -42,7 +42,6 @@ const ROUTER: &str = "ip -n open link add link eth0 name tagged type vlan id 40 
 /// Time limit for the job that resets a link. Its checks alone may take a minute.
 const RELEASE_LIMIT: Duration = Duration::from_secs(150);
 
-
 fn a_vlan_over_two_cables(release: &Release) -> Result<()> {
     let dir = Directory::closed("wires")?;
     let lab = dir.0.join("acp");

@@ -49,7 +49,7 @@ with browsers(node["net"]) as (chromium,), Tab(chromium, run=node["run"]) as pag
     page.goto(origin + "/access")
     page.get_by_role("button", name=re.compile("Create your user account|Add user")).click()
     dialog.get_by_label("Name", exact=True).fill("tom")
-    press(dialog, "Create")
+    press(dialog, "Add")
     page.goto(dialog.get_by_text("/#setup=").inner_text())
     dialog.get_by_label("New password", exact=True).fill(PASSWORD)
     dialog.get_by_label("Repeat new password").fill(PASSWORD)

@@ -168,7 +168,7 @@ with protection(), browsers(node["net"]) as (chromium,):
                         found.append(f"{path}, {theme}, {width}: wider than the window")
             # The dialogs of the new objects must not be missed because a page was slow.
             for look in looks.values():
-                assert {("Browse files", "dialog"), ("Schedule backups", "dialog"), ("Purge", "dialog")} <= look.seen, look.seen
+                assert {("Files", "dialog"), ("Schedule backups", "dialog"), ("Delete permanently", "dialog")} <= look.seen, look.seen
             import_dialog(page, looks)
             replicas(page, looks)
 assert not found, f"{len(found)} findings:\n" + "\n".join(found[:60])

@@ -77,6 +77,7 @@ fn as_attempt(text: &str) -> String {
 fn account_in_words(change: &AccountChange) -> String {
     match change {
         AccountChange::SignedIn { session, .. } => format!("signed in ({})", session.method),
+        AccountChange::SshKeys { .. } => "changed the SSH keys".to_owned(),
         AccountChange::Refused => "a sign-in was refused".to_owned(),
         AccountChange::SessionEnded(session) => format!("session {} ended", session.uid.tail(ID_DIGITS)),
         AccountChange::SessionRevoked(session) => {

@@ -12,6 +12,7 @@ mod networks;
 mod program;
 mod rights;
 mod services;
+pub mod templates;
 mod volumes;
 pub mod yaml;
 

@@ -210,6 +210,8 @@ impl<'a> Translator<'a> {
                     .or_else(|| (VNI_MIN..u64::MAX).find(|vni| !used.contains(vni)))
             );
         }
+        // A firewall that somebody has given the network stays. Otherwise the next change would open all ports.
+        spec["firewall"] = old.map(|old| old.spec["firewall"].clone()).unwrap_or_default();
         let mut all = json!({});
         merge(&mut all, &spec);
         merge(&mut all, &self.own_fields(about, old));

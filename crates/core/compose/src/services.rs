@@ -105,7 +105,12 @@ pub fn translate(name: &Name, project: &Project, source: &StackSource, cluster: 
     if is_floating && pool.is_none() {
         top.at("x-acp.floating").refuse("this also needs a pool that all nodes share");
     }
-    let node = old.host.clone().unwrap_or_else(|| cluster.node.clone());
+    // After a recovery or a migration of all containers, the stack is where they are.
+    let is_member = |one: &&Object| one.kind == Kind::System && one.spec[NOTES]["tags"][STACK_TAG] == name.as_str();
+    let mut nodes = cluster.objects.iter().filter(is_member).map(|system| system.spec["node"].as_str());
+    let common = nodes.next().filter(|first| nodes.all(|other| other == *first)).flatten();
+    let node =
+        common.and_then(|node| node.parse().ok()).or_else(|| old.host.clone()).unwrap_or_else(|| cluster.node.clone());
     let stack = StackSpec {
         directory: source.directory.clone(),
         host: Some(node.clone()),

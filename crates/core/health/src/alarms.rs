@@ -179,8 +179,8 @@ pub(crate) fn named(rule: &str, kind: Kind, object: &str, node: Option<&Name>) -
 
 fn begun(by: u64, line: &ProblemGroup, problem: &Problem) -> AlarmSpec {
     // Remedies are alternatives, except that undoing the cause precedes the first one.
-    let remedy: Vec<String> =
-        problem.remedies.iter().take(1 + usize::from(problem.cause.is_some())).map(Remedy::instruction).collect();
+    let is_undo = problem.cause.is_some() && line.kind != Kind::System;
+    let remedy: Vec<String> = problem.remedies.iter().take(1 + usize::from(is_undo)).map(Remedy::instruction).collect();
     // Omit a remedy that is too long: half a command is useless, and the log would refuse the whole alarm.
     let remedy = Some(remedy.join(" && ")).filter(|all| all.len() <= REMEDY_BYTES_MAX).unwrap_or_default();
     AlarmSpec {

@@ -56,7 +56,7 @@ const fn backup_kind(kind: Kind) -> Option<BackupKind> {
         Image => Some(BackupKind::Image),
         Node | Firewall | Network | Pool | Mapping | Registry | Pipeline | Zone | Issuer | Certificate | Ingress
         | Primary | Alarm | Mute | Rule | Element | Upgrade | Window | Repository | Schedule | Provider | User
-        | Grant | Manifest | Project | Proposal | Stack => Some(BackupKind::Cluster),
+        | Grant | Manifest | Project | Proposal | Stack | TemplateList => Some(BackupKind::Cluster),
         // A volume is in the backups of its system. The others are copies or reports.
         Volume | Snapshot | Service | Job | Source | Device | Backup | Replica => None,
     }

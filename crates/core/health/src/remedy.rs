@@ -11,7 +11,7 @@ use acp_wire_api::{
     backup::{CreateBackup, CreateBackupRequest, ReplicaRequest, SyncReplica},
     cluster::{ResumeUpgrade, SkipUpgradeNode, SkipUpgradeNodeRequest, StartUpgrade, UndrainNode, UndrainNodeRequest},
     framework::{RestartUnit, StartUnit, UnitRequest},
-    hub::{NodeRequest, Park, RoleRequest, SetRole},
+    hub::{ExportKit, NodeRequest, Park, RoleRequest, RotateKey, SetRole},
     hypervisor::MoveSystem,
     network::{SetLink, SetLinkRequest},
     remedy::{Request, abandon_job, cancel_job, restart_system, resume_job, view},
@@ -32,14 +32,25 @@ pub(crate) fn candidates(kind: Kind, name: &str, node: &Name) -> Vec<Remedy> {
             vec![start_service(node, name), restart_service(node, name), service_log(node, name), roles()]
         }
         (Kind::Schedule, ..) => vec![protect(name, None)],
+        (Kind::Pipeline, ..) => vec![start_pipeline(name)],
         (Kind::Ingress, ..) => vec![roles()],
         _ => Vec::new(),
     }
 }
 
+fn start_pipeline(name: &str) -> Remedy {
+    let (path, command) = (format!("/pipelines/{name}/start"), format!("pipeline start {name}"));
+    Request { operation: "startPipeline".to_owned(), method: "POST", path, body: Value::Null, command, inputs: &[] }
+        .remedy("Try again", Risk::Safe)
+}
+
 fn set_memory(system: &str) -> Remedy {
     let request = Request::patch(Kind::System, system, json!({}), "--memory SIZE");
     Request { inputs: &["memory_bytes"], ..request }.remedy("Change memory", Risk::Safe)
+}
+
+pub(crate) fn compose_file(stack: &str) -> Remedy {
+    view("Edit application", (Kind::Stack, Some(stack)), RemedyView::Compose, &format!("stack config {stack}"))
 }
 
 /// Trusts a guest's interface. Only somebody who knows the guest can decide this.
@@ -64,7 +75,7 @@ pub(crate) fn release_address(system: &str, nic: &Name) -> Remedy {
 }
 
 pub(crate) fn links(node: &Name) -> Remedy {
-    Remedy::host("Show links", Risk::Safe, Some(node), format!("acpctl node link list {node}"))
+    view("Show ports", (Kind::Node, Some(node.as_str())), RemedyView::Ports, &format!("node link list {node}"))
 }
 
 /// Applies the edited configuration of a card. It is rolled back if the host loses its connection.
@@ -172,7 +183,8 @@ pub(crate) fn accept_no_backup(kind: Kind, name: &str) -> Remedy {
 }
 
 pub(crate) fn add_repository() -> Remedy {
-    Remedy::host("Add a repository", Risk::Safe, None, "acpctl repository create far --location nfs:SERVER:/PATH")
+    let request = Request::create(Kind::Repository, "far", &json!({}), "--location nfs:SERVER:/PATH");
+    Request { inputs: &["spec.location"], ..request }.remedy("Add a repository", Risk::Safe)
 }
 
 /// Declares that all backups with the ID of this cluster are its own.
@@ -181,7 +193,20 @@ pub(crate) fn keep_site(repository: &str) -> Remedy {
 }
 
 pub(crate) fn export_kit(repository: &str) -> Remedy {
-    Remedy::host("Export kit", Risk::Safe, None, format!("acpctl repository kit {repository} > {repository}.kit"))
+    let request = Request::with_inputs::<ExportKit>(&json!({ "name": repository }), &[]);
+    request
+        .with_command(format!("repository kit {repository} > {repository}.kit"))
+        .remedy("Download recovery kit", Risk::Safe)
+}
+
+/// Gives a key a new secret, which the caller has to pass on to its program.
+pub(crate) fn renew_key(name: &str) -> Remedy {
+    Request::with_inputs::<RotateKey>(&json!({ "name": name }), &[]).remedy("Renew key", Risk::Disruptive)
+}
+
+/// Joins a third machine, on which the command has to run.
+pub(crate) fn add_witness() -> Remedy {
+    Remedy::host("Add a witness", Risk::Safe, None, "acpctl node join ADDRESS --witness # on a third machine")
 }
 
 pub(crate) fn roles() -> Remedy {
@@ -269,6 +294,13 @@ pub(crate) fn undo(index: u64) -> Remedy {
         .remedy("Undo", Risk::Safe)
 }
 
+/// Reverses the change after which a system has failed. The system does not start by itself.
+pub(crate) fn undo_and_restart(system: &str, index: u64) -> Remedy {
+    let request = json!({ "name": system, "index": index });
+    Request::with_inputs::<acp_wire_api::orchestrator::UndoAndRestart>(&request, &[])
+        .remedy("Undo and restart", Risk::Safe)
+}
+
 pub(crate) fn quorum() -> Remedy {
     view("Show voters", (Kind::Node, None), RemedyView::Quorum, "hub status")
 }
@@ -335,6 +367,9 @@ pub fn examples() -> Vec<Remedy> {
         upgrade_hosts(),
         move_system("web"),
         undo(17),
+        undo_and_restart("web", 17),
+        renew_key("ci"),
+        add_witness(),
         quorum(),
         set_role(&node, [&node].into_iter()),
         rejoin(&node, "10.0.0.1:9932"),

@@ -342,6 +342,13 @@ pub(crate) fn of_complaint(known: &RuleInput<'_>, subject: &Subject, complaint: 
     let (text, mut remedy) =
         take_remedies(&complaint.text, &remedy::candidates(subject.kind, &subject.name, &complaint.node));
     remedy.extend(mend(known, subject, complaint).into_iter().filter(|one| !remedy.contains(one)).collect::<Vec<_>>());
+    if let Some(stack) = &subject.stack {
+        // A container of a stack refuses changes of its spec.
+        remedy
+            .iter_mut()
+            .filter(|one| one.operation.as_deref() == Some("patchSystem"))
+            .for_each(|one| *one = remedy::compose_file(stack));
+    }
     // Repairs come before views.
     remedy.sort_by_key(|one| one.view.is_some());
     Finding {

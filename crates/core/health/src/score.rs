@@ -104,7 +104,12 @@ fn problem(
 ) -> Problem {
     let finding = &episode.finding;
     let cause = question(episode).and_then(|question| causes.get(&question).cloned().flatten());
-    let undo = cause.as_ref().map(|cause| remedy::undo(cause.index));
+    let remedies = match &cause {
+        Some(cause) if finding.kind == Kind::System => {
+            vec![remedy::undo_and_restart(&finding.name, cause.index), remedy::system_log(&finding.name)]
+        }
+        cause => cause.iter().map(|cause| remedy::undo(cause.index)).chain(finding.remedy.iter().cloned()).collect(),
+    };
     let mut affected: BTreeMap<Kind, u32> = BTreeMap::new();
     for (kind, _) in with.get(key).into_iter().flatten() {
         *affected.entry(*kind).or_default() += 1;
@@ -123,7 +128,7 @@ fn problem(
         first_ms: episode.first_ms,
         cause,
         affected: affected.into_iter().map(|(kind, count)| AffectedObjects { kind, count }).collect(),
-        remedies: undo.into_iter().chain(finding.remedy.iter().cloned()).collect(),
+        remedies,
     }
 }
 

@@ -8,9 +8,10 @@ use acp_wire_model::{
     element::ElementSpec,
     job::Job,
     maintenance::MaintenanceState,
-    notes::Notes,
+    notes::{NOTES, Notes},
     object::{Facet, Slot},
     resource::{Claim, Home, Named, Resource},
+    stack::STACK_TAG,
     system::{ExitReason, Kill, Phase, PowerIntent, SystemState, SystemStatus},
     unit::{REPEATED, UnitExit, UnitState, UnitStatus},
     upgrade::UpgradeSpec,
@@ -50,6 +51,8 @@ pub struct Subject {
     pub(crate) element: Option<Box<ElementSpec>>,
     /// The spec, if the object is a node.
     pub(crate) node_spec: Option<Box<MaintenanceState>>,
+    /// The stack whose compose file decides the object.
+    pub(crate) stack: Option<Box<str>>,
     /// The tags, if the object is a node.
     pub(crate) tags: Named<String>,
     /// Conditions on the tags of its node, if the object is a system.
@@ -115,6 +118,7 @@ impl Subject {
                 | Kind::Certificate
                 | Kind::Issuer
                 | Kind::Registry
+                | Kind::TemplateList
                 | Kind::Manifest
                 | Kind::Stack
                 | Kind::Mute
@@ -156,6 +160,7 @@ impl Subject {
             element: (object.kind == Kind::Element).then(|| object.spec_as().ok()).flatten(),
             node_spec: (object.kind == Kind::Node).then(|| MaintenanceState::of(object).map(Box::new)).flatten(),
             tags: if object.kind == Kind::Node { Notes::of(&object.spec).tags } else { Named::default() },
+            stack: object.spec[NOTES]["tags"][STACK_TAG].as_str().map(Box::from),
             is_mirrored: object.runtime.mirror.is_some(),
             only: object.spec["placement"]["node_selector"]
                 .as_str()

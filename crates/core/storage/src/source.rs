@@ -216,6 +216,17 @@ pub fn is_outside(address: IpAddr, own: &[IpAddr]) -> bool {
     !(is_link_local || address.is_loopback() || address.is_unspecified() || own.contains(&address))
 }
 
+/// Returns whether an address is on the internet, and so in no network of a site.
+pub fn is_public(address: IpAddr) -> bool {
+    is_outside(address, &[])
+        && match address.to_canonical() {
+            IpAddr::V4(v4) => {
+                !v4.is_private() && !matches!(v4.octets(), [0 | 224.., ..] | [100, 64..=127, ..] | [198, 18 | 19, ..])
+            }
+            IpAddr::V6(v6) => v6.segments()[0] & 0xe000 == 0x2000,
+        }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,9 +13,20 @@ const DAY_MS: u64 = 24 * 3_600 * 1_000;
 const DIGITS: usize = 14;
 
 /// Returns whether a snapshot is due. A missed snapshot is made up for. The first snapshot of a system is due
-/// immediately.
-pub fn is_due(spec: &ScheduleSpec, now: WallTime, last: Option<WallTime>) -> bool {
-    last.is_none_or(|last| last.0 < begin(spec, now.0))
+/// immediately. `offset_ms` is like [`WallTime::offset_ms`].
+pub fn is_due(
+    spec: &ScheduleSpec,
+    now: WallTime,
+    last: Option<WallTime>,
+    offset_ms: impl Fn(WallTime, &str) -> i64,
+) -> bool {
+    let offset = |time| spec.time_zone.as_deref().map_or(0, |zone| offset_ms(time, zone));
+    // The hour that repeats in autumn must not repeat a daily snapshot, nor pause more frequent ones.
+    let is_daily = u64::from(spec.every_s.get()) * 1_000 >= DAY_MS;
+    last.is_none_or(|last| {
+        last.0.saturating_add_signed(offset(if is_daily { last } else { now }))
+            < begin(spec, now.0.saturating_add_signed(offset(now)))
+    })
 }
 
 /// Returns the time of the last snapshot. Ignores snapshots with a time in the future, which come from a clock that was
@@ -84,6 +95,25 @@ mod tests {
         serde_json::from_value(json!({"systems": "*", "at": "02:30", "keep": keep})).expect("a spec")
     }
 
+    fn is_due_in_utc(spec: &ScheduleSpec, now: WallTime, last: Option<WallTime>) -> bool {
+        is_due(spec, now, last, |_time, _zone| 0)
+    }
+
+    #[test]
+    fn a_daily_snapshot_follows_its_time_zone_and_is_taken_once_when_clocks_change() {
+        let spec = ScheduleSpec { time_zone: Some("Europe/Oslo".to_owned()), ..nightly(7) };
+        let offset = |time, _zone: &str| if time < at("20 01:00") { 7_200_000 } else { 3_600_000 };
+        for (now, last, due) in [
+            ("20 00:29", "19 00:30", false),
+            ("20 00:30", "19 00:30", true),
+            ("20 01:31", "20 00:30", false),
+            ("21 00:31", "20 00:30", false),
+            ("21 01:30", "20 00:30", true),
+        ] {
+            assert_eq!(is_due(&spec, at(now), Some(at(last)), offset), due, "{now} after {last}");
+        }
+    }
+
     fn at(text: &str) -> WallTime {
         let (day, hour, minute) = (text[..2].parse::<u64>(), text[3..5].parse::<u64>(), text[6..].parse::<u64>());
         let minutes = (day.expect("a day") * 24 + hour.expect("an hour")) * 60 + minute.expect("a minute");
@@ -103,17 +133,17 @@ mod tests {
             ("26 02:30", Some("25 18:00"), true),
             ("00 00:00", Some("00 00:00"), false),
         ] {
-            assert_eq!(is_due(&spec, at(now), last.map(at)), due, "{now} after {last:?}");
+            assert_eq!(is_due_in_utc(&spec, at(now), last.map(at)), due, "{now} after {last:?}");
         }
         let hourly: ScheduleSpec = serde_json::from_value(json!({"systems": "*", "every_s": 3600})).expect("a spec");
-        assert!(is_due(&hourly, at("20 13:00"), Some(at("20 12:59"))));
-        assert!(!is_due(&hourly, at("20 13:59"), Some(at("20 13:00"))));
+        assert!(is_due_in_utc(&hourly, at("20 13:00"), Some(at("20 12:59"))));
+        assert!(!is_due_in_utc(&hourly, at("20 13:59"), Some(at("20 13:00"))));
     }
 
     #[test]
     fn a_snapshot_with_a_future_time_does_not_block_new_ones() {
         let (now, taken) = (at("20 02:30"), ["19 02:30", "99 02:30"].map(at));
-        assert!(is_due(&nightly(7), now, last(now, taken.into_iter())));
+        assert!(is_due_in_utc(&nightly(7), now, last(now, taken.into_iter())));
         assert_eq!(last(now, [now].into_iter()), Some(now));
     }
 

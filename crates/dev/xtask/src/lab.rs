@@ -12,7 +12,7 @@ use std::{
 use acp_dev_lab::{ClusterRelation, Lab, Loss, Machines, Member, MemberName, Plan};
 use acp_dev_testkit::{
     guard::{self, Options},
-    objects,
+    node, objects,
 };
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
@@ -45,6 +45,9 @@ enum Action {
         /// Adds a witness as the last node
         #[arg(long)]
         witness: bool,
+        /// Leaves the nodes separate and without an image, like newly installed hosts
+        #[arg(long, conflicts_with_all = ["witness", "voters", "domains"])]
+        no_cluster: bool,
         /// Runs each node in a virtual machine with Debian's kernel, to test storage, networks and crashes that this
         /// host's kernel does not support
         #[arg(long)]
@@ -124,7 +127,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
     needs_root("a lab (namespaces, cgroups, users)")?;
     let dir = arguments.dir.unwrap_or_else(|| workspace().join("target/lab"));
     match arguments.action {
-        Action::Up { nodes, domains, voters, witness, vm, devices, qemu, programs } => {
+        Action::Up { nodes, domains, voters, witness, no_cluster, vm, devices, qemu, programs } => {
             let (nodes, has_witness) = (nodes.saturating_add(witness.into()), witness);
             let machines = if vm { Some(machines(devices)?) } else { None };
             let bin = programs.dir()?;
@@ -133,6 +136,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
                 Plan { nodes, domains, voters, has_witness, bin, second_bin: None, machines },
                 &programs,
                 qemu.is_some(),
+                no_cluster,
             )?;
         }
         Action::Inside { node, step } => inside(Lab::open(&dir)?.member(node)?, &step)?,
@@ -187,7 +191,7 @@ fn inside(member: &Member, step: &Inside) -> Result<()> {
     }
 }
 
-fn up(dir: &Path, plan: Plan, programs: &Programs, has_qemu_10: bool) -> Result<()> {
+fn up(dir: &Path, plan: Plan, programs: &Programs, has_qemu_10: bool, no_cluster: bool) -> Result<()> {
     let nodes = plan.nodes;
     if stands(dir, &plan)? {
         ensure!(!has_qemu_10, "--qemu: the lab is running; take it down first");
@@ -202,7 +206,8 @@ fn up(dir: &Path, plan: Plan, programs: &Programs, has_qemu_10: bool) -> Result<
     }
     programs.complete()?;
     let packages = (has_qemu_10 && !qemu::is_recent()?).then(qemu::backport).transpose()?;
-    raise(dir, plan, image.to_str().context("the image's path is no UTF-8")?, packages.as_deref())?;
+    let image = image.to_str().context("the image's path is no UTF-8")?;
+    raise(dir, plan, (!no_cluster).then_some(image), packages.as_deref())?;
     print_next(dir, nodes);
     Ok(())
 }
@@ -216,8 +221,8 @@ fn stands(dir: &Path, plan: &Plan) -> Result<bool> {
     lab.servers().iter().try_fold(true, |all, member| Ok(all && objects::is_equipped(&member.layout)?))
 }
 
-/// Creates the missing parts of the lab.
-fn raise(dir: &Path, plan: Plan, image: &str, packages: Option<&Path>) -> Result<()> {
+/// Creates the missing parts of the lab. Without an image, the nodes stay separate.
+fn raise(dir: &Path, plan: Plan, image: Option<&str>, packages: Option<&Path>) -> Result<()> {
     let started = Instant::now();
     let lab = Lab::plan(dir, plan)?;
     if let Some(tree) = packages {
@@ -228,6 +233,12 @@ fn raise(dir: &Path, plan: Plan, image: &str, packages: Option<&Path>) -> Result
         *note = format!("n1 to n{}", lab.members().len());
         lab.each(|member| lab.start(member.name))
     })?;
+    let Some(image) = image else {
+        return out::step("pool, zone and network on each", |_note| {
+            let create = |member: &Member, kind| node::run(&member.layout, &[kind, "create", "default"]).map(drop);
+            lab.each(|member| ["pool", "zone", "network"].into_iter().try_for_each(|kind| create(member, kind)))
+        });
+    };
     out::step("cluster", |note| {
         note.push_str(if lab.unite()? { "n1 has made it, the others have joined" } else { "there" });
         Ok(())

@@ -20,12 +20,12 @@ interface! {
     /// Returns this node's identity, cluster, certificate and connections.
     Once GetStatus(Empty) -> AgentStatus, Read, [], node => GET getAgent "/agent";
     /// Creates a new cluster with this node as its first member.
-    Once InitCluster(InitClusterRequest) -> JoinReply, Admin, [], node;
+    Once InitCluster(InitClusterRequest) -> JoinReply, Admin, ["hub"], node => POST initCluster "/cluster/init";
     /// Returns the data with which this node registers at a control plane. The hub on this node needs it when it
     /// restores a cluster.
     Once Introduce(IntroduceRequest) -> Newcomer, Internal, ["hub"];
-    /// Joins this node to the cluster of the given member.
-    Once JoinCluster(JoinClusterRequest) -> JoinReply | JoinPlan, Admin, [], node;
+    /// Joins this node to a cluster. Its own users, sessions and API keys end.
+    Once JoinCluster(JoinClusterRequest) -> JoinReply | JoinPlan, Admin, [], node => POST joinCluster "/cluster/join";
     /// Requests membership without a token, and waits until an operator of the cluster has approved or rejected it. The
     /// first reply contains the fingerprint of the cluster's authority, for comparison.
     Stream RequestJoin(RequestJoinRequest) -> RequestJoinReply, Admin, [], node;
@@ -100,6 +100,7 @@ pub struct LinkStatus {
 
 /// See [`InitCluster`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct InitClusterRequest {
     /// The cluster's name.
@@ -109,7 +110,7 @@ pub struct InitClusterRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// The SHA-256 of a secret that root has generated and stored, in hexadecimal digits. It becomes the API key
-    /// `root@<node>`.
+    /// `root@<node>`. For a caller with a key or a session, the node generates it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_key_hash: Option<String>,
 }
@@ -128,11 +129,13 @@ pub struct IntroduceRequest {
 
 /// See [`JoinCluster`].
 #[derive(Clone, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct JoinClusterRequest {
-    /// Address of a member, as `IP` or `IP:PORT`.
+    /// Address of a member, as `IP` or `IP:PORT`; absent: one of those in the join code.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub member: String,
-    /// The join token.
+    /// The join code, or the token in it.
     pub token: String,
     /// New name of this node; absent: it keeps its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -198,6 +201,7 @@ pub struct RequestJoinReply {
 
 /// See [`InitCluster`] and [`JoinCluster`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct JoinReply {
     /// The cluster.
     pub cluster: Cluster,

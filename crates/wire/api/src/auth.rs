@@ -17,6 +17,8 @@ interface! {
     Once SignIn(SignInRequest) -> SignInReply, Internal, ["webapi", "node"];
     /// Sets the password of a user with the link from [`ResetUser`].
     Once SetUp(SetUpRequest) -> SetUpReply, Internal, ["webapi", "node"];
+    /// Creates the first admin of a single node, with the setup code that the console of its host shows.
+    Once CreateFirstAdmin(FirstAdminRequest) -> SetUpReply, Internal, ["webapi"];
     /// Returns the address at which a browser signs in at a provider.
     Once BeginProviderSignIn(BeginRequest) -> BeginReply, Internal, ["webapi", "node"];
     /// Redeems the authorization code from a provider, and starts a session.
@@ -33,6 +35,8 @@ interface! {
     Once ExplainAccess(UserRequest) -> AccessExplanation, Send, [], user name => GET explainAccess "/users/{name}/access";
     /// Returns the name, the groups and the scope of the caller.
     Once GetCaller(Empty) -> CallerIdentity, Read, [], cluster => GET getCaller "/whoami" "whoami";
+    /// Stores public SSH keys in the account of the calling user. The web interface offers them for new virtual machines.
+    Once SetSshKeys(SshKeysRequest) -> Empty, Send, [], cluster => POST setSshKeys "/whoami/ssh-keys" "user ssh-keys";
     /// Lists all users and API keys, with their current scope.
     Once ListAccess(Empty) -> ListAccessReply, Admin, [], cluster => GET listAccess "/access" "access list";
     /// Lists the sessions of users. Admins see all sessions, other users their own.
@@ -49,6 +53,9 @@ pub struct SignInOptions {
     pub providers: Vec<Name>,
     /// Whether there is any user.
     pub has_users: bool,
+    /// Whether a setup code can create the first admin.
+    #[serde(default)]
+    pub needs_setup: bool,
 }
 
 /// Origin of a sign-in.
@@ -128,6 +135,29 @@ pub struct SetUpRequest {
 pub struct SetUpReply {
     /// Name of the user.
     pub user: Name,
+}
+
+/// See [`CreateFirstAdmin`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct FirstAdminRequest {
+    /// Address of the client.
+    pub from: String,
+    /// The setup code. Case, spaces and dashes do not matter.
+    pub code: Secret,
+    /// Name of the new user.
+    pub user: String,
+    /// The password, at least 10 characters.
+    pub password: Secret,
+}
+
+/// See [`SetSshKeys`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SshKeysRequest {
+    /// Public keys, each like a line of `authorized_keys`; at most 16. They replace the present ones.
+    pub keys: Vec<String>,
 }
 
 /// See [`BeginProviderSignIn`].
@@ -290,6 +320,9 @@ pub struct CallerIdentity {
     pub user: Option<Name>,
     /// The groups of that user.
     pub groups: Vec<String>,
+    /// The public SSH keys in the account of that user.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ssh_keys: Vec<String>,
     /// The highest scope of the caller.
     pub scope: Scope,
     /// Where the caller has which scope; absent: everywhere.

@@ -40,6 +40,8 @@ interface! {
     /// Creates a missing directory for the caller below `/srv`, `/mnt`, `/media` or `/var/backups`. Its parent must exist, and only
     /// root may be able to write there. An existing directory is never changed.
     Once CreateDirectory(CreateDirectoryRequest) -> Empty, Internal, ["backup"];
+    /// Generates root's API key for the other nodes, unless there is one.
+    Once PrepareRootKey(Empty) -> RootKeyReply, Internal, ["agent", "hub"];
     /// Opens the files with the output of a container's unit, which need not exist any more. The reply has their file
     /// descriptors, the newest first.
     Once OpenOutput(UnitRequest) -> Empty, Internal, ["hypervisor"];
@@ -243,6 +245,13 @@ pub struct Limits {
     /// Number of processes and threads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tasks: Option<u32>,
+}
+
+/// See [`PrepareRootKey`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct RootKeyReply {
+    /// The SHA-256 of the key, in hexadecimal digits.
+    pub hash: String,
 }
 
 /// See [`CreateDirectory`].

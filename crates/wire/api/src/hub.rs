@@ -91,7 +91,8 @@ interface! {
     Once SealConfiguration(Empty) -> SealedConfiguration, Internal, ["backup", "node"];
     /// Restores the configuration of a lost site from a repository, on a host without systems. The old nodes are revoked, and keep
     /// their systems until the orchestrator recovers them. Does nothing if this host has that configuration.
-    Once RestoreSite(RestoreSiteRequest) -> RestoreSiteReply | RestoreSiteReply, Admin, [], cluster;
+    Once RestoreSite(RestoreSiteRequest) -> RestoreSiteReply | RestoreSiteReply, Admin, [], cluster
+        => POST restoreSite "/site/restore";
     /// Renews the calling node's session and its leases. Called by each node's hypervisor. The leader keeps this in
     /// memory.
     Once RenewSession(RenewSessionRequest) -> RenewSessionReply, Internal, ["hypervisor", "node"];
@@ -450,6 +451,9 @@ pub struct CreateTokenReply {
     pub token: Token,
     /// The complete token: `acpt.<authority's fingerprint>.<secret>`, both in hexadecimal digits.
     pub secret: String,
+    /// The token with addresses of members: `acpj/<address>,<address>/<token>`.
+    #[serde(default)]
+    pub join_code: String,
 }
 
 impl std::fmt::Debug for CreateTokenReply {

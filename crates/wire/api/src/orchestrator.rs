@@ -2,6 +2,7 @@
 
 pub mod import;
 pub mod stack;
+pub mod template;
 
 use acp_base::{Name, Uid};
 use import::{ImportConvertedRequest, ImportMachineRequest, ImportPartRequest, ImportPlan, UploadRequest};
@@ -11,6 +12,7 @@ use stack::{
     BackUpStackRequest, CheckStackRequest, DownStackRequest, RestoreStackRequest, RevertStackRequest,
     SnapshotStackRequest, StackReport, StackRequest, UpStackRequest, UpdateStackRequest,
 };
+use template::{ApplicationTemplate, GetTemplateRequest, ListTemplatesReply, ListTemplatesRequest};
 use zlink::introspect::Type;
 
 use crate::{
@@ -69,6 +71,17 @@ interface! {
     Once BackUpStack(BackUpStackRequest) -> StartedJob | Empty, Write, [], stack name => POST backUpStack "/stacks/{name}/backup";
     /// Restores the disks of a stack's containers, and the shares that they write to.
     Once RestoreStack(RestoreStackRequest) -> StartedJob | Empty, Write, [], stack name => POST restoreStack "/stacks/{name}/restore";
+    /// Lists the applications of a template list. If its server does not answer, the last good copy is used.
+    Once ListTemplates(ListTemplatesRequest) -> ListTemplatesReply, Read, [], cluster
+        => GET listTemplates "/templates/{list}" "template list";
+    /// Returns a template as a compose file. That of a single container has free ports, and no paths of the host.
+    Once GetTemplate(GetTemplateRequest) -> ApplicationTemplate, Read, [], cluster => GET getTemplate "/templates/{list}/{template}" "template show";
+    /// Creates a network in a VLAN of a physical network. If the port is no uplink yet, its bridge is created first.
+    Once CreateVlan(CreateVlanRequest) -> StartedJob | Empty, Admin, [], network name
+        => POST addVlan "/networks/{name}/vlan" "network add-vlan";
+    /// Reverses a change of a system, and starts the system again.
+    Once UndoAndRestart(UndoAndRestartRequest) -> StartedJob | Empty, Write, [], system name
+        => POST undoAndRestart "/systems/{name}/undo" "system undo";
     /// Starts a copy of a backup without networks, and checks that its guest responds. The copy is always deleted.
     Once TestBackup(TestBackupRequest) -> StartedJob | Empty, Write, [], backup repository system
         => POST testBackup "/backups/{repository}/{system}/test";
@@ -117,6 +130,9 @@ pub struct LaunchSystemRequest {
     /// Whether it gets a network and a size that suits its image, unless the spec has them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub defaults: bool,
+    /// Number of equal systems. If it is above 1, the names get a number: `web-1`, `web-2`. Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<acp_wire_model::resource::BoundedU32<1, 50>>,
     /// Whether it is only created.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_start: bool,
@@ -130,6 +146,25 @@ pub struct LaunchSystemRequest {
     /// check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
+}
+
+impl LaunchSystemRequest {
+    /// Returns the names of the new systems.
+    ///
+    /// # Errors
+    /// If a name with its number is too long.
+    pub fn names(&self) -> Result<Vec<Name>, acp_base::Failure> {
+        let (stem, project) =
+            self.name.as_str().split_at(self.name.as_str().find('.').unwrap_or(self.name.as_str().len()));
+        let numbered = |number| format!("{stem}-{number}{project}").parse();
+        match self.count.map_or(1, |count| count.get()) {
+            1 => Ok(vec![self.name.clone()]),
+            count => (1..=count)
+                .map(numbered)
+                .collect::<Result<_, _>>()
+                .map_err(|error| acp_base::Failure::invalid(format!("name: {error}"))),
+        }
+    }
 }
 
 /// See [`ImportArchive`].
@@ -276,4 +311,31 @@ pub struct BalanceRequest {
     /// Whether pinned systems may be migrated too, with their disks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disks: bool,
+}
+
+/// See [`CreateVlan`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct CreateVlanRequest {
+    /// The new network.
+    pub name: Name,
+    /// The network card of the nodes, like `eth1`.
+    pub port: String,
+    /// The VLAN tag, from 1 to 4094.
+    pub vlan: u32,
+    /// The cards of nodes on which it has another name, like `n2=eno2`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub at: Vec<String>,
+}
+
+/// See [`UndoAndRestart`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct UndoAndRestartRequest {
+    /// The system.
+    pub name: Name,
+    /// Index of the event that has changed it.
+    pub index: u64,
 }

@@ -12,11 +12,14 @@ interface! {
     /// Creates a link that signs in one browser with the permissions of a key, once and within a minute.
     Once CreateLink(CreateLinkRequest) -> CreateLinkReply, Internal, [];
     /// Returns how clients reach this server.
-    Once GetEndpoint(Empty) -> Endpoint, Read, [], node;
+    Once GetEndpoint(Empty) -> Endpoint, Read, [], node => GET getWebCertificate "/web-certificate";
+    /// Replaces the certificate of this node's web interface and REST API, for new connections.
+    Once SetCertificate(SetCertificateRequest) -> Endpoint | Empty, Admin, [], node => POST setWebCertificate "/web-certificate";
 }
 
 /// See [`GetEndpoint`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Endpoint {
     /// Port of the web interface (TLS).
     pub port: u16,
@@ -28,6 +31,16 @@ pub struct Endpoint {
     /// Host names and IP addresses for which the certificate is valid.
     #[serde(default)]
     pub names: Vec<String>,
+}
+
+/// See [`SetCertificate`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SetCertificateRequest {
+    /// The certificate, the intermediate ones and the private key, in PEM format; absent: the node's self-signed certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pem: Option<Secret>,
 }
 
 /// First frame of the WebSocket `/v1/open`. The reply is a text frame with `Result<OpenReply, Failure>`. After it,

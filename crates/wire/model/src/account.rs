@@ -20,6 +20,9 @@ pub struct Account {
     /// Time of the last sign-in in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed_in_ms: Option<u64>,
+    /// Public SSH keys for new virtual machines.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ssh_keys: Vec<String>,
     /// Time step of the last one-time code that was accepted.
     pub code_step: u64,
     /// Identity at the provider.
@@ -99,6 +102,11 @@ pub enum AccountChange {
     },
     /// Records a sign-in with a wrong password or code. Changes nothing.
     Refused,
+    /// Replaces the public SSH keys.
+    SshKeys {
+        /// The new keys.
+        keys: Vec<String>,
+    },
     /// Ends a session.
     SessionEnded(EndedSession),
     /// Ends a session that may be in the wrong hands, and revokes the API keys that were created in it.

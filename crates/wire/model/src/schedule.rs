@@ -34,10 +34,13 @@ pub struct ScheduleSpec {
     /// Interval, for example `1h` or `1d`.
     #[serde(default = "day")]
     pub every_s: BoundedU32<60, 31_536_000>,
-    /// Time of the day in UTC, for example `02:30`. With an interval of less than a day, the intervals start at this
+    /// Time of the day, for example `02:30`. With an interval of less than a day, the intervals start at this
     /// time.
     #[serde(default = "midnight")]
     pub at: String,
+    /// Time zone of that time, like `Europe/Oslo`. Default: UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
     /// Snapshots to keep for each system: a number, or like `daily=7,weekly=4`. Others are deleted when there is a new
     /// one.
     #[serde(default = "week", deserialize_with = "text_or_number")]
@@ -128,7 +131,7 @@ impl Resource for ScheduleSpec {
     const OWNER: &'static str = "hypervisor";
     const SERVER_SET: &'static [&'static str] = &["project"];
     const OPEN_FIELDS: &'static str =
-        "systems project backup replicate every_s at keep test_every_s bandwidth_bytes bandwidth_hours";
+        "systems project backup replicate every_s at time_zone keep test_every_s bandwidth_bytes bandwidth_hours";
     type Status = ScheduleStatus;
     type Stats = ScheduleStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[

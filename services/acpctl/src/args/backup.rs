@@ -136,9 +136,12 @@ pub enum BackupVerb {
         /// Name of the schedule [default: nightly]
         #[arg(long, value_name = "NAME")]
         schedule: Option<Name>,
-        /// Time of the day in UTC [default: 02:30]
+        /// Time of the day [default: 02:30]
         #[arg(long, value_name = "TIME")]
         at: Option<String>,
+        /// Time zone of that time, like Europe/Oslo [default: UTC]
+        #[arg(long)]
+        time_zone: Option<String>,
         /// Backups to keep of each system [default: daily=7,weekly=4]
         #[arg(long)]
         keep: Option<String>,

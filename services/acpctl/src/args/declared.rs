@@ -378,7 +378,13 @@ pub(super) fn read_verb(about: &'static KindInfo, matches: &ArgMatches) -> Resul
             let mut spec = given(about, matches, true);
             short::place_nics(&mut spec, matches)?;
             let (is_waiting, is_started) = (!is_set("no_wait"), is_set("start"));
-            Verb::Create { name: name(), spec, is_waiting, is_started }
+            Verb::Create {
+                name: name(),
+                spec,
+                is_waiting,
+                is_started,
+                count: matches.try_get_one("count").ok().flatten().copied(),
+            }
         }
         "set" => {
             let mut patch = given(about, matches, false);

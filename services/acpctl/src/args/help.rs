@@ -23,7 +23,7 @@ pub(crate) const GROUPS: [(&str, &str); 9] = [
     ("Systems", "run list show start stop restart set delete undelete clone move system"),
     ("Inside a system", "shell ssh console exec cp logs tunnel"),
     ("Data", "snapshot backup recover export import protect unprotect trash repository schedule replica mirror"),
-    ("Storage and images", "image registry pool volume share device mapping"),
+    ("Storage and images", "image registry template template-list pool volume share device mapping"),
     ("Networks", "network firewall zone ingress issuer certificate"),
     ("Monitoring", "health top history metrics why what-if alarm mute rule element pipeline source event job"),
     ("Cluster", "status cluster node role hub domain ha lease primary service upgrade window"),

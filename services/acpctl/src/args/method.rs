@@ -20,11 +20,12 @@ const METHOD: &str = "called-method";
 const WHERE: &str = "conditions";
 
 /// Groups that only have declared commands, with their help texts.
-const GROUPS: [(&str, &str); 5] = [
+const GROUPS: [(&str, &str); 6] = [
     ("key", "Manage API keys, which are valid on every node"),
     ("lease", "Show which node may run each floating system"),
     ("role", "Manage roles: sets of services, and the nodes that run them"),
     ("session", "List and end the sessions of users"),
+    ("template", "Show the applications of a template list"),
     ("token", "Manage tokens for joining nodes"),
 ];
 

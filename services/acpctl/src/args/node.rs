@@ -183,9 +183,9 @@ fn boolish() -> clap::builder::BoolishValueParser {
 /// Options for joining a cluster.
 #[derive(Clone, Debug, Args)]
 pub struct JoinArgs {
-    /// Address of any member of the cluster
+    /// Address of any member of the cluster [default: those in the join code]
     #[arg(value_name = "IP[:PORT]")]
-    pub member: String,
+    pub member: Option<String>,
     /// The token; without one, an operator has to approve the request.
     #[command(flatten)]
     pub token: TokenSource,

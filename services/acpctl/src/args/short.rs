@@ -36,13 +36,18 @@ pub(super) fn run() -> Command {
 }
 
 /// Returns the options that only `create` has.
-pub(super) fn only_create() -> [Arg; 2] {
+pub(super) fn only_create() -> [Arg; 3] {
     let image = Arg::new("image").long("image").value_name("IMAGE").value_parser(image);
     [
         image.help(
             "An image, an entry of the catalogue, or one in a registry, like nginx:1.27; it is fetched if necessary",
         ),
         Arg::new("start").long("start").action(ArgAction::SetTrue).help("Start the system once it is created"),
+        Arg::new("count")
+            .long("count")
+            .value_name("N")
+            .value_parser(clap::value_parser!(u32).range(1..=50))
+            .help("Create several equal systems, named NAME-1, NAME-2 and so on"),
     ]
 }
 

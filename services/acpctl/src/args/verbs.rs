@@ -26,6 +26,8 @@ pub enum Verb {
         is_waiting: bool,
         /// Whether to start it afterwards.
         is_started: bool,
+        /// Number of equal systems.
+        count: Option<u32>,
     },
     /// Creates and starts a system from an image.
     Run(RunCommand),

@@ -40,6 +40,7 @@ pub(super) fn request(session: &Session, name: Name, mut spec: Value) -> Result<
         no_start: false,
         delete_on_failure: false,
         protect: false,
+        count: None,
         timeout_ms,
     })
 }

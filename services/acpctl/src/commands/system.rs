@@ -143,11 +143,13 @@ pub(super) async fn process_log(session: &mut Session, system: &Object, follow: 
 /// Creates or changes systems.
 pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Failure> {
     match verb {
-        Verb::Create { name, mut spec, is_waiting, is_started } => {
+        Verb::Create { name, mut spec, is_waiting, is_started, count } => {
             let has_image = guest_login::prepare(session, name.as_str(), &mut spec).await?;
-            if is_started || !has_image {
+            if is_started || !has_image || count.is_some() {
+                let count = serde_json::from_value(json!(count))
+                    .map_err(|error| Failure::invalid(format!("--count: {error}")))?;
                 let request =
-                    LaunchSystemRequest { no_start: !is_started, ..super::run::request(session, name, spec)? };
+                    LaunchSystemRequest { no_start: !is_started, count, ..super::run::request(session, name, spec)? };
                 let acp = session.acp().clone();
                 let job =
                     procedure::perform::<LaunchSystem>(session, &acp, request, Wait { no_wait: !is_waiting }).await?;

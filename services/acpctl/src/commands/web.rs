@@ -8,7 +8,7 @@ use acp_wire_api::{
     Empty, Scope,
     agent::GetStatus,
     hub::{CreateKey, CreateKeyRequest},
-    webapi::{CreateLink, CreateLinkRequest, GetEndpoint},
+    webapi::{CreateLink, CreateLinkRequest, GetEndpoint, SetCertificate, SetCertificateRequest},
 };
 use serde_json::json;
 
@@ -35,6 +35,22 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
         error::say(&format!("The certificate that the browser asks about has the SHA-256 {}.", link.fingerprint));
     }
     Ok(crate::DONE)
+}
+
+/// Replaces the certificate of the web interface.
+pub(super) async fn set_certificate(session: &mut Session, file: Option<&Path>) -> Result<u8, Failure> {
+    let read = |file: &Path| {
+        std::fs::read_to_string(file)
+            .map_err(|error| Failure::invalid(format!("cannot read {}: {error}", file.display())))
+    };
+    let request = SetCertificateRequest { pem: file.map(read).transpose()?.map(Into::into) };
+    let new = session.call::<SetCertificate>("webapi", request).await?;
+    let text = format!(
+        "the web interface has a certificate for {}, with the SHA-256 {}",
+        new.names.join(", "),
+        new.fingerprint
+    );
+    session.out.done(&text, &new).map(|()| crate::DONE)
 }
 
 /// Creates a key for the session. That needs a quorum; without one, root's own key is used.

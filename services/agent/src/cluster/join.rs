@@ -22,10 +22,28 @@ pub(super) struct Token {
     pub(super) authority: Fingerprint,
     pub(super) secret: String,
     pub(super) hash: String,
+    /// The addresses of the join code `acpj/<address>,<address>/<token>`.
+    members: Vec<String>,
 }
+
+/// Number of digits of the secret in a token.
+const SECRET_DIGITS: usize = 64;
 
 impl Token {
     pub(super) fn read(text: &str) -> Result<Self, Failure> {
+        // A mail program may have broken the line.
+        let text: String = text.split_whitespace().collect();
+        let Some(code) = text.strip_prefix("acpj/") else { return Self::read_alone(&text) };
+        let (members, token) = code.split_once('/').unwrap_or_default();
+        match Self::read_alone(token) {
+            Ok(token) if token.secret.len() == SECRET_DIGITS => {
+                Ok(Self { members: members.split(',').map(str::to_owned).collect(), ..token })
+            }
+            _ => Err(Failure::invalid("token: the join code is incomplete; copy all of it")),
+        }
+    }
+
+    fn read_alone(text: &str) -> Result<Self, Failure> {
         let parts = text.strip_prefix("acpt.").and_then(|rest| rest.split_once('.'));
         let read = parts.and_then(|(authority, secret)| Some((Fingerprint::parse(authority)?, secret)));
         let (authority, secret) = read.filter(|(_, secret)| !secret.is_empty()).ok_or_else(|| {
@@ -34,7 +52,12 @@ impl Token {
                  secret",
             )
         })?;
-        Ok(Self { authority, secret: secret.to_owned(), hash: Fingerprint::of(text.as_bytes()).to_string() })
+        Ok(Self {
+            authority,
+            secret: secret.to_owned(),
+            hash: Fingerprint::of(text.as_bytes()).to_string(),
+            members: Vec::new(),
+        })
     }
 }
 
@@ -49,7 +72,12 @@ pub(crate) async fn plan(node: &Arc<Node>, request: &JoinClusterRequest) -> Resu
     let request = JoinRequest { token: token.secret, node: asking.joining_node };
     let found = asking.hub.call::<PlanJoin>(&request, "plan-join", HUB_LIMIT).await?;
     let code = found.code.as_deref().and_then(Code::from_name).unwrap_or(Code::FailedPrecondition);
-    let plan = Plan::effect(format!("this node joins cluster {} of {} nodes", found.cluster.name, found.nodes));
+    let plan = Plan::effect(format!(
+        "this node joins cluster {}, which then has {} nodes",
+        found.cluster.name,
+        found.nodes + 1
+    ));
+    let plan = Plan { warnings: vec!["the users, sessions and API keys of this node end".to_owned()], ..plan };
     let plan = plan.with_obstacles(found.obstacles.clone()).with_details::<JoinCluster>(&found);
     plan.check(|obstacles| Failure::new(code, obstacles.join("; ")))
 }
@@ -117,15 +145,23 @@ pub(super) async fn ask(
     request: &JoinClusterRequest,
     port: u16,
 ) -> Result<JoinAttempt, Failure> {
-    let member = dial::parse(&request.member)?;
-    let with_advice = |mut failure: Failure| {
+    let given = std::slice::from_ref(&request.member);
+    let mut reached =
+        Err(Failure::invalid("token: this is no whole join code; with a token, also give the address of a member"));
+    for text in if request.member.is_empty() { &token.members } else { given } {
+        let member = dial::parse(text)?;
+        let dialled = dial_to_join(member, token.authority).await;
+        reached = dialled.map(|stream| (member, stream)).map_err(|error| error.failure(&at(member)));
+        if reached.is_ok() {
+            break;
+        }
+    }
+    let (member, stream) = reached.map_err(|mut failure| {
         if matches!(failure.code, Code::Unavailable | Code::DeadlineExceeded) {
             failure.message += "; if that node has a firewall, run there: acpctl node firewall open";
         }
         failure
-    };
-    let stream =
-        dial_to_join(member, token.authority).await.map_err(|error| with_advice(error.failure(&at(member))))?;
+    })?;
     let address = own_address(node, &stream, request.address.as_deref(), port)?;
     let hub = converse(node, stream, member).await?;
     let joining_node =
@@ -174,6 +210,10 @@ mod tests {
         let (authority, secret) = ("ab".repeat(32), "cd".repeat(32));
         let token = Token::read(&format!("acpt.{authority}.{secret}")).unwrap_or_else(|failure| panic!("{failure}"));
         assert_eq!((token.authority.to_string(), token.secret), (authority.clone(), secret.clone()));
+        let code = format!("acpj/10.0.0.1:9932,[fd00::1]:9932/acpt.{authority}\n.{secret}");
+        let whole = Token::read(&code).unwrap_or_else(|failure| panic!("{failure}"));
+        assert_eq!((whole.members.len(), whole.secret), (2, secret.clone()));
+        assert!((0..code.len()).all(|length| Token::read(&code[..length]).is_err()), "a cut code is refused");
         for bad in [
             String::new(),
             secret.clone(),

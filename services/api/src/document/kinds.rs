@@ -90,7 +90,7 @@ pub(super) fn annotate(schemas: &mut Value) {
 /// Returns the page of the web interface that lists the objects of a kind.
 fn page(kind: Kind) -> &'static str {
     match (kind, kind.owner().unwrap_or_default()) {
-        (Kind::System | Kind::Manifest | Kind::Stack, _) => "systems",
+        (Kind::System | Kind::Manifest | Kind::Stack | Kind::TemplateList, _) => "systems",
         (Kind::Schedule, _) | (_, "backup") => "protection",
         (Kind::Alarm | Kind::Mute | Kind::Rule, _) => "alarms",
         (_, "network" | "dns" | "ingress") => "network",

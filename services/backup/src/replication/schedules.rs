@@ -95,7 +95,7 @@ async fn start_due(
                 }
                 let is_idle = !begun.contains_key(&pair) && api.shared.transfers.lock_of(pair).try_lock().is_ok();
                 // The disks of a system that is off can change too, for example by a revert.
-                if is_idle && is_due(&schedule.spec, now, newest) && has_complete_disks(system) {
+                if is_idle && is_due(&schedule.spec, now, newest, WallTime::offset_ms) && has_complete_disks(system) {
                     begun.insert(pair, Instant::now());
                     start(api, pair);
                 }

@@ -22,7 +22,7 @@ pub(super) async fn set_up(
     app: Arc<App>,
     call: Call<SetUpBackups>,
 ) -> Result<PreparedCall<SetUpBackupsReply>, Failure> {
-    let SetUpBackupsRequest { location, login, repository, schedule, at, keep } = call.request.clone();
+    let SetUpBackupsRequest { location, login, repository, schedule, at, time_zone, keep } = call.request.clone();
     let [repository, schedule]: [Name; 2] = [(repository, "backup"), (schedule, "nightly")]
         .map(|(given, usual)| given.unwrap_or_else(|| usual.parse().expect("a name")));
     app.reach(Some(app.hubs.read_index().await?)).await?;
@@ -44,13 +44,15 @@ pub(super) async fn set_up(
     // The correction of a login must not shorten the retention.
     let earlier = |field: &str| old_schedule.as_ref()?.spec[field].as_str().map(str::to_owned);
     let at = at.or_else(|| earlier("at")).unwrap_or_else(|| "02:30".to_owned());
+    let zone = time_zone.or_else(|| earlier("time_zone")).unwrap_or_else(|| "UTC".to_owned());
     let keep = keep.or_else(|| earlier("keep")).unwrap_or_else(|| "daily=7,weekly=4".to_owned());
     let mut spec = json!({ "location": location });
     // An earlier login must not be sent to another server.
     if login.is_some() || is_moved {
         spec["login"] = json!(login);
     }
-    let daily = json!({ "systems": "*", "backup": repository, "at": at, "keep": keep });
+    let daily = json!({ "systems": "*", "backup": repository, "at": at, "time_zone": zone, "keep": keep });
+    super::fields::check_time_zone(Kind::Schedule, &daily)?;
     let actions = [
         app.declaration(Kind::Repository, &repository, old, spec).await?,
         app.declaration(Kind::Schedule, &schedule, old_schedule, daily).await?,
@@ -68,7 +70,7 @@ pub(super) async fn set_up(
     app.database.look(move |state| state.plan(&steps)).await?.map_err(|(_at, refusal)| refusal)?;
     let effects = vec![
         format!("repository {repository} stores encrypted backups in {location}"),
-        format!("schedule {schedule} backs up all present and future systems at {at} UTC, and keeps {keep}"),
+        format!("schedule {schedule} backs up all present and future systems at {at} {zone}, and keeps {keep}"),
         "the first backups begin at once".to_owned(),
     ];
     let warning = format!("unless {location} is a mounted share, the backups of each node are lost with that node");

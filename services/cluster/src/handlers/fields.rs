@@ -19,12 +19,12 @@ pub(super) fn check_first_boot(kind: Kind, spec: &Value) -> Result<(), Failure> 
 /// Rejects an unknown time zone. This is checked here because the log must not depend on files of a host.
 pub(super) fn check_time_zone(kind: Kind, spec: &Value) -> Result<(), Failure> {
     let is_known = |zone| jiff::tz::TimeZone::get(zone).is_ok_and(|zone| !zone.is_unknown());
-    let (field, zone) = if kind == Kind::Window {
+    let (field, zone) = if kind != Kind::System {
         ("time_zone", &spec["time_zone"])
     } else {
         ("vm.time_zone", &spec["vm"]["time_zone"])
     };
-    match zone.as_str().filter(|_| matches!(kind, Kind::System | Kind::Window)) {
+    match zone.as_str().filter(|_| matches!(kind, Kind::System | Kind::Window | Kind::Schedule)) {
         Some(zone) if !is_known(zone) => Err(Failure::invalid(format!(
             "{field}: {zone:?} is not in the package tzdata of this node; give a name like Europe/Oslo; to list all: timedatectl \
              list-timezones"

@@ -117,6 +117,9 @@ pub(super) async fn undo(app: Arc<App>, call: Call<Undo>) -> Result<PreparedCall
             Ok(action)
         })
         .await??;
+    if call.caller.is_delegated() && !matches!(action, Action::Update { kind: Kind::System, .. }) {
+        return Err(Failure::invalid(format!("event {index} is no change of a system")));
+    }
     // An undo must not do more than the same change would.
     if let Action::Update { kind, uid, patch, .. } = &action {
         app.check_patch(&call.caller, *kind, *uid, patch).await?;

@@ -22,6 +22,9 @@ const PERSON_LIFETIME_MS: (u64, u64) = (90 * 24 * 3_600_000, 366 * 24 * 3_600_00
 /// Length of a secret in bytes. 256 random bits cannot be guessed, so a fast hash is sufficient.
 const SECRET_BYTES: usize = 32;
 
+/// Maximum number of addresses in a join code.
+const CODE_ADDRESSES_MAX: usize = 3;
+
 /// Returns a new secret as hexadecimal digits.
 fn secret() -> Result<String, Failure> {
     Ok(to_hex(&random::<SECRET_BYTES>().map_err(|error| pki_failure(&error))?))
@@ -42,7 +45,12 @@ pub(super) async fn create_token(
     });
     let snapshot = app.command(command, &call.caller, &call.context).await?;
     let token = snapshot.state.token(uid).ok_or_else(|| Failure::internal("the new token is missing"))?;
-    Ok(api::CreateTokenReply { token, secret: format!("acpt.{}.{secret}", snapshot.authority()?.fingerprint()) })
+    let secret = format!("acpt.{}.{secret}", snapshot.authority()?.fingerprint());
+    let mut members = snapshot.directory()?.nodes.clone();
+    // This node has just answered, so it comes first.
+    members.sort_by_key(|member| (Some(member.uid) != app.replica.here(), member.parked, !member.controller));
+    let addresses: Vec<_> = members.into_iter().take(CODE_ADDRESSES_MAX).map(|member| member.address).collect();
+    Ok(api::CreateTokenReply { token, join_code: format!("acpj/{}/{secret}", addresses.join(",")), secret })
 }
 
 pub(super) async fn list_tokens(app: Arc<App>, _call: Call<api::ListTokens>) -> Result<api::ListTokensReply, Failure> {

@@ -12,7 +12,9 @@ use acp_io_pki::{Authority, seal as encrypt, unseal};
 use acp_wire_api::{
     Empty,
     agent::{GetStatus, IntroduceRequest},
+    agent::{InitCluster, InitClusterRequest},
     backup::{Inspect, InspectRequest, Kit, KitConfiguration},
+    framework::PrepareRootKey,
     hub::{self as api, BackupReply, RestoreSiteReply, RestoreSiteRequest},
     plan::Plan,
 };
@@ -86,8 +88,15 @@ pub(super) async fn seal(
 
 pub(super) async fn restore(
     app: Arc<App>,
-    call: Call<api::RestoreSite>,
+    mut call: Call<api::RestoreSite>,
 ) -> Result<PreparedCall<RestoreSiteReply>, Failure> {
+    call.caller.check_recent_sign_in("recovering a site")?;
+    // The key or the session of such a caller ends with the restore, so it cannot do anything afterwards.
+    let is_remote = call.caller.principal().is_some();
+    if is_remote && !call.context.is_plan && call.request.root_key_hash.is_none() {
+        let key = app.founding.client.own("framework").call::<PrepareRootKey>(Empty {}).await?;
+        call.request.root_key_hash = Some(key.hash);
+    }
     let (request, kit) = (&call.request, &call.request.kit);
     if kit.format != Kit::FORMAT {
         return Err(Failure::precondition(format!(
@@ -115,7 +124,19 @@ pub(super) async fn restore(
         * GENERATION_EPOCHS;
     Ok(PreparedCall::new(plan.without_checking("the data in the repository"), async move {
         tracing::warn!(actor = call.caller.actor(), index = backup.index, "recovering a site from its configuration");
-        app.founding.restore(&backup, state, above).await?;
+        let RestoreSiteRequest { address, root_key_hash, .. } = call.request;
+        let (own, (done, result)) = (Arc::clone(&app), tokio::sync::oneshot::channel());
+        let member = InitClusterRequest { name: reply.name.clone(), address, root_key_hash };
+        app.local_voter.tasks.spawn("recovery of a site", async move {
+            let mut restored = own.founding.restore(&backup, state, above).await;
+            if is_remote && restored.is_ok() {
+                restored = own.founding.client.own("agent").call::<InitCluster>(member).await.map(drop);
+            }
+            drop(done.send(restored));
+        });
+        result
+            .await
+            .map_err(|_ended| Failure::unavailable("the hub is stopping").changed(acp_base::Change::Unknown))??;
         Ok(RestoreSiteReply { epoch: app.quorum().epoch, ..reply })
     }))
 }

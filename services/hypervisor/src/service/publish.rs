@@ -128,7 +128,12 @@ impl Owner {
             state: if is_new { SystemState::Creating } else { report.state },
             phase: phase_of(entry, report),
             intent: report.intent,
-            problem_field: (report.exit == Some(ExitReason::OutOfMemory) && !runs).then(|| "memory_bytes".to_owned()),
+            problem_field: (if runs {
+                entry.guest.oom_kills > 0
+            } else {
+                report.exit == Some(ExitReason::OutOfMemory)
+            })
+            .then(|| "memory_bytes".to_owned()),
             reason: match reason.is_empty() {
                 // For a virtual machine, this text is about QEMU and can be about a state that lasts only moments.
                 true if problem.is_empty() && runs && spec.is_container() => entry.guest.said.clone(),

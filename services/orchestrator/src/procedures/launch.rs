@@ -6,7 +6,7 @@ use acp_core_storage::{Reference, image_pool};
 use acp_io_daemon::new_uid;
 use acp_wire_api::{
     Empty,
-    cluster::{Create, CreateRequest, Protect, ProtectionRequest},
+    cluster::{Create, CreateRequest, PlanAction, PlanStep, Protect, ProtectionRequest},
     orchestrator::LaunchSystemRequest,
     plan::Plan,
     storage::{DeleteImage, ImageRequest, ImportImage, ImportImageRequest, ReadCatalogue},
@@ -35,31 +35,56 @@ const NOT_STARTED: &str = "not_started";
 const IMAGE: &str = "/disks/root/image";
 
 pub(crate) async fn prepare(acp: Connection, request: LaunchSystemRequest) -> Result<Procedure, Failure> {
-    let LaunchSystemRequest { name, mut spec, defaults, no_start, delete_on_failure, protect, timeout_ms } = request;
+    let names = request.names()?;
+    let LaunchSystemRequest { name, mut spec, defaults, no_start, delete_on_failure, protect, timeout_ms, .. } =
+        request;
+    if names.len() > 1 && delete_on_failure {
+        return Err(Failure::invalid("count: several systems are always kept after a failure"));
+    }
     let fetch = find_image(&acp, &name, &mut spec).await?;
-    let summary = format!("system {name} is created");
-    let new =
-        NewSystem { defaults, is_kept: !delete_on_failure, summary, ..NewSystem::new(new_uid(), name.clone(), spec) };
-    let mut plan = match &fetch {
-        Some(fetch) => {
-            check_free(&acp, Kind::System, &name).await?;
-            let mut plan = fetch.plan().without_checking("the spec, which depends on the image");
+    let unchecked = |fetch: &Fetch| fetch.plan().without_checking("the spec, which depends on the image");
+    let mut plan = fetch.as_ref().map(unchecked).unwrap_or_default();
+    let (mut steps, mut objects) = (Vec::from_iter(fetch.clone().map(Step::FetchImage)), Vec::new());
+    for name in &names {
+        let (summary, is_kept) = (format!("system {name} is created"), !delete_on_failure);
+        let new = NewSystem { defaults, is_kept, summary, ..NewSystem::new(new_uid(), name.clone(), spec.clone()) };
+        if fetch.is_some() || !objects.is_empty() {
+            check_free(&acp, Kind::System, name).await?;
             plan.effects.push(format!("system {name} is created"));
-            plan
+        } else {
+            plan = new.plan(&acp).await?;
         }
-        None => new.plan(&acp).await?,
-    };
+        plan.effects.extend((!no_start).then(|| format!("system {name} is started")));
+        let system = new.uid;
+        let start = FirstStart { system, is_placed: new.spec["node"].is_null(), is_kept, timeout_ms };
+        objects.push(system);
+        steps.push(Step::CreateSystem(new));
+        steps.extend(
+            (!no_start)
+                .then_some(Step::StartNewSystem(start))
+                .into_iter()
+                .chain(protect.then_some(Step::Protect(system))),
+        );
+    }
+    if names.len() > 1 {
+        check_equal(&acp, &names, &spec, fetch.is_some()).await?;
+        let state = if no_start { "created" } else { "running" };
+        steps.push(Step::Summarize(format!("systems {} to {} are {state}", names[0], names[names.len() - 1])));
+    }
     if !no_start {
-        plan.effects.push(format!("system {name} is started"));
         plan = plan.without_checking("whether its guest starts");
     }
-    let system = new.uid;
-    let start = FirstStart { system, is_placed: new.spec["node"].is_null(), is_kept: new.is_kept, timeout_ms };
-    let steps = fetch.map(Step::FetchImage).into_iter().chain([Step::CreateSystem(new)]);
-    let steps =
-        steps.chain((!no_start).then_some(Step::StartNewSystem(start))).chain(protect.then_some(Step::Protect(system)));
-    let object = (Kind::System, name.to_string());
-    Ok(Procedure { verb: "system-launch", object, objects: vec![system], steps: steps.collect(), undone: None, plan })
+    let object = (Kind::System, names[0].to_string());
+    Ok(Procedure { verb: "system-launch", object, objects, steps, undone: None, plan })
+}
+
+/// Checks that all systems can have the same spec, which is impossible with a port or a static address, and fit into the quota.
+async fn check_equal(acp: &Connection, names: &[Name], spec: &Value, lacks_image: bool) -> Result<(), Failure> {
+    let step = |name: &Name| PlanStep {
+        spec: Some(spec.clone()),
+        ..PlanStep::new(PlanAction::Create, Kind::System, name.clone())
+    };
+    if lacks_image { Ok(()) } else { acp.objects().plan(names.iter().map(step).collect()).await.map(drop) }
 }
 
 /// Replaces a reference in a spec by the name of its image. Returns the step that fetches an image which is missing.

@@ -195,11 +195,11 @@ impl Feed {
     fn log_broken(&mut self, is_broken: bool) {
         self.is_log_broken = is_broken;
         if is_broken {
-            warn!("QEMU cannot write to the console log");
+            warn!("the guest's output cannot be written to its log");
             let reason = "the console's log does not take the output (is its disk full?): only those attached see it";
             self.degradations.set(Part::ConsoleLog, Some(reason.to_owned()));
         } else {
-            info!("QEMU can write to the console log again");
+            info!("the guest's output is written to its log again");
             self.degradations.set(Part::ConsoleLog, None);
         }
     }

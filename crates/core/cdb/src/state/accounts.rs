@@ -17,6 +17,10 @@ use acp_wire_model::{
 use super::{Effect, EntryEffects, Record, State};
 use crate::{admit, limits::SESSIONS_MAX, refusal::Refusal, spec::Spec};
 
+/// Maximum number of SSH keys in an account, and the length of one: enough for RSA with 8,192 bits.
+const SSH_KEYS_MAX: usize = 16;
+const SSH_KEY_BYTES_MAX: usize = 2048;
+
 /// Whether an action can change the permissions of users.
 pub(super) fn concerns_users(action: &Action) -> bool {
     match action {
@@ -148,6 +152,17 @@ impl State {
                 admit::text("from", &session.from)?;
                 account.code_step = account.code_step.max(code_step);
                 add_session(&mut account, session, now_ms);
+            }
+            AccountChange::SshKeys { keys } => {
+                let is_key = |key: &String| {
+                    key.len() <= SSH_KEY_BYTES_MAX && key.contains(" AAAA") && !key.contains(char::is_control)
+                };
+                if keys.len() > SSH_KEYS_MAX || !keys.iter().all(is_key) {
+                    return Err(Refusal::invalid(format!(
+                        "keys: give at most {SSH_KEYS_MAX} public keys, each the line of a file like ~/.ssh/id_ed25519.pub"
+                    )));
+                }
+                account.ssh_keys = keys;
             }
             AccountChange::SessionEnded(ended) => end_session(&mut account, ended, now_ms),
             AccountChange::SessionRevoked(ended) => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use acp_base::{Remedy, Risk, WallTime};
+use acp_base::WallTime;
 use acp_wire_model::Kind;
 
 use super::{Finding, Rule, RuleInput, Strength, of_node, rule};
@@ -25,7 +25,7 @@ pub(super) fn expiring(wall: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
     let next: BTreeMap<_, _> = soon.into_iter().map(|(end_ms, key)| (key.owner, (end_ms, key))).collect();
     let finding = |(end_ms, key): (u64, &acp_wire_api::hub::Key)| {
         let text = format!("API key {} expires at {}, and its owner can renew it", key.name, WallTime(end_ms));
-        let remedy = vec![Remedy::host("Renew key", Risk::Safe, None, format!("acpctl key rotate {}", key.name))];
+        let remedy = vec![crate::remedy::renew_key(key.name.as_str())];
         let found = of_node(EXPIRING, Strength::Raises, (first.node.uid, &first.node.name), text);
         let found = Finding { remedy, lies_on: Vec::new(), ..found };
         match key.owner.zip(key.details.as_ref().and_then(|details| details.user.as_ref())) {

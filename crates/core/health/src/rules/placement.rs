@@ -17,9 +17,9 @@ const WITNESS: Rule = rule("witness", 10, [2, 2]);
 pub(super) fn no_witness(known: &RuleInput<'_>) -> Option<Finding> {
     let [first, _second] = known.nodes else { return None };
     known.subjects.values().find(|subject| subject.is_mirrored)?;
-    let text = "without a witness, systems with two copies fail over only by `recover node`; on a third machine, run: acpctl node join ADDRESS --witness";
+    let text = "without a witness, systems with two copies fail over only by `recover node`";
     let found = super::of_node(WITNESS, Strength::Raises, (first.node.uid, &first.node.name), text.to_owned());
-    Some(Finding { node: None, lies_on: Vec::new(), ..found })
+    Some(Finding { node: None, lies_on: Vec::new(), remedy: vec![remedy::add_witness()], ..found })
 }
 
 pub(super) fn misplaced(known: &RuleInput<'_>) -> Vec<Finding> {

@@ -65,7 +65,7 @@ pub(super) fn purged(wall: acp_base::WallTime, known: &RuleInput<'_>) -> impl It
             name: pool.name.clone(),
             uid: pool.uid,
             node: None,
-            text: "it has purged the recycle bin early, because it was nearly full; the events name what is gone: acpctl event list"
+            text: "it has purged the recycle bin early, because it was nearly full; the events name what is gone"
                 .to_owned(),
             since_ms: Some(at_ms),
             about: None,

@@ -23,10 +23,8 @@ pub(super) fn unused(known: &RuleInput<'_>) -> Vec<Finding> {
         let node = volume.home.as_ref()?;
         let (pool, name) = volume.name.split_once('/')?;
         let user = volume.last_user.as_deref().filter(|user| !systems.contains(user))?;
-        let text = format!(
-            "it belonged to system {user}, which was deleted: delete it too, or attach it to another system: acpctl \
-             system set SYSTEM --disk DISK,pool={pool},volume={name}"
-        );
+        let text =
+            format!("it belonged to system {user}, which was deleted: delete it too, or attach it to another system");
         Some(Finding {
             rule: UNUSED,
             strength: Strength::Raises,

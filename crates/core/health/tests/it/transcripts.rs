@@ -205,7 +205,7 @@ fn undoing_the_cause_is_the_first_remedy() {
     let cause = Cause { index: 7, time_ms: START, text: "root halved it".to_owned() };
     world.health.answer(questions[0].clone(), Some(cause));
     assert_eq!(world.health.questions(), []);
-    assert!(world.says(1).ends_with("; acpctl --yes event undo 7 && acpctl system start mail"));
+    assert!(world.says(1).ends_with("; acpctl system undo mail 7 && acpctl logs mail"));
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::{
 const RECHECK: Duration = Duration::from_secs(2);
 
 /// Methods whose replies contain only the caller's objects, and nodes.
-const OPEN_METHODS: [&str; 16] = [
+const OPEN_METHODS: [&str; 18] = [
     agent::GetStatus::NAME,
     agent::ListMembers::NAME,
     auth::GetCaller::NAME,
@@ -39,6 +39,8 @@ const OPEN_METHODS: [&str; 16] = [
     hub::Delegate::NAME,
     hub::ListNodes::NAME,
     jobs::List::NAME,
+    acp_wire_api::orchestrator::GetTemplate::NAME,
+    acp_wire_api::orchestrator::ListTemplates::NAME,
     storage::ReadCatalogue::NAME,
     webapi::GetEndpoint::NAME,
 ];

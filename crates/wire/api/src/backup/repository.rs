@@ -97,9 +97,12 @@ pub struct SetUpBackupsRequest {
     /// Name of the schedule. Default: `nightly`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Name>,
-    /// Time of the day in UTC. Default: `02:30`.
+    /// Time of the day. Default: `02:30`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
+    /// Time zone of that time, like `Europe/Oslo`. Default: UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
     /// Backups to keep of each system. Default: `daily=7,weekly=4`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<String>,

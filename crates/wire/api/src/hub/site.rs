@@ -27,6 +27,7 @@ pub struct SealedConfiguration {
 
 /// See [`RestoreSite`](super::RestoreSite).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RestoreSiteRequest {
     /// The kit, with the location and the login that work from here.
@@ -59,6 +60,7 @@ pub struct RestoreSiteRequest {
 
 /// See [`RestoreSite`](super::RestoreSite).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RestoreSiteReply {
     /// Name of the cluster.
     pub name: Name,

@@ -29,8 +29,11 @@ pub(super) async fn run(session: &mut Session, arguments: JoinArgs) -> Result<u8
     if witness {
         error::say("a witness stores the secrets of the cluster, like every voter: protect this host like a server");
     }
+    let member = member.unwrap_or_default();
     let Some(token) = secret::token(token)? else {
-        if plan {
+        if member.is_empty() {
+            return Err(Failure::invalid(format!("name a member, or pass a join code: {HOW_TO_GIVE_ONE}")));
+        } else if plan {
             return Err(Failure::invalid(format!("a plan needs a token: {HOW_TO_GIVE_ONE}")));
         }
         let request = RequestJoinRequest {

@@ -272,7 +272,11 @@ fn hub_router(heard: &RequestLog) -> Router {
     let mut routes = router.with(heard);
     routes.once::<hub::CreateToken, _>(move |noted, call| {
         noted.note::<hub::CreateToken>(&call.request);
-        answer(hub::CreateTokenReply { token: token(&call.request), secret: TOKEN.to_owned() })
+        answer(hub::CreateTokenReply {
+            token: token(&call.request),
+            secret: TOKEN.to_owned(),
+            join_code: String::new(),
+        })
     });
     router.once::<hub::ListTokens, _, _>(move |_call| {
         let request = hub::CreateTokenRequest { lifetime_ms: None, uses: Some(4), no_root_key: true };

@@ -38,10 +38,10 @@ const SPEC_BYTES_MAX: usize = 240 << 10;
 /// An object that a job creates or replaces.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Declaration {
-    kind: Kind,
-    name: Name,
-    uid: Uid,
-    spec: Value,
+    pub(crate) kind: Kind,
+    pub(crate) name: Name,
+    pub(crate) uid: Uid,
+    pub(crate) spec: Value,
 }
 
 /// A project that was checked.

@@ -24,7 +24,7 @@ export interface Action extends ApiRequest {
   /** What it interrupts or destroys. Buttons, menus, bulk actions and the search ask for confirmation if it is given. */
   ask?: Consequence;
   /** Runs after it has succeeded, also if its button has disappeared with its object. */
-  onSuccess?: () => void;
+  onSuccess?: (body: unknown) => void;
 }
 export interface Consequence {
   title: string;

@@ -94,6 +94,7 @@ const LISTS = {
   user: "/v1/users",
   grant: "/v1/grants",
   provider: "/v1/providers",
+  "template-list": "/v1/template-lists",
 } as const satisfies Partial<Record<Kind, PathWith<"post">>>;
 type DeclaredKind = keyof typeof LISTS;
 const scopeOf = (kind: Kind) =>
@@ -107,7 +108,7 @@ const creation = (kind: DeclaredKind, name: string, spec: object): Action => ({
   command: ["acpctl", kind, "create", word(name || "NAME"), ...flagsOf(spec)].join(" "),
   method: "POST",
   path: LISTS[kind],
-  body: { name, spec } satisfies Record<Exclude<keyof NewSystem, "start" | "defaults" | "password">, unknown>,
+  body: { name, spec } satisfies Record<Exclude<keyof NewSystem, "start" | "defaults" | "password" | "count">, unknown>,
   scope: scopeOf(kind),
 });
 const update = ({ kind, name, uid, version }: Resource, patch: object): Action => ({

@@ -99,13 +99,13 @@ function describe(spec: Schema, kind: Kind): KindInfo {
   return {
     kind,
     plural,
-    title: upper(plural),
+    title: upper(plural.replace("-", " ")),
     about: spec["x-summary"] ?? "",
     page: spec["x-page"] ?? "",
     columns: spec["x-columns"] ?? [],
     leaves: spec["x-leaves"] ?? "",
     spec,
-    create: all.find(({ id }) => id === `create${upper(kind)}`),
+    create: all.find(({ id }) => id.toLowerCase() === `create${kind.replace("-", "")}`),
     edit: all.find(({ method }) => method === "PATCH"),
     verbs: verbs.sort((a, b) => Number(isDeletion(a)) - Number(isDeletion(b))),
   };
@@ -133,5 +133,5 @@ export const GENERAL_OPERATIONS: Operation[] = OPERATIONS.filter(
 /** `Take over` for `takeOverSystem` in the menu of a system, `Take over system` elsewhere. */
 export function titleOf({ id }: Operation, kind?: Kind): string {
   const words = id.split(/(?=[A-Z])/).map((word) => word.toLowerCase().replace(/^tpm$/, "TPM"));
-  return upper(words.filter((word) => word !== kind).join(" "));
+  return upper(words.filter((word) => !kind?.split("-").includes(word)).join(" "));
 }

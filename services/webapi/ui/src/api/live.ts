@@ -4,11 +4,13 @@ import { useQuery } from "@tanstack/react-query";
 import { useMemo, useSyncExternalStore } from "react";
 import { outdatedBy } from "../lib/events";
 import { heardVoters } from "../lib/states";
+import { may } from "./action";
 import { get, queryClient, READ, useApi, WATCH } from "./client";
 import { connection } from "./connection";
 import { inWords, statusOf } from "./problem";
 import { url } from "./request";
 import { type Silence, sorted, useResources, useWatchFailure, watchResources } from "./resources";
+import { isTenant } from "./rights";
 import { type Event, type LogEvent, type Node, type QuorumStatus, toEvent } from "./schema";
 import { Throttle } from "./watch";
 
@@ -131,10 +133,15 @@ async function readQuorum(): Promise<QuorumStatus> {
   }
 }
 const QUORUM = { queryKey: [READ, "quorum"], queryFn: readQuorum };
-export const useQuorum = () => useQuery({ ...QUORUM, refetchInterval: 2_000 }).data;
+/** Whether the user may read more than projects. */
+export const useReadsCluster = (): boolean => !isTenant(useConnection().identity);
+export const useJoinRequests = () =>
+  useApi("/v1/requests", {}, { enabled: may(useConnection().identity?.scope, "admin") });
+export const useQuorum = () => useQuery({ ...QUORUM, refetchInterval: 2_000, enabled: useReadsCluster() }).data;
 /** Whether the cluster has no quorum. It sends no requests: the frame of each page asks all the time. */
-export const useNoQuorum = (): boolean => !!useQuery({ ...QUORUM, staleTime: Infinity }).data?.degraded;
-export const useCluster = () => useApi("/v1/cluster", {}, { refetchInterval: 3_000 }).data;
+export const useNoQuorum = (): boolean =>
+  !!useQuery({ ...QUORUM, staleTime: Infinity, enabled: useReadsCluster() }).data?.degraded;
+export const useCluster = () => useApi("/v1/cluster", {}, { refetchInterval: 3_000, enabled: useReadsCluster() }).data;
 export function useMembers(): Node[] {
   const { data } = useApi("/v1/nodes", { limit: 1000 }, { refetchInterval: 3_000 });
   return useMemo(() => sorted(data?.items ?? []), [data]);

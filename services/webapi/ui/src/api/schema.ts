@@ -34,7 +34,7 @@ interface IrregularObjects {
   source: { spec: object; status: Api.SourceStatus; stats: { [field: string]: unknown } };
 }
 type Objects = IrregularObjects & {
-  [K in Exclude<Api.Kind, keyof IrregularObjects>]: Api.components["schemas"][Capitalize<K>];
+  [K in Exclude<Api.Kind, keyof IrregularObjects>]: Api.components["schemas"][TypeName<K>];
 };
 
 type StateOf<Status> = Status extends { state: infer State } ? State : "present" | "missing";
@@ -82,3 +82,8 @@ export const toEvent = (event: Api.Event) => event as Event;
 export type ObjectEvent = ["put" | "delete", Api.Object] | ["synced", object];
 export type LogEvent = ["event", Event];
 export type JobEvent = ["job", Api.Job] | ["ended", Api.JobState];
+
+/** `TemplateList` for `template-list`. */
+type TypeName<K extends string> = K extends `${infer First}-${infer Rest}`
+  ? `${Capitalize<First>}${Capitalize<Rest>}`
+  : Capitalize<K>;

@@ -39,10 +39,16 @@ export const signIn = (credentials: Credentials) =>
 export const setPassword = (setup: string, password: string) =>
   request<{ user: string }>("POST", "/setup", { link: setup, password });
 
+export const createFirstAdmin = (code: string, user: string, password: string) =>
+  request<{ user: string }>("POST", "/first-admin", { code, user, password });
+
+/** Why this node has ended the session on purpose. The sign-in form shows it. `host`: a member of the new cluster. */
+export const ending: { notice?: { title: string; text: string; host?: string } } = {};
+
 /** Time after which the form offers password and key without knowing the providers. */
 const PROVIDERS_MS = 5_000;
 export const readProviders = () =>
-  request<{ providers: string[]; has_users: boolean }>(
+  request<{ providers: string[]; has_users: boolean; needs_setup: boolean }>(
     "GET",
     "/providers",
     undefined,

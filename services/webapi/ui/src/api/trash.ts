@@ -36,15 +36,15 @@ export const undelete = (
   { uid, name }: Pick<TrashItem, "uid" | "name">,
   options: { as?: string; reassign?: true } = {},
 ): Action => ({
-  ...act("undelete", "Undelete", { name: uid, ...options }),
+  ...act("undelete", "Restore", { name: uid, ...options }),
   command: ["acpctl undelete", word(name), ...switchesOf(options)].join(" "),
 });
 
 export const purge = ({ uid, kind, name }: TrashItem): Action => ({
-  ...act("purgeTrash", "Purge", { name: uid }),
+  ...act("purgeTrash", "Delete permanently", { name: uid }),
   command: `acpctl --yes trash purge ${uid}`,
   ask: {
-    title: `Purge ${kind} ${name}?`,
+    title: `Delete ${kind} ${name} permanently?`,
     about: `Deletes ${kind === "system" ? "the disks that were created for it" : "its data"}, with all snapshots. This cannot be undone.`,
   },
 });

@@ -19,8 +19,16 @@ import {
 import { Link, Navigate, Outlet, useLocation, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useState } from "react";
 import { may } from "../api/action";
-import { useApi } from "../api/client";
-import { useCluster, useConnection, useHeard, useLog, useMembers, useQuorum, useSilence } from "../api/live";
+import {
+  useCluster,
+  useConnection,
+  useHeard,
+  useJoinRequests,
+  useLog,
+  useMembers,
+  useQuorum,
+  useSilence,
+} from "../api/live";
 import { useResources } from "../api/resources";
 import { isTenant, mayOpen } from "../api/rights";
 import type { Node } from "../api/schema";
@@ -38,8 +46,11 @@ import { useAt } from "../lib/at";
 import { count, listed, span } from "../lib/format";
 import { hostMemory } from "../lib/memory";
 import { active } from "../lib/problems";
+import { useInProject } from "../lib/projects";
 import type { Glyph as Shape } from "../lib/states";
+import { ManualLink } from "./ManualLink";
 import { closePalette, openPalette, Palette } from "./Palette";
+import { ProjectMenu } from "./ProjectMenu";
 import type { Search } from "./router";
 import { UserMenu } from "./UserMenu";
 
@@ -153,12 +164,12 @@ function Side() {
   const at = useAt();
   const cluster = useCluster();
   const { heard, isLost, grey } = useRing();
-  const systems = useResources("system").resources;
+  const systems = useInProject(useResources("system").resources);
   const members = useMembers();
-  const { data: asked } = useApi("/v1/requests", {});
+  const { data: asked } = useJoinRequests();
   const counts: Record<string, number | undefined> = {
     Systems: systems.length,
-    Applications: useResources("stack").resources.length,
+    Applications: useInProject(useResources("stack").resources).length,
     Nodes: members.length,
   };
   const { identity } = useConnection();
@@ -193,6 +204,7 @@ function Side() {
           </small>
         </span>
       </Link>
+      <ProjectMenu />
       <nav className="nav" aria-label="Pages">
         {NAV.filter((one) => mayOpen(one.to, identity) && (isShown[one.name] ?? true)).map(
           ({ to, name, icon: Icon }) => (
@@ -216,6 +228,7 @@ function Side() {
       )}
       <Members members={isTenant(identity) ? [] : members} />
       <UserMenu />
+      <ManualLink />
     </>
   );
 }

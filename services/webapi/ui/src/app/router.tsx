@@ -17,6 +17,8 @@ import { Page } from "./Page";
 
 export interface Search {
   at?: number;
+  /** The project whose systems and applications are shown; absent: all. */
+  project?: string;
   where?: string;
   group?: "node" | "tag" | "flat";
   /** `screens`: the systems as tiles with their screens. */
@@ -54,6 +56,7 @@ function read(search: Record<string, unknown>): Search {
   const at = Number(search.at);
   return {
     at: Number.isInteger(at) && at > 0 ? at : undefined,
+    project: text(search.project),
     where: text(search.where),
     group: search.group === "flat" || search.group === "tag" ? search.group : undefined,
     view: search.view === "screens" ? "screens" : undefined,
@@ -77,7 +80,7 @@ function read(search: Record<string, unknown>): Search {
 const root = createRootRoute({
   component: Frame,
   validateSearch: read,
-  search: { middlewares: [retainSearchParams<Search>(["at", "wall"])] },
+  search: { middlewares: [retainSearchParams<Search>(["at", "wall", "project"])] },
   notFoundComponent: () => (
     <Page title="Page not found">
       <p className="nothing">There is no page with this address.</p>

@@ -152,7 +152,7 @@ export async function perform(
   if (hasField<Accepted>(answer.body, "job") && answer.body.job) await followed(answer.body, tell).finally(refresh);
   // Its command does what follows as well.
   if (isNoted) noteAction(action);
-  action.onSuccess?.();
+  action.onSuccess?.(answer.body);
   return action.next ? perform(action.next, tell, false) : answer;
 }
 

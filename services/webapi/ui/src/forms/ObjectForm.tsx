@@ -10,7 +10,7 @@ import { useResources } from "../api/resources";
 import { fullName } from "../api/rights";
 import type { Kind, SystemSpec } from "../api/schema";
 import { Said, Waiting } from "../components/basics";
-import { listed, upper } from "../lib/format";
+import { listed, ownTimeZone, upper } from "../lib/format";
 import { fieldsIn, flagsOf, type JsonObject, patchBack, word } from "../lib/spec";
 import type { FormState } from "./context";
 import { childOf, type Field, fieldsBelow, toField } from "./fields";
@@ -101,7 +101,11 @@ export function ObjectForm({ kind, uid, initial, variant = "", featured, done, c
         {...common}
         id={`new ${kind} ${initial?.name ?? ""} ${variant}`}
         root={root}
-        initial={{ ...initial, spec: initial?.spec ?? {}, ...(hasDefaults && { defaults: true }) }}
+        initial={{
+          ...initial,
+          spec: { ...(kind === "schedule" && { time_zone: ownTimeZone() }), ...initial?.spec },
+          ...(hasDefaults && { defaults: true }),
+        }}
         action={(value) => creation(info, create, root, value)}
         label="Create"
         hasPlan={create.hasPlan}

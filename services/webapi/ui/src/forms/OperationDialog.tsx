@@ -18,7 +18,7 @@ import { concealed, differ } from "./values";
 const isRenaming = ({ path }: Operation): boolean => path.endsWith("/rename");
 
 /** Operations that change other objects than their form names. */
-const REVIEWED = ["approveProposal", "undoChanges"];
+const REVIEWED = ["approveProposal", "undoChanges", "recoverSite"];
 
 /** The parameters that the form asks for. An object gives its name, and the server finds its node. */
 const parametersOf = ({ parameters }: Operation, resource?: Resource) =>

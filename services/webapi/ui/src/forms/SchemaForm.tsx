@@ -55,6 +55,10 @@ export interface SchemaFormProps {
 export interface Flow {
   /** The pointer of the field that shows an error of the server. */
   fieldOf: (error: FieldError) => string;
+  /** Precedes the fields. */
+  above?: React.ReactNode;
+  /** Why the form cannot be sent yet. */
+  not?: (value: JsonObject) => string | undefined;
   /** Follows the fields. `check` marks the required fields without a value, and returns whether there are none. */
   below?: (value: JsonObject, check: () => boolean, set: (value: JsonObject) => void) => React.ReactNode;
   /** The fields for a value, if they depend on it. */
@@ -94,7 +98,7 @@ function useForm({ id, initial, suggested, action, hasPlan, isEdit, done, failed
     return !missing.length;
   };
   const submit = async () => {
-    if (running) return;
+    if (running || flow?.not?.(draft.value)) return;
     if (draft.yaml?.error || overlaps.length) return refuse([]);
     if (!check()) return;
     if (request) setRunning({ action: request });
@@ -171,6 +175,7 @@ export function SchemaForm(props: SchemaFormProps) {
             )}
           </div>
           {draft.isRestored && <p className="s3 small">Your unsaved input was kept. Cancel discards it.</p>}
+          {flow?.above}
           <Overlaps pointers={form.overlaps} keep={keepMine} />
           {general.map(({ message }) => (
             <p key={message} className="form-error" role="alert" data-invalid tabIndex={-1}>
@@ -233,7 +238,7 @@ function Footer({
   const { request, running, missing, errors, draft, verdict } = form;
   const lacksPlan = !!needsReview && (!verdict?.plan || !!verdict.isOutdated);
   const obstacleOf = useObstacle();
-  const obstacle = request && obstacleOf(request);
+  const obstacle = flow?.not?.(draft.value) || (request && obstacleOf(request));
   const discard = () => {
     draft.forget();
     cancel();

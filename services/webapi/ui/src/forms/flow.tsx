@@ -1,10 +1,17 @@
 //! Parts of guided flows: their tabs, and fields that no schema has.
 
+import { IconArrowRight } from "@tabler/icons-react";
 import type { Schema } from "../api/document";
+import type { Plan } from "../api/schema";
+import { Effect } from "../components/Effect";
+import { upper } from "../lib/format";
 import { type Field, toField } from "./fields";
 
 export const textField = (name: string, title: string, more: Schema & { isRequired?: boolean } = {}): Field =>
   toField(name, { type: "string", title, ...more }, more.isRequired);
+
+export const choiceField = (name: string, title: string, choices: string[], chosen?: string): Field =>
+  toField(name, { title, enum: choices, default: chosen });
 
 export const groupOf = (name: string, title: string, fields: Field[]): Field => ({
   ...toField(name, { title }),
@@ -37,5 +44,30 @@ export function Tabs<Tab extends string>({
         </button>
       ))}
     </div>
+  );
+}
+
+/** The effects and the warnings of a plan, as items of “What happens”. */
+export const PlanEffects = ({ plan }: { plan?: Plan }) => (
+  <>
+    {plan?.effects.map((one) => (
+      <Effect key={one} icon={IconArrowRight} title={upper(one)} />
+    ))}
+    {plan?.warnings.map((one) => (
+      <Effect key={one} title={upper(one)} />
+    ))}
+  </>
+);
+
+/** Reads text files of this computer. Several are joined. */
+export function OpenFile({ label, accept, take }: { label: string; accept?: string; take: (text: string) => void }) {
+  const read = ({ target }: React.ChangeEvent<HTMLInputElement>) =>
+    void Promise.all([...(target.files ?? [])].map((file) => file.text())).then(
+      (all) => all.length && take(all.join("\n")),
+    );
+  return (
+    <label className="row wrap s2 small">
+      {label} <input type="file" accept={accept} multiple={!accept} onChange={read} />
+    </label>
   );
 }

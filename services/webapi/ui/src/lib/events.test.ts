@@ -15,7 +15,7 @@ const event = (index: number, type: string, possible = true, uid = "web"): Event
   undo: { possible },
 });
 
-test("an undo is offered if the server allows it, except for a creation", () => {
+test("W7: an undo is offered if the server allows it, except for a creation", () => {
   const events = [event(1, "create"), event(2, "update", false), event(3, "update")];
   expect(events.map(offersUndo)).toEqual([false, false, true]);
 });

@@ -82,6 +82,10 @@ export const plain = (text: string): string =>
 export const browserSince = (key: string): number | undefined =>
   Number(/^web-(\d{13})(?:@\S+)?$/.exec(key)?.[1]) || undefined;
 
+/** The actor of a change. The key behind a sign-in link has a name that its user has never seen. */
+export const actorInWords = (actor: string): string =>
+  browserSince(actor.replace(/^key (\S+).*/, "$1")) ? "a browser (sign-in link)" : actor;
+
 export const count = (n: number): string => n.toLocaleString("en-GB");
 export function some(n: number, one: string, many = `${one}s`): string {
   return `${count(n)} ${n === 1 ? one : many}`;
@@ -125,3 +129,6 @@ export interface TextPart {
 /** Splits a message into text and code. */
 export const partsOf = (text: string): TextPart[] =>
   text.split("`").map((part, at) => (at % 2 ? { text: part, isCode: true } : { text: part }));
+
+/** The time zone of this browser, like `Europe/Oslo`. */
+export const ownTimeZone = (): string => Intl.DateTimeFormat().resolvedOptions().timeZone;

@@ -1,8 +1,9 @@
 //! Converts the remedies of the server into actions and links.
 
 import { DECLARATIONS } from "../../typegen/dist/verbs";
-import type { Action } from "../api/action";
+import { type Action, act } from "../api/action";
 import type { Problem, Remedy, RemedyView } from "../api/schema";
+import { saveFile } from "./download";
 import { listed } from "./format";
 
 const OPERATIONS: Record<string, Pick<Action, "scope" | "isJob"> | undefined> = DECLARATIONS;
@@ -10,16 +11,31 @@ const OPERATIONS: Record<string, Pick<Action, "scope" | "isJob"> | undefined> = 
 /** An operation has a second ID for its path that names a node. */
 export const operationOf = ({ operation }: Remedy): string => operation?.replace(/OfNode$/, "") ?? "";
 
+/** Saves the kit of a repository as a file. The tag then ends the reminder in the health report. */
+export function downloadKit(name: string): Action {
+  const command = `acpctl repository kit ${name} > ${name}.kit`;
+  const exported = { ...act("exportKit", "Download recovery kit", { name }), command };
+  const body = { notes: { tags: { "kit-exported": "" } } };
+  return {
+    ...exported,
+    onSuccess: (kit) => saveFile(`${name}.kit`, `${JSON.stringify(kit, null, 2)}\n`),
+    next: { ...exported, method: "PATCH", path: `/v1/repositories/${name}`, body },
+  };
+}
+
 /** The request of a call. */
-export const actionOf = (remedy: Remedy): Action => ({
-  scope: "admin",
-  ...OPERATIONS[operationOf(remedy)],
-  label: remedy.label,
-  command: remedy.command,
-  method: remedy.method as Action["method"],
-  path: remedy.path ?? "",
-  body: remedy.body ?? undefined,
-});
+export const actionOf = (remedy: Remedy): Action =>
+  operationOf(remedy) === "exportKit"
+    ? downloadKit(remedy.path?.split("/").at(-2) ?? "")
+    : {
+        scope: "admin",
+        ...OPERATIONS[operationOf(remedy)],
+        label: remedy.label,
+        command: remedy.command,
+        method: remedy.method as Action["method"],
+        path: remedy.path ?? "",
+        body: remedy.body ?? undefined,
+      };
 
 export interface Target {
   to: string;
@@ -58,6 +74,8 @@ export function targetOf({ kind, name, node, view }: Remedy): Target {
   const views: Record<RemedyView, Target> = {
     log: kind === "pipeline" && node ? { to: `/nodes/${node}/pipelines`, search: page.search } : page,
     volumes: page,
+    ports: page,
+    compose: { to: `/applications/${name}` },
     systems: { to: "/systems", search: { where: `node=${name}` } },
     placement: { ...page, search: { why: "yes" } },
     quorum: { to: "/nodes" },
@@ -89,8 +107,13 @@ export function remediesOf(problems: Partial<Pick<Problem, "name" | "node" | "re
   });
 }
 
-/** The page that a remedy opens: that of a view, or the page with the plan of a recovery. */
+/** The page that a remedy opens: that of a view, or one that shows the plan, the form or the secret of a call. */
 export function linkOf(remedy: Remedy): Target | undefined {
   if (remedy.type === "view") return targetOf(remedy);
-  return operationOf(remedy) === "recoverNode" ? { to: remedy.path!.replace(/^\/v1|\/recover$/g, "") } : undefined;
+  const pages: Record<string, Target> = {
+    recoverNode: { to: remedy.path?.replace(/^\/v1|\/recover$/g, "") ?? "" },
+    createRepository: { to: "/objects/repository", search: { open: "new" } },
+    rotateKey: { to: "/access" },
+  };
+  return pages[operationOf(remedy)];
 }

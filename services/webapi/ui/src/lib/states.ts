@@ -36,10 +36,23 @@ const PHASES = {
   failed: { glyph: "down", word: "Failed" },
 } satisfies Record<string, StatusStyle>;
 
+/** A container that was restarted several times counts as working again when it has run for so long. */
+const STABLE_MS = 20_000;
+function keepsCrashing(system: Resource<"system">): boolean {
+  const { restarts = 0, since_ms: since = 0, phase } = statusOf(system);
+  return (
+    !!phase &&
+    restarts > 1 &&
+    oughtToRun(system) &&
+    (phase === "restarting" || (phase === "running" && Date.now() - since < STABLE_MS))
+  );
+}
+
 export function systemStyle(system: Resource<"system">, silent: ReadonlySet<string> = new Set()): StatusStyle {
   if (silent.has(nodeOf(system))) return { glyph: "unknown", word: "Unknown" };
   if (isStuck(system)) return { glyph: "warn", word: "Not created" };
   const phase = statusOf(system).phase;
+  if (keepsCrashing(system)) return { glyph: "down", word: "Keeps crashing" };
   if (phase && phase !== "running" && system.state !== "paused" && system.state !== "stopping")
     return phase === "ready" && system.reason ? { ...PHASES.ready, glyph: "warn" } : PHASES[phase];
   switch (system.state) {

@@ -88,7 +88,7 @@ export class FakeServer {
 
   /** Returns one page, like the API. */
   #list({ path, query }: Call): unknown {
-    const kind = /^\/v1\/(?:objects\/(\w+)|(user|grant|provider)s)$/.exec(path)?.slice(1).find(Boolean);
+    const kind = /^\/v1\/(?:objects\/([\w-]+)|(user|grant|provider)s)$/.exec(path)?.slice(1).find(Boolean);
     if (!kind) return new Promise(() => {});
     const rest = [...this.#objects.values()].filter((one) => one.kind === kind).slice(Number(query.after ?? 0));
     const limit = Number(query.limit);

@@ -1,21 +1,21 @@
 //! Access: users, sessions, grants, sign-in methods, API keys, join requests, join tokens, and roles of nodes.
 
 import { useNavigate, useSearch } from "@tanstack/react-router";
-import { useState } from "react";
 import { may } from "../../api/action";
-import { createToken, revokeKey, revokeToken, setRole, setVoters } from "../../api/actions";
+import { revokeKey, revokeToken, setRole, setVoters } from "../../api/actions";
 import { useApi } from "../../api/client";
-import { useConnection, useMembers, useQuorum } from "../../api/live";
-import { hasField } from "../../api/request";
-import type { CreateTokenReply, Role } from "../../api/schema";
+import { useConnection, useJoinRequests, useMembers, useQuorum } from "../../api/live";
+import type { Role } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
-import { ActionButton, Command } from "../../components/ActionButton";
+import { ActionButton } from "../../components/ActionButton";
 import { Head, Time } from "../../components/basics";
 import { ErrorBoundary } from "../../components/ErrorBoundary";
 import { ask, type Field, FormButton, listOf, type Question } from "../../forms/FormDialog";
 import { browserSince, some, span } from "../../lib/format";
+import { AddNodeButton } from "../nodes";
 import { ResourceSection, ResourceSections } from "../objects";
+import { Certificates } from "./Certificates";
 import { Joining } from "./Joining";
 import { Keys } from "./Keys";
 import { Providers } from "./Providers";
@@ -26,16 +26,14 @@ const BROWSERS_MAX = 6;
 
 export function AccessPage() {
   const keys = useApi("/v1/keys", { limit: 1000 });
-  const { data: requests } = useApi("/v1/requests", {});
+  const { data: requests } = useJoinRequests();
   const { data: tokens } = useApi("/v1/tokens", {});
   const { data: roles } = useApi("/v1/roles", {});
   const { identity } = useConnection();
   const { show } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
-  const [token, setToken] = useState("");
   const asked = requests?.items ?? [];
   const browsers = (keys.data?.items ?? []).filter((key) => browserSince(key.name));
-  const isAdmin = may(identity?.scope, "admin");
   return (
     <Page title="Access" isNow panel={show && <UserPanel name={show} close={() => void navigate({ to: "/access" })} />}>
       <div className="columns access">
@@ -57,7 +55,6 @@ export function AccessPage() {
           ))}
           <section className={asked.length ? "sec" : ""}>
             <Head title="Join tokens" beside="anyone with a token can join a node" />
-            {token && <Command text={`acpctl node join ADDRESS --token ${token}`} />}
             <ul className="lines">
               {(tokens?.items ?? []).map((one) => (
                 <li key={one.uid} className="row" style={{ minHeight: 44 }}>
@@ -69,16 +66,9 @@ export function AccessPage() {
                 </li>
               ))}
             </ul>
-            {isAdmin && (
-              <ActionButton
-                action={createToken()}
-                look="s"
-                done={({ body }) => {
-                  if (hasField<CreateTokenReply>(body, "secret")) setToken(body.secret);
-                }}
-              />
-            )}
+            <AddNodeButton />
           </section>
+          <Certificates />
           {browsers.length > 0 && (
             <section className="sec">
               <Head title="Sign-in links" beside="browsers that signed in with one" />

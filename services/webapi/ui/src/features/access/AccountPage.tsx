@@ -2,6 +2,7 @@
 
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
+import { act } from "../../api/action";
 import { refresh, useApi } from "../../api/client";
 import { connection } from "../../api/connection";
 import { useConnection } from "../../api/live";
@@ -11,6 +12,7 @@ import type { Principal } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { Failed, Head, Waiting } from "../../components/basics";
 import { Dialog } from "../../components/Dialog";
+import { ask, FormButton } from "../../forms/FormDialog";
 import { Keys } from "./Keys";
 import { PasswordForm } from "./PasswordForm";
 import { AccessReason, providerOf, Sessions } from "./Users";
@@ -92,6 +94,7 @@ function Account({ identity }: { identity: Principal }) {
           </ul>
         )}
       </section>
+      <SshKeys />
       <Sessions owner={{ name, uid }} />
       <Keys owner={uid} />
       {change && (
@@ -113,5 +116,27 @@ function Account({ identity }: { identity: Principal }) {
         </Dialog>
       )}
     </div>
+  );
+}
+
+/** The public keys that “New VM” offers. */
+function SshKeys() {
+  const keys = useApi("/v1/whoami", {}).data?.ssh_keys ?? [];
+  const question = ask({
+    title: "Edit SSH keys",
+    about: "Existing systems keep the keys that they have.",
+    fields: { keys: { label: "Public keys, one per line", lines: true, value: keys.join("\n") } },
+    make: ({ keys }) => ({
+      ...act("setSshKeys", "Save", { keys: keys.split("\n").flatMap((key) => key.trim() || []) }),
+      scope: "read",
+    }),
+  });
+  return (
+    <section className="sec">
+      <Head title="SSH keys" beside="for new virtual machines" more={<FormButton question={question} look="s" />} />
+      <p className="s2 wrapped">
+        {keys.map((key) => key.split(" ").slice(2).join(" ") || key.split(" ")[0]).join(", ") || "None yet."}
+      </p>
+    </section>
   );
 }

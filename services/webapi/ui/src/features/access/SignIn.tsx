@@ -2,11 +2,11 @@
 
 import { Modal, TextInput } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
-import { useState } from "react";
+import { useEffect, useState } from "react";
 import { connection } from "../../api/connection";
 import { useConnection } from "../../api/live";
 import { statusOf } from "../../api/problem";
-import { goToProvider, readProviders, setupLink, signIn } from "../../api/session";
+import { createFirstAdmin, ending, goToProvider, readProviders, setupLink, signIn } from "../../api/session";
 import { Waiting } from "../../components/basics";
 import { Ring } from "../../components/Glyph";
 import { PasswordForm, useAttempt } from "./PasswordForm";
@@ -18,8 +18,12 @@ const PROVIDERS_AGAIN_MS = 10_000;
 export function SignIn() {
   const { state } = useConnection();
   const [setup, setSetup] = useState(setupLink);
+  useEffect(() => {
+    if (state === "open") ending.notice = undefined;
+  }, [state]);
   if (!setup && state !== "signed-out") return null;
-  const title = setup ? "Set your password" : "Sign in";
+  const { notice } = ending;
+  const title = setup ? "Set your password" : (notice?.title ?? "Sign in");
   return (
     <Modal
       key={title}
@@ -42,6 +46,11 @@ export function SignIn() {
             <p className="s2 small ell">on {location.hostname}</p>
           </div>
         </div>
+        {notice && (
+          <p role="status">
+            {notice.text} {notice.host && <a href={`https://${notice.host}:${location.port}/`}>Open the cluster</a>}
+          </p>
+        )}
         {setup ? (
           <Setup
             secret={setup}
@@ -85,7 +94,7 @@ function Methods() {
   // The session exists, and the form still shows the recovery codes.
   const [isSignedIn, setSignedIn] = useState(false);
   const providers = data?.providers ?? [];
-  const isKey = wantsKey ?? (data?.has_users === false && !providers.length);
+  const isKey = wantsKey ?? (data?.has_users === false && !providers.length && !data.needs_setup);
   return (
     <>
       {!isSignedIn && alert}
@@ -93,6 +102,8 @@ function Methods() {
         <KeyForm />
       ) : !isFetched && wantsKey === undefined ? (
         <Waiting rows={4} />
+      ) : data?.needs_setup ? (
+        <FirstAdminForm />
       ) : (
         <PasswordForm label="Sign in" signedIn={() => setSignedIn(true)} done={() => void connection.reconnect()}>
           {providers.map((name) => (
@@ -106,7 +117,7 @@ function Methods() {
       {!isSignedIn && (
         <>
           <button type="button" className="btn quiet" onClick={() => setWantsKey(!isKey)}>
-            {isKey ? "Use a password" : "Use an API key"}
+            {isKey ? (data?.needs_setup ? "Use the setup code" : "Use a password") : "Use an API key"}
           </button>
           <p className="s2 small">
             No access? Run <code className="mono">acpctl web</code> as root on a node. It prints a link that signs you
@@ -146,6 +157,49 @@ function KeyForm() {
       {alert}
       <button type="submit" className="btn pri big" disabled={busy || !typed.trim()}>
         {busy ? "Signing in" : "Sign in"}
+      </button>
+    </form>
+  );
+}
+
+/** Creates the first admin of a new node, and signs in. */
+function FirstAdminForm() {
+  const [typed, setTyped] = useState({ code: "", user: "admin", password: "", repeated: "" });
+  const { busy, alert, attempt } = useAttempt();
+  const field = (name: keyof typeof typed) => ({
+    value: typed[name],
+    spellCheck: false,
+    onChange: ({ target: { value } }: React.ChangeEvent<HTMLInputElement>) =>
+      setTyped((now) => ({ ...now, [name]: value })),
+  });
+  const submit = attempt(async () => {
+    if (typed.password !== typed.repeated) throw new Error("The two passwords differ.");
+    const { user } = await createFirstAdmin(typed.code, typed.user, typed.password);
+    await signIn({ user, password: typed.password });
+    await connection.reconnect();
+  });
+  return (
+    <form onSubmit={submit} className="stack form">
+      <TextInput
+        {...field("code")}
+        label="Setup code"
+        description="The text console of this host shows it"
+        autoFocus
+        data-autofocus
+        autoComplete="off"
+      />
+      <TextInput {...field("user")} label="Name" autoComplete="username" autoCapitalize="none" />
+      <TextInput
+        {...field("password")}
+        type="password"
+        label="Password"
+        description="At least 10 characters"
+        autoComplete="new-password"
+      />
+      <TextInput {...field("repeated")} type="password" label="Repeat password" autoComplete="new-password" />
+      {alert}
+      <button type="submit" className="btn pri big" aria-busy={busy}>
+        Create admin
       </button>
     </form>
   );

@@ -3,7 +3,7 @@
 import { Modal } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
-import { may, SCOPES } from "../../api/action";
+import { type Action, may, SCOPES } from "../../api/action";
 import { declare, endSession, linkUser, remove, resetUser } from "../../api/actions";
 import { useApi } from "../../api/client";
 import type { ApiResponse } from "../../api/connection";
@@ -33,7 +33,7 @@ type FormValues = Record<string, string>;
 const isExternal = ({ provider }: FormValues): boolean => !!provider && provider !== LOCAL;
 const fieldsOf = (spec: UserSpec): Record<string, Field> => ({
   display: { label: "Full name", hint: "optional", value: spec.display },
-  scope: { label: "Scope", choices: [{ value: "", label: "only from grants" }, ...SCOPES], value: spec.may },
+  scope: { label: "Role", choices: [{ value: "", label: "only from grants" }, ...SCOPES], value: spec.may },
   groups: { label: "Groups, separated by commas", hint: "optional", value: spec.groups?.join(",") },
 });
 const specOf = ({ display, scope, groups }: FormValues): UserSpec => ({
@@ -42,12 +42,18 @@ const specOf = ({ display, scope, groups }: FormValues): UserSpec => ({
   groups: optionalList(groups),
 });
 
-const newUser = (providers: string[], isFirst: boolean): Question =>
+const newUser = (providers: string[], projects: string[], isFirst: boolean): Question =>
   ask<string>({
     title: isFirst ? "Create your user account" : "Add user",
     about: "A user with a password gets a link to set it.",
     fields: {
       name: { label: "Name", hint: "anna" },
+      project: {
+        label: "Project",
+        choices: [{ value: "", label: "the whole cluster" }, ...projects],
+        value: "",
+        only: () => projects.length > 0,
+      },
       ...fieldsOf({ may: isFirst ? "admin" : "read" }),
       provider: {
         label: "Signs in with",
@@ -58,11 +64,27 @@ const newUser = (providers: string[], isFirst: boolean): Question =>
       login: { label: "Login at the provider", hint: "anna@example.org", only: isExternal },
     },
     make: (values) => {
-      const { name = "", provider, login } = values;
-      if (isExternal(values))
-        return login ? declare("user", name, { ...specOf(values), provider, login }) : "Enter the login.";
-      const made = declare("user", name, specOf(values));
-      return typeof made === "string" ? made : { ...made, next: resetUser(name) };
+      const { name = "", provider, login, project } = values;
+      const { may, ...spec } = specOf(values);
+      if (isExternal(values) && !login) return "Enter the login.";
+      if (project && (!may || may === "admin")) return "In a project, choose a role from read to write.";
+      const made = declare("user", name, {
+        ...spec,
+        may: project ? undefined : may,
+        ...(isExternal(values) && { provider, login }),
+      });
+      if (typeof made === "string") return made;
+      const link = isExternal(values) ? undefined : resetUser(name);
+      const grant =
+        project &&
+        may &&
+        (declare("grant", `${name}-${project}`, { users: [name], may, projects: [project] }) as Action);
+      return {
+        ...made,
+        label: "Add",
+        command: grant ? `${made.command} && ${grant.command}` : made.command,
+        next: grant ? { ...grant, next: link } : link,
+      };
     },
   });
 
@@ -125,6 +147,7 @@ export function Users({ shown }: { shown: string | undefined }) {
   const keys = useApi("/v1/keys", { limit: 1000 }).data?.items ?? [];
   const { identity } = useConnection();
   const isAdmin = may(identity?.scope, "admin");
+  const projects = useResources("project").resources.map(({ name }) => name);
   const isFirst = useLacksAccount();
   const [setup, setSetup] = useState<{ url: string; isOwn: boolean }>();
   const done = ({ body }: ApiResponse) => {
@@ -136,7 +159,7 @@ export function Users({ shown }: { shown: string | undefined }) {
       <div className="row wraps">
         <h1 className="say grow">{!ready ? "Users" : users.length ? some(users.length, "user") : "No users yet"}</h1>
         {isAdmin && ready && (
-          <FormButton question={newUser(providers, isFirst)} look={isFirst ? "pri" : ""} done={done} />
+          <FormButton question={newUser(providers, projects, isFirst)} look={isFirst ? "pri" : ""} done={done} />
         )}
       </div>
       <p className="s2 small" style={{ marginBottom: 8 }}>

@@ -4,7 +4,7 @@ import { IconCheck, IconPlayerPause } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
 import type { Action } from "../../api/action";
 import { change, create, remove } from "../../api/actions";
-import { useApi } from "../../api/client";
+import { useJoinRequests } from "../../api/live";
 import type { Resource } from "../../api/resource";
 import { useResources } from "../../api/resources";
 import { Page } from "../../app/Page";
@@ -75,7 +75,7 @@ const silencing = (name = "maintenance", filter?: string): Question =>
   });
 
 export function AlarmsPage() {
-  const { data } = useApi("/v1/requests", {});
+  const { data } = useJoinRequests();
   const requests = data?.items ?? [];
   return (
     <Page title="Alarms" isNow>

@@ -2,6 +2,7 @@
 
 import { Link } from "@tanstack/react-router";
 import { useApi } from "../../api/client";
+import { useReadsCluster } from "../../api/live";
 import { useResources } from "../../api/resources";
 import type { Node, Problem, Score } from "../../api/schema";
 import { Said } from "../../components/basics";
@@ -104,7 +105,7 @@ const Evidence = ({ problem: { evidence = [], cause } }: { problem: Problem }) =
 
 /** The cluster's score; nothing while no monitor judges: what one has said before is none. */
 export function useScore(enabled = true): Score | undefined {
-  const { data, isError } = useApi("/v1/score", {}, { enabled });
+  const { data, isError } = useApi("/v1/score", {}, { enabled: useReadsCluster() && enabled });
   return isError ? undefined : data;
 }
 

@@ -10,7 +10,7 @@ import { ActionButton } from "../../components/ActionButton";
 import { Time } from "../../components/basics";
 import { useAt } from "../../lib/at";
 import { offersUndo } from "../../lib/events";
-import { browserSince, upper } from "../../lib/format";
+import { actorInWords, upper } from "../../lib/format";
 
 /** The newest events that match. */
 export const useEvents = (choose: (event: Event) => boolean, most = Infinity): Event[] =>
@@ -28,7 +28,7 @@ export function Undo({ event }: { event: Event }) {
 
 export function who({ actor }: Pick<Event, "actor">): string {
   if (!actor) return "the cluster";
-  return browserSince(actor.replace(/^key (\S+).*/, "$1")) ? "a browser (sign-in link)" : actor;
+  return actorInWords(actor);
 }
 
 /** The text of an event, with the name of its object in bold. */

@@ -112,8 +112,16 @@ function Behind({ firewall: { name } }: { firewall: Resource<"firewall"> }) {
   const [chosen, choose] = useState("");
   const all = useInterfaces();
   const behind = all.filter((one) => one.firewall === name);
-  // The compose file decides the interfaces of an application.
-  const others = all.filter((one) => one.firewall !== name && !notesOf(one.system).tags.stack);
+  const networks = useResourcesAt("network").resources;
+  const others = [
+    // The compose file decides the interfaces of an application, so its whole network gets the firewall.
+    ...networks
+      .filter((one) => notesOf(one).tags.stack && one.spec.firewall !== name)
+      .map((one) => ({ key: `all on ${one.name}`, action: change(one, { firewall: name }) })),
+    ...all
+      .filter((one) => one.firewall !== name && !notesOf(one.system).tags.stack)
+      .map(({ key, system, nic }) => ({ key, action: change(system, { nics: { [nic.name]: { firewall: name } } }) })),
+  ];
   const next = others.find(({ key }) => key === chosen) ?? others[0];
   return (
     <section className="sec">
@@ -144,11 +152,7 @@ function Behind({ firewall: { name } }: { firewall: Resource<"firewall"> }) {
             onChange={(event) => choose(event.target.value)}
             data={others.map(({ key }) => key)}
           />
-          <ActionButton
-            action={change(next.system, { nics: { [next.nic.name]: { firewall: name } } })}
-            label="Add interface"
-            look="s"
-          />
+          <ActionButton action={next.action} label="Add interface" look="s" />
         </div>
       )}
     </section>

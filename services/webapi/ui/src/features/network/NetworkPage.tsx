@@ -6,30 +6,40 @@ import { useCallback } from "react";
 import { isServer, useMembers } from "../../api/live";
 import { placeOn, type Resource } from "../../api/resource";
 import { useResourcesAt } from "../../api/resources";
-import type { Node, Spec } from "../../api/schema";
+import { isTenant } from "../../api/rights";
+import type { Node } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Head, Waiting } from "../../components/basics";
+import { ByNode, SystemNames } from "../../components/SystemNames";
 import { Some, some } from "../../lib/format";
 import { useNamed } from "../../lib/hooks";
-import { memberStyle } from "../../lib/states";
-import { FormMenu, NewButton, ResourceSections } from "../objects";
+import { memberStyle, silentNodes } from "../../lib/states";
+import { useScore } from "../alarms";
+import { NewButton, ResourceSections } from "../objects";
+import { isSmallSite } from "../overview";
 import { ConnectivityMatrix } from "./Connectivity";
 import { FirewallPanel } from "./FirewallPanel";
 import { summary } from "./firewall";
-import { guests, NetworkPanel, type Sort, sortOf, useFreeLinks } from "./NetworkPanel";
+import { guests, NetworkPanel, type Sort, sortOf } from "./NetworkPanel";
+import { NewNetworkButton } from "./NewNetwork";
 
 const isOn = ({ spec }: Resource<"network">, node: string): boolean => spec.nodes?.includes(node) ?? true;
 
 export function NetworkPage() {
   const { name } = useParams({ strict: false });
-  const { show } = useSearch({ strict: false }) as Search;
+  const { show, pair } = useSearch({ strict: false }) as Search;
   const { resources: networks, ready } = useResourcesAt("network");
   const { resources: firewalls } = useResourcesAt("firewall");
   const members = useMembers();
   const navigate = useNavigate();
   const close = useCallback(() => void navigate({ to: "/network" }), [navigate]);
-  const freeLinks = useFreeLinks();
+  const systems = useResourcesAt("system").resources;
+  const isSmall = isSmallSite(members.length, systems.length);
+  const hasNodeProblem =
+    !!useScore()?.groups.some(({ problems }) =>
+      problems.some(({ remedies = [] }) => remedies.some(({ view }) => view === "connectivity")),
+    ) || silentNodes(members).size > 0;
   const troubled = networks.filter((one) => one.reason).length;
   const chosen = useNamed(
     networks,
@@ -59,22 +69,42 @@ export function NetworkPage() {
         )
       }
     >
-      <div className={members.length > 1 ? "columns network" : ""}>
-        <div>
-          <h1 className="say">
-            {troubled
-              ? `${Some(troubled, "network has", "networks have")} a problem.`
-              : `${some(networks.length, "network")} on ${some(members.filter(isServer).length, "node")}`}
-          </h1>
-          <p className="s2 small">
-            {members.length > 1 && "Lines connect nodes whose guests reach each other directly. "}Circles show the
-            number of systems.
-          </p>
-          <Topology networks={networks} members={members.filter(isServer)} />
-          <NewNetwork networks={networks} links={freeLinks} />
-        </div>
-        {members.length > 1 && <ConnectivityMatrix members={members} />}
+      <div className="row">
+        <h1 className="say grow">
+          {troubled
+            ? `${Some(troubled, "network has", "networks have")} a problem.`
+            : `${some(networks.length, "network")} on ${some(members.filter(isServer).length, "node")}`}
+        </h1>
+        <NewNetworkButton />
       </div>
+      {isSmall && (
+        <ul className="lines" aria-label="Networks">
+          {networks.map((network) => (
+            <li key={network.uid} className="plan-line">
+              <Link to="/network/$name" params={{ name: network.name }}>
+                <b>{network.name}</b>
+              </Link>{" "}
+              <span className="s2">
+                {[about(network, members.length > 1), network.spec.address].filter(Boolean).join(", ")}
+              </span>{" "}
+              <span className="warn small">{network.reason}</span>
+              <SystemNames systems={members.flatMap(({ name }) => guests(systems, network, name))} />
+            </li>
+          ))}
+        </ul>
+      )}
+      <ByNode isOpen={!isSmall || troubled > 0 || !!pair || hasNodeProblem}>
+        <div className={members.length > 1 ? "columns network" : ""}>
+          <div>
+            <p className="s2 small">
+              {members.length > 1 && "Lines connect nodes whose guests reach each other directly. "}Circles show the
+              number of systems.
+            </p>
+            <Topology networks={networks} members={members.filter(isServer)} />
+          </div>
+          {members.length > 1 && !isTenant() && <ConnectivityMatrix members={members} />}
+        </div>
+      </ByNode>
       <section className="sec">
         <Head
           title="Firewalls"
@@ -174,28 +204,5 @@ function Row({ network, members }: { network: Resource<"network">; members: Node
         );
       })}
     </tr>
-  );
-}
-
-/** The button suggests a network with NAT, and the menu the other types. `links`: unused interfaces of the nodes. */
-function NewNetwork({ networks, links }: { networks: Resource<"network">[]; links: string[] }) {
-  const navigate = useNavigate();
-  const vni = Math.max(0, ...networks.map(({ spec }) => spec.vni ?? 0)) + 1;
-  const form = (spec: Spec<"network">, featured: Record<string, string[]>) => ({
-    kind: "network" as const,
-    initial: { spec },
-    featured,
-    done: (name: string) => void navigate({ to: "/network/$name", params: { name } }),
-  });
-  const others = {
-    "New LAN bridge": form({ uplink: links[0] }, { "/spec/uplink": links }),
-    "New VLAN": form({}, { "/spec/trunk": [], "/spec/vlan": [] }),
-    "New overlay": form({ vni }, { "/spec/vni": [] }),
-  };
-  return (
-    <div className="row">
-      <NewButton look="" {...form({}, { "/spec/uplink": links, "/spec/trunk": [] })} />
-      <FormMenu label="Other types" look="" forms={others} />
-    </div>
   );
 }

@@ -6,7 +6,7 @@ import { may } from "../../api/action";
 import { change } from "../../api/actions";
 import { useConnection, useMembers } from "../../api/live";
 import { named, nodeOf, type Resource } from "../../api/resource";
-import { useResources, useResourcesAt } from "../../api/resources";
+import { useResourcesAt } from "../../api/resources";
 import type { NetworkSpec } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
@@ -27,12 +27,6 @@ export const guests = (
   systems.filter(
     (system) => nodeOf(system) === node && named(system.spec.nics).some((nic) => nic.network === network.name),
   );
-
-/** Unused links of the nodes, which can be an uplink. */
-export function useFreeLinks(): string[] {
-  const links = useResources("node").resources.flatMap((node) => node.stats.links ?? []);
-  return [...new Set(links.filter((one) => !one.used_by).map((one) => one.link))];
-}
 
 /** The types of networks: separate on each node, an overlay, a bridge to a physical network, or a VLAN of one. */
 export type Sort = "own" | "overlay" | "wire" | "vlan";

@@ -2,8 +2,10 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { useState } from "react";
+import { may } from "../../api/action";
 import { rebalance } from "../../api/actions";
 import { planDetails } from "../../api/client";
+import { useConnection } from "../../api/live";
 import { planPost } from "../../api/request";
 import { useResources } from "../../api/resources";
 import type { BalanceMove } from "../../api/schema";
@@ -31,7 +33,7 @@ export function Balance() {
   });
   const hasLeft = (move: BalanceMove) => systems.find((one) => one.name === move.system)?.spec.node !== move.from;
   const moves = data?.moves.filter((move) => !hasLeft(move)) ?? [];
-  const check = (
+  const check = may(useConnection().identity?.scope, "admin") && (
     <button type="button" className="btn s" disabled={isFetching} onClick={() => setRound(round + 1)}>
       Check balance
     </button>

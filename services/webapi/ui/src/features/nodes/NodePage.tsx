@@ -24,8 +24,8 @@ import { listed, sizeOf, some, span, upper } from "../../lib/format";
 import { useNamed } from "../../lib/hooks";
 import { hostMemory } from "../../lib/memory";
 import { memberStyle, partGlyph, silentNodes } from "../../lib/states";
-import { isOfNode, Notes, useMemberStyle } from "../alarms";
-import { SystemMap } from "../overview";
+import { isOfNode, Notes, useMemberStyle, useScore } from "../alarms";
+import { isSmallSite, SystemLines, SystemMap } from "../overview";
 import { Drained, Park } from "./Park";
 import { askToGoDown, MaintenanceFailure, maintenanceWord, Progress } from "./Reboot";
 import { Log, Units } from "./Services";
@@ -124,6 +124,9 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
   const series = useSeries("node", member.name);
   const [cpu, free] = [valuesOf(series, "cpu_percent"), valuesOf(series, "memory_available_bytes")];
   const memory = hostMemory(node);
+  const hasFailedService = useScore()?.groups.some(
+    ({ kind, problems }) => kind === "service" && problems.some((one) => one.node === member.name),
+  );
   const on = <K extends Kind>(all: Resource<K>[] = []) =>
     all.flatMap((resource) => {
       const place = placeOn(resource, member.name);
@@ -159,6 +162,7 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
             </Link>
           )
         )}
+        {isOn && <FormButton question={askToGoDown(member.name, "reboot", members.length < 2)} />}
         <More questions={useQuestions(member, members)} />
       </div>
       {node && <Tags resource={node} hasKey />}
@@ -230,7 +234,7 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
         </p>
       )}
       <div className="columns even sec">
-        <Units node={member.name} isOn={isOn} />
+        <Systems systems={systems} members={members} />
         <div>
           <section>
             <Head title="Pools" more={<Link to="/storage">all pools</Link>} />
@@ -275,13 +279,16 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
             ))}
           </section>
           <Pipelines node={member.name} />
-          <Systems systems={systems} members={members} />
         </div>
       </div>
       <ErrorBoundary part="The list of links">{isOn && <NodeLinks node={member.name} />}</ErrorBoundary>
       <ErrorBoundary part="The list of devices">
         <NodeDevices node={member.name} />
       </ErrorBoundary>
+      <details className="sec" open={hasFailedService || undefined}>
+        <summary className="s2">Services of ACP</summary>
+        <Units node={member.name} isOn={isOn} />
+      </details>
     </>
   );
 }
@@ -345,7 +352,6 @@ function useQuestions(member: Node, members: Node[]): (Question | false)[] {
         about: "This node leads the cluster's log. Nothing is interrupted.",
         make: () => actions.transfer(name),
       },
-    isOn && askToGoDown(name, "reboot", members.length < 2),
     isOn && askToGoDown(name, "shutdown", members.length < 2),
     members.length > 1 &&
       isOn && {
@@ -396,7 +402,7 @@ function Removal({ node }: { node: string }) {
 function Systems({ systems, members }: { systems: Resource<"system">[]; members: Node[] }) {
   const busiest = [...systems].sort((a, b) => (b.stats.cpu_percent ?? 0) - (a.stats.cpu_percent ?? 0)).slice(0, 3);
   return (
-    <section className="sec">
+    <section>
       <Head
         title={some(systems.length, "system")}
         more={
@@ -413,7 +419,9 @@ function Systems({ systems, members }: { systems: Resource<"system">[]; members:
           )
         }
       />
-      {systems.length ? (
+      {systems.length && isSmallSite(1, systems.length) ? (
+        <SystemLines systems={systems} silent={silentNodes(members)} />
+      ) : systems.length ? (
         <SystemMap systems={systems} silent={silentNodes(members)} total={systems.length} />
       ) : (
         <p className="s2">No systems</p>

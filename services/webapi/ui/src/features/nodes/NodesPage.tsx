@@ -15,6 +15,7 @@ import { useMemberStyle } from "../alarms";
 import { LaterSections } from "../objects";
 import { WhatIf } from "../systems";
 import { Balance } from "./Balance";
+import { AddNodeButton, JoinButton } from "./buttons";
 import { FailoverPart } from "./Failover";
 import { maintenanceWord } from "./Reboot";
 import { Upgrades } from "./Upgrades";
@@ -39,13 +40,17 @@ export function NodesPage() {
     );
   return (
     <Page title="Nodes" isNow>
-      <h1 className="say">
-        {away.length
-          ? `${listed(away)} ${away.length === 1 ? "does" : "do"} not respond.`
-          : members.length === 1
-            ? "The node is online."
-            : "All nodes are online."}
-      </h1>
+      <div className="row wrap">
+        <h1 className="say grow">
+          {away.length
+            ? `${listed(away)} ${away.length === 1 ? "does" : "do"} not respond.`
+            : members.length === 1
+              ? "The node is online."
+              : "All nodes are online."}
+        </h1>
+        {members.length === 1 && !members[0]?.address && <JoinButton />}
+        <AddNodeButton />
+      </div>
       <p className="s2 small" style={{ marginBottom: 10 }}>
         {some(members.length, "node")}
         {parked ? `, ${parked} parked` : ""}.{" "}

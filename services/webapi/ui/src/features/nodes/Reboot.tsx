@@ -8,7 +8,7 @@ import type { Maintenance } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Waiting } from "../../components/basics";
 import { ask, type Question, YES_NO } from "../../forms/FormDialog";
-import { listed, some, upper } from "../../lib/format";
+import { actorInWords, listed, some, upper } from "../../lib/format";
 import { spread } from "../systems";
 
 /** The state of a node in maintenance, as `acpctl node list` shows it. */
@@ -25,7 +25,7 @@ export const maintenanceWord = ({ action, step }: Maintenance): string =>
 
 export const askToGoDown = (node: string, action: "reboot" | "shutdown", isAlone: boolean): Question =>
   ask({
-    title: action === "reboot" ? "Reboot host" : "Shut down host",
+    title: action === "reboot" ? "Reboot" : "Shut down host",
     about:
       action === "reboot"
         ? "Systems that stay on this node are shut down, and start again afterwards."
@@ -33,14 +33,22 @@ export const askToGoDown = (node: string, action: "reboot" | "shutdown", isAlone
     fields: {
       move_all: {
         label: "Also migrate pinned systems, with their disks",
-        value: "no",
+        value: isAlone ? "no" : "yes",
         choices: YES_NO,
         only: () => !isAlone,
       },
-      stop: { label: "Shut down systems that cannot be migrated", value: "no", choices: YES_NO, only: () => !isAlone },
+      stop: {
+        label: "Shut down systems that cannot be migrated",
+        value: isAlone ? "no" : "yes",
+        choices: YES_NO,
+        only: () => !isAlone,
+      },
     },
     preview: ({ move_all }) => <Effects node={node} moveAll={move_all === "yes"} />,
-    make: ({ move_all, stop }) => goDown(node, action, { move_all: move_all === "yes", stop: stop === "yes" }),
+    make: ({ move_all, stop }) => ({
+      ...goDown(node, action, { move_all: move_all === "yes", stop: stop === "yes" }),
+      ...(!isAlone && { label: action === "reboot" ? "Drain and reboot" : "Drain and shut down" }),
+    }),
     danger: true,
   });
 
@@ -86,7 +94,7 @@ export function Progress({ name, maintenance: { by, action, step } }: { name: st
     <div className="card row wrap" style={{ marginBottom: 14 }}>
       <span className="grow">
         <b>
-          {upper(action)} by {by}
+          {upper(action)} by {actorInWords(by)}
         </b>{" "}
         <span className="s2">{text}</span>
       </span>

@@ -36,6 +36,17 @@ test.each(["zone", "pipeline"] as const)("the last of 1,001 objects of the kind 
   await expect.element(link("one-1001")).toBeVisible();
 });
 
+test("W20: a new schedule has the time zone of the browser", async () => {
+  const server = new FakeServer("admin");
+  await open("schedule");
+  await button("New schedule").click();
+  await field("Name").fill("nightly");
+  await field("Systems").fill("*");
+  await button("Create").click();
+  const spec = { time_zone: Intl.DateTimeFormat().resolvedOptions().timeZone };
+  await expect.poll(() => server.changes).toMatchObject([{ body: { spec } }]);
+});
+
 test("W32: the first pipeline appears without waiting for the next poll", async () => {
   const server = new FakeServer("admin");
   server.change = () => server.put("pipeline", "mail", { inputs: ["alarm"] });

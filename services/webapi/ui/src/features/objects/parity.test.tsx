@@ -55,7 +55,7 @@ function fieldsOf(schema: Schema | undefined, pointer: string): string[] {
 /** These say how a request is executed, and the page sets them. */
 const TECHNICAL = ["timeout_ms", "wait", "plan", "limit", "after", "if_version"];
 const isOfObject = (one: Changing) => !!one["x-kind"] && one.path.includes("{");
-const isCreation = (one: Changing) => one.operationId.toLowerCase() === `create${one["x-kind"]}`;
+const isCreation = (one: Changing) => one.operationId.toLowerCase() === `create${one["x-kind"]?.replace("-", "")}`;
 
 function expectedFields(one: Changing): string[] {
   const all = one.parameters.map((parameter) => parameters[nameIn(parameter.$ref)] ?? parameter);
@@ -115,7 +115,7 @@ async function checkForm(operation: Changing, hasAxe: boolean): Promise<void> {
 const label = ({ operationId }: Changing, kind?: Kind) => titleOf({ id: operationId } as Operation, kind);
 const KINDS = Object.values(schemas).flatMap((schema) => schema["x-kind"] ?? []);
 
-test.each(KINDS)("every operation and field of the kind %s has a control", async (kind) => {
+test.each(KINDS)("W31: every operation and field of the kind %s has a control", async (kind) => {
   new FakeServer("admin").put(kind, "one", {});
   await show(ResourcePage, { url: `/objects/${kind}`, route: "/objects/$kind", isQuick: true });
   await until(() => all("table.objects").length);

@@ -2,27 +2,19 @@
 
 import { IconDatabase, IconDisc, IconServer2, IconWorld } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
-import { useState } from "react";
-import { createToken } from "../../api/actions";
-import { useCluster, useLacksAccount, useMembers } from "../../api/live";
-import { hasField } from "../../api/request";
+import { useCluster } from "../../api/live";
 import { useResources } from "../../api/resources";
-import type { CreateTokenReply } from "../../api/schema";
-import { ActionButton } from "../../components/ActionButton";
 import { Ring } from "../../components/Glyph";
 import { size, some } from "../../lib/format";
-import { ImportImage } from "../storage";
+import { AddNodeButton, JoinButton, RecoverSiteButton } from "../nodes";
+import { Setup } from "./Setup";
 
 export function FirstRun() {
   const hosts = useResources("node").resources;
   const pools = useResources("pool").resources;
   const networks = useResources("network").resources;
   const images = useResources("image").resources;
-  const members = useMembers();
   const cluster = useCluster();
-  const [token, setToken] = useState("");
-  const lacksAccount = useLacksAccount();
-  const me = members[0]!;
   const [node, pool, network, image] = [hosts[0], pools[0], networks[0], images[0]];
   const host = node?.places[0]?.status;
   const row = (Icon: typeof IconDisc, what: string, value: React.ReactNode, more: React.ReactNode) => (
@@ -55,7 +47,7 @@ export function FirstRun() {
             ) : (
               "none yet"
             ),
-            image ? "" : "import one below",
+            image ? "" : "the next step downloads one",
           )}
           {row(
             IconDatabase,
@@ -91,13 +83,9 @@ export function FirstRun() {
             )}
         </ul>
         <div style={{ marginTop: 20 }}>
-          {image ? (
-            <Link to="/systems/new" className="btn pri big">
-              Create system
-            </Link>
-          ) : (
-            <ImportImage />
-          )}
+          <Link to="/systems/new" className="btn pri big">
+            Create system
+          </Link>
         </div>
         {host?.accelerator_reason && (
           <p className="warn small" style={{ marginTop: 14 }}>
@@ -114,41 +102,15 @@ export function FirstRun() {
           </div>
         </div>
         <div className="card stack">
-          <h2 className="box-title">Add a node</h2>
-          {cluster?.cluster ? (
-            <>
-              <p className="s2">On the other machine, as root:</p>
-              <code className="cmd">
-                {token ? `acpctl node join ${me.address} --token ${token}` : `acpctl node join ${me.address}`}
-              </code>
-              <p className="s2">
-                {token
-                  ? "Anyone with this token can join a node. It is shown only once."
-                  : "The request appears under Access and waits for your approval. Guests on that node keep running."}
-              </p>
-              {!token && (
-                <ActionButton
-                  action={createToken()}
-                  done={({ body }) => hasField<CreateTokenReply>(body, "secret") && setToken(body.secret)}
-                />
-              )}
-            </>
-          ) : (
-            <>
-              <p className="s2">This node is not part of a cluster yet. Create one first, as root:</p>
-              <code className="cmd">acpctl cluster init</code>
-            </>
-          )}
-        </div>
-        {lacksAccount && (
-          <div className="card stack">
-            <h2 className="box-title">Create your user account</h2>
-            <p className="s2">Then you sign in with a password, and need no link from root.</p>
-            <Link to="/access" className="btn">
-              Go to users
-            </Link>
+          <h2 className="box-title">More than one server</h2>
+          <p className="s2">Add other nodes to this one, or join it to a cluster that exists.</p>
+          <div className="row wrap">
+            <AddNodeButton />
+            {!cluster?.cluster && <JoinButton />}
+            {!cluster?.cluster && <RecoverSiteButton />}
           </div>
-        )}
+        </div>
+        <Setup />
         <p className="s2 row">
           <kbd>Ctrl K</kbd> searches for objects and actions on every page
         </p>

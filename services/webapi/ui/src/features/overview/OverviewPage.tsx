@@ -17,9 +17,11 @@ import { fates } from "../../lib/failure";
 import { count, sizeOf, some, span } from "../../lib/format";
 import { jobTitle } from "../../lib/jobs";
 import { counted, usageOf } from "../../lib/poolUsage";
+import { useInProject } from "../../lib/projects";
 import { memberStyle, silentNodes } from "../../lib/states";
 import { HealthReport, useMemberStyle, useScore } from "../alarms";
 import { JobProgress, Lines, useEvents } from "../events";
+import { ClusterButtons } from "../nodes";
 import { type Failure, FailureList, FailureReport, useFailure } from "./FailureReport";
 import { FirstRun } from "./FirstRun";
 import { NoQuorum, NoQuorumBanner } from "./NoQuorum";
@@ -29,7 +31,8 @@ import { isSmallSite, SmallSite } from "./SmallSite";
 import { Legend, NAMED_MAX, SystemMap } from "./SystemMap";
 
 export function OverviewPage() {
-  const { resources: systems, ready } = useResourcesAt("system");
+  const { resources: all, ready } = useResourcesAt("system");
+  const systems = useInProject(all);
   const members = useMembers();
   const quorum = useQuorum();
   const { state } = useConnection();
@@ -48,7 +51,7 @@ export function OverviewPage() {
         <NoQuorum quorum={quorum} systems={systems} members={members} />
       </Page>
     );
-  if (!systems.length && at === undefined && members.length === 1)
+  if (!all.length && at === undefined && members.length === 1)
     return (
       <Page title="Overview">
         <FirstRun />
@@ -58,6 +61,7 @@ export function OverviewPage() {
   const isSmall = isSmallSite(servers.length, systems.length) && at === undefined;
   const top = (
     <>
+      <ClusterButtons />
       <ErrorBoundary part="The health report">
         {failure.lost ? <FailureReport failure={failure} /> : <Health systems={systems} members={members} />}
       </ErrorBoundary>

@@ -22,6 +22,7 @@ export function Setup() {
   const [pipelines, schedules, lacksAccount] = [useResources("pipeline"), useResources("schedule"), useLacksAccount()];
   const backups = schedules.resources.flatMap(({ name, spec }) => (spec.backup ? `${name}, to ${spec.backup}` : []));
   const notified = pipelines.resources.filter(isNotifying).map(({ name }) => name);
+  const lans = useResources("network").resources.flatMap(({ name, spec }) => (spec.uplink ? name : []));
   const account = (
     <Link to="/access" className="btn s">
       Add user
@@ -29,6 +30,16 @@ export function Setup() {
   );
   const steps = [
     { done: "User account", open: lacksAccount && "There is no user account", detail: "", button: account },
+    {
+      done: "Guests on the LAN",
+      open: !lans.length && "Guests are not on your LAN",
+      detail: listed(lans),
+      button: (
+        <Link to="/network" className="btn s">
+          Go to networks
+        </Link>
+      ),
+    },
     {
       done: "Backups",
       open: !backups.length && "Nothing is backed up regularly",

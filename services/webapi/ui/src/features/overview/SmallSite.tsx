@@ -38,16 +38,21 @@ export function SmallSite({ systems, members, point }: Props) {
           onPointerLeave={() => point(undefined)}
         >
           <NodeHead member={member} />
-          <ul className="lines site-systems">
-            {on.get(member.name)?.map((system) => <SystemLine key={system.uid} system={system} silent={silent} />) ?? (
-              <li className="row s3">No systems</li>
-            )}
-          </ul>
+          <SystemLines systems={on.get(member.name) ?? []} silent={silent} />
         </section>
       ))}
     </div>
   );
 }
+
+export const SystemLines = ({ systems, silent }: { systems: Resource<"system">[]; silent: ReadonlySet<string> }) => (
+  <ul className="lines site-systems">
+    {systems.map((system) => (
+      <SystemLine key={system.uid} system={system} silent={silent} />
+    ))}
+    {!systems.length && <li className="row s3">No systems</li>}
+  </ul>
+);
 
 function NodeHead({ member }: { member: Node }) {
   const { name, uid, for_ms } = member;

@@ -1,3 +1,4 @@
 //! The parts of this feature that others use.
 
+export { isSmallSite, SystemLines } from "./SmallSite";
 export { SystemMap } from "./SystemMap";

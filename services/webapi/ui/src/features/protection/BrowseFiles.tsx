@@ -1,4 +1,4 @@
-//! The dialog that lists the files of a backup or a snapshot. Downloads need `acpctl`.
+//! The dialog that lists and downloads the files of a backup or a snapshot.
 
 import { Modal, TextInput } from "@mantine/core";
 import { IconCornerLeftUp, IconFile, IconFolder, IconLink } from "@tabler/icons-react";
@@ -8,8 +8,9 @@ import { send } from "../../api/client";
 import { useConnection } from "../../api/live";
 import { inWords } from "../../api/problem";
 import { post } from "../../api/request";
-import { Command } from "../../components/ActionButton";
 import { Age } from "../../components/basics";
+import { Cmd } from "../../components/Cmd";
+import { DownloadButton } from "../../components/DownloadButton";
 import { ErrorBoundary } from "../../components/ErrorBoundary";
 import { Glyph } from "../../components/Glyph";
 import { count, size, upper } from "../../lib/format";
@@ -35,7 +36,7 @@ export function BrowseFiles({ source, title, look = "" }: { source: FileSource; 
   return (
     <>
       <button type="button" className={`btn ${look}`} aria-haspopup="dialog" onClick={() => setOpen(true)}>
-        Browse files
+        Files
       </button>
       {isOpen && (
         <ErrorBoundary part="The dialog" isOver close={close}>
@@ -70,15 +71,16 @@ function Browser({ source: first }: { source: FileSource }) {
   const [error, setError] = useState("");
   // Each listing starts a virtual machine, so going back uses the earlier answer.
   const [known] = useState(() => new Map<string, Listing>());
+  const bodyOf = (path: string) => ({
+    repository: "repository" in source ? source.repository : undefined,
+    at: "at" in source ? source.at : undefined,
+    snapshot: "snapshot" in source ? source.snapshot : undefined,
+    path,
+    filesystem: filesystem || undefined,
+    passphrase: passphrase || undefined,
+  });
   const list = async (path: string) => {
-    const body = {
-      repository: "repository" in source ? source.repository : undefined,
-      at: "at" in source ? source.at : undefined,
-      snapshot: "snapshot" in source ? source.snapshot : undefined,
-      path,
-      filesystem: filesystem || undefined,
-      passphrase: passphrase || undefined,
-    };
+    const body = bodyOf(path);
     const listed = post("/v1/systems/{name}/files", { name: source.system, timeout_ms: LIST_MS }, body);
     const key = JSON.stringify(body);
     setPath(path);
@@ -98,7 +100,7 @@ function Browser({ source: first }: { source: FileSource }) {
     }
   };
   const file = chosen ?? listing?.files.find((one) => one.name.startsWith("/"));
-  const wanted = file?.path ?? listing?.path;
+  const wanted = chosen?.path ?? path;
   return (
     <div className="stack">
       <form
@@ -114,7 +116,10 @@ function Browser({ source: first }: { source: FileSource }) {
             data-autofocus
             label="Path in the guest"
             value={path}
-            onChange={(event) => setPath(event.target.value)}
+            onChange={(event) => {
+              setPath(event.target.value);
+              setChosen(undefined);
+            }}
             autoComplete="off"
             spellCheck={false}
           />
@@ -166,15 +171,19 @@ function Browser({ source: first }: { source: FileSource }) {
           choose={setChosen}
         />
       )}
-      {wanted && (
-        <>
-          <p className="s2 small wrapped">
-            To download {wanted}
-            {file ? "" : " as a tar archive"}, run:
-          </p>
-          <Command key={wanted} text={downloadCommand(source, wanted, !file, filesystem, !!passphrase)} />
-        </>
-      )}
+      <div className="row wrap">
+        <DownloadButton
+          path={`/v1/systems/${source.system}/files/content`}
+          body={bodyOf(wanted)}
+          name={wanted.split("/").findLast(Boolean) ?? source.system}
+          look="pri"
+          disabled={!wanted.startsWith("/")}
+        />
+        <span className="s2 small wrapped">
+          {file ? file.path : `${wanted}; a directory is saved as a tar archive`}
+        </span>
+      </div>
+      <Cmd text={downloadCommand(source, wanted, !file, filesystem, !!passphrase)} />
     </div>
   );
 }

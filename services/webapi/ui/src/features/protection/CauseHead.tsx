@@ -51,7 +51,7 @@ function secondSchedule(
   names: string[],
   schedules: Resource<"schedule">[],
 ): Question {
-  const { backup, every_s, at, keep } = spec;
+  const { backup, every_s, at, time_zone, keep } = spec;
   return ask({
     title: "Schedule backups",
     about: (
@@ -71,7 +71,9 @@ function secondSchedule(
       filter: { label: "Systems", value: names.join(",") },
     },
     make: ({ as, filter }) =>
-      filter.trim() ? declare("schedule", as, { systems: filter, backup, every_s, at, keep }) : "Enter systems.",
+      filter.trim()
+        ? declare("schedule", as, { systems: filter, backup, every_s, at, time_zone, keep })
+        : "Enter systems.",
   });
 }
 

@@ -1,6 +1,6 @@
 //! The dialog that creates a repository and a daily schedule, and then offers the recovery kit.
 
-import { IconArrowRight, IconCheck, IconClock, IconKey } from "@tabler/icons-react";
+import { IconCheck, IconClock, IconKey } from "@tabler/icons-react";
 import { useState } from "react";
 import { type Action, act } from "../../api/action";
 import { useServers } from "../../api/live";
@@ -11,9 +11,9 @@ import { Said } from "../../components/basics";
 import { Effect } from "../../components/Effect";
 import type { FieldError } from "../../forms/context";
 import type { Field } from "../../forms/fields";
-import { groupOf, Tabs, textField } from "../../forms/flow";
+import { groupOf, PlanEffects, Tabs, textField } from "../../forms/flow";
 import { SchemaDialog, SchemaForm } from "../../forms/SchemaForm";
-import { upper } from "../../lib/format";
+import { ownTimeZone } from "../../lib/format";
 import { word } from "../../lib/spec";
 import { DownloadKit } from "./buttons";
 
@@ -62,12 +62,6 @@ const COMMON = [
   ]),
 ];
 
-/** Converts a local time of today. A text that is no time stays, so that the server refuses it. */
-export function inUtc(time: string, today = new Date()): string {
-  const [, hours, minutes] = /^([01]?\d|2[0-3]):([0-5]\d)$/.exec(time.trim()) ?? [];
-  return hours ? new Date(new Date(today).setHours(Number(hours), Number(minutes))).toISOString().slice(11, 16) : time;
-}
-
 function actionOf(tab: Tab, { user = "", password = "", time = TIME, more, ...value }: Value): Action {
   const [server, path] = [value.server?.trim() ?? "", value.path?.trim() ?? ""];
   const absolute = path.replace(/^\/?/, "/");
@@ -79,9 +73,9 @@ function actionOf(tab: Tab, { user = "", password = "", time = TIME, more, ...va
     Directory: path,
   }[tab];
   const login = (tab === "SFTP" ? password : (user || password) && `${user}:${password}`) || undefined;
-  const options = { ...more, at: inUtc(time) };
+  const options = { ...more, at: time.trim(), time_zone: ownTimeZone() };
   const words = Object.entries({ login: login && "@login-file", ...options }).flatMap(([name, text]) =>
-    text ? ` --${name} ${word(text)}` : [],
+    text ? ` --${name.replace("_", "-")} ${word(text)}` : [],
   );
   return {
     ...act("setUpBackups", "Save and back up now", { location, login, ...options }),
@@ -140,15 +134,7 @@ export default function SetUpBackups({ close }: { close: () => void }) {
 
 const Effects = ({ plan }: { plan?: Plan }) => (
   <>
-    {plan?.effects.map((one) => (
-      <Effect key={one} icon={IconArrowRight} title={upper(one)} />
-    ))}
-    {plan?.warnings.map((one) => (
-      <Effect key={one} title={upper(one)} />
-    ))}
-    <Effect icon={IconClock} title="The time is stored in UTC">
-      it does not follow daylight saving time
-    </Effect>
+    <PlanEffects plan={plan} />
     <Effect icon={IconKey} title="You get a recovery kit">
       after the loss of the site, no backup can be read without it
     </Effect>

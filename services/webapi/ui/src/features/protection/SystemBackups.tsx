@@ -3,11 +3,13 @@
 import { useQueries } from "@tanstack/react-query";
 import * as actions from "../../api/actions";
 import { apiQuery } from "../../api/client";
-import type { Resource } from "../../api/resource";
-import { useResources } from "../../api/resources";
+import { useMembers } from "../../api/live";
+import { nodeOf, type Resource } from "../../api/resource";
+import { useResource, useResources } from "../../api/resources";
 import { type StoredBackup, toStoredBackup } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { ask, FormButton } from "../../forms/FormDialog";
+import { silentNodes } from "../../lib/states";
 import { type Copies, copiesOf, DAYS, isOfSystem } from "./backups";
 
 /** A bar for each of the last days; filled: there is a backup. `chosen`: a day, counted from the first. */
@@ -33,7 +35,9 @@ export function BackUpNow({
   look?: string;
 }) {
   const [first, ...others] = repositories.map((one) => one.name);
-  if (!first) return null;
+  const system = useResource("system", name);
+  const silent = silentNodes(useMembers());
+  if (!first || (system && silent.has(nodeOf(system)))) return null;
   if (!others.length) return <ActionButton action={actions.backUp(first, name)} look={look} />;
   const question = ask({
     title: "Back up now",

@@ -7,6 +7,7 @@ const at = (time: string) => Date.parse(`2026-12-${time}:00Z`);
 
 test("the next run is the start of the next period", () => {
   expect(nextRun({ every_s: 86_400, at: "02:30" }, at("20T02:29"))).toBe(at("20T02:30"));
+  expect(nextRun({ every_s: 86_400, at: "02:30", time_zone: "Asia/Tokyo" }, at("20T02:29"))).toBe(at("20T17:30"));
   expect(nextRun({ every_s: 86_400, at: "02:30" }, at("20T02:30"))).toBe(at("21T02:30"));
   expect(nextRun({ every_s: 900 }, at("20T14:07"))).toBe(at("20T14:15"));
 });

@@ -27,8 +27,8 @@ export function often(seconds: number): string {
   return Object.keys(EVERY).find((words) => EVERY[words] === seconds) ?? `every ${seconds / unit} ${name}`;
 }
 /** For a schedule that runs once a day or less often, people look for the time of the day. */
-export const rhythm = ({ every_s: every, at }: Spec<"schedule">): string =>
-  every % DAY_S === 0 && at ? `${often(every)} at ${at} UTC` : often(every);
+export const rhythm = ({ every_s: every, at, time_zone: zone }: Spec<"schedule">): string =>
+  every % DAY_S === 0 && at ? `${often(every)} at ${at} ${zone ?? "UTC"}` : often(every);
 
 /** `daily=7,weekly=4` in words. */
 export const retention = (keep: string): string =>
@@ -37,14 +37,26 @@ export const retention = (keep: string): string =>
     .map((part) => part.split("=").reverse().join(" "))
     .join(", ");
 
+/** How far the clocks of a time zone are ahead of UTC; 0 if the browser does not know it. */
+function offsetMs(timeZone: string, time: number): number {
+  if (timeZone === "UTC") return 0;
+  try {
+    const text = new Date(time).toLocaleString("en", { timeZone, timeZoneName: "longOffset" });
+    const [, sign = "+", hours = 0, minutes = 0] = /GMT([+-])(\d\d):(\d\d)/.exec(text) ?? [];
+    return Number(`${sign}1`) * (Number(hours) * 60 + Number(minutes)) * 60_000;
+  } catch {
+    return 0;
+  }
+}
+
 /** The start of the next period, computed as in `crates/core/system/src/schedule.rs`. */
 export function nextRun(
-  { every_s: seconds, at = "00:00" }: Pick<Spec<"schedule">, "every_s" | "at">,
+  { every_s: seconds, at = "00:00", time_zone: zone }: Pick<Spec<"schedule">, "every_s" | "at" | "time_zone">,
   now: number,
 ): number {
   const [hours = 0, minutes = 0] = at.split(":").map(Number);
   const every = seconds * 1000;
-  return now - ((now + (DAY_S - hours * 3_600 - minutes * 60) * 1000) % every) + every;
+  return now - ((now + offsetMs(zone ?? "UTC", now) + (DAY_S - hours * 3_600 - minutes * 60) * 1000) % every) + every;
 }
 
 const NO_NODES: ReadonlySet<string> = new Set();

@@ -21,3 +21,15 @@ test("W6: the variables and the missing files of a compose file become fields", 
   const source = { variables: { IMAGE: "nginx" }, files: { [path]: { text: "listen 80" } } };
   expect(server.changes).toMatchObject([{ path: "/v1/stacks/blog/up", body: { is_new: true, source } }]);
 });
+
+test("a refused pull offers the form for the login of its registry", async () => {
+  const server = new FakeServer("admin");
+  server.change = () =>
+    Promise.reject(refusal("ghcr.io requires a login: acpctl registry create NAME --host ghcr.io --user USER"));
+  await show(() => <ApplicationDialog close={() => {}} />);
+  await page.getByRole("tab", { name: "Image" }).click();
+  await field("Image").fill("ghcr.io/a/b");
+  await button("Deploy").click();
+  await button("New registry").click();
+  await expect.element(field("Host")).toHaveValue("ghcr.io");
+});

@@ -16,6 +16,7 @@ import { PortLinks } from "../../components/PortLinks";
 import { More, type Opener } from "../../forms/FormDialog";
 import { OperationDialog } from "../../forms/OperationDialog";
 import { some } from "../../lib/format";
+import { useInProject } from "../../lib/projects";
 import { word } from "../../lib/spec";
 import { type StatusStyle, silentNodes, systemStyle } from "../../lib/states";
 import { notesOf } from "../../lib/tags";
@@ -36,9 +37,10 @@ const WORST_FIRST: StatusStyle["glyph"][] = ["down", "warn", "unknown", "busy", 
 
 function useApplications(): Application[] | undefined {
   const [stacks, systems, silent] = [useResources("stack"), useResources("system"), silentNodes(useMembers())];
+  const shown = useInProject(stacks.resources);
   if (!stacks.ready || !systems.ready) return undefined;
   const members = Map.groupBy(systems.resources, (system) => notesOf(system).tags.stack);
-  return stacks.resources.map((stack) => {
+  return shown.map((stack) => {
     const containers = (members.get(stack.name) ?? []).map((system) => ({
       system,
       style: systemStyle(system, silent),
@@ -95,7 +97,7 @@ function List({ all }: { all: Application[] }) {
               <b>{name}</b>
             </Link>
             <span className="s2 grow">
-              {style.word}, {some(containers.length, "container")} on {spec.host}
+              {style.word}, {some(containers.length, "container")} on {containers[0]?.system.spec.node ?? spec.host}
             </span>
             {containers.map(({ system }) => (
               <PortLinks key={system.uid} system={system} />
@@ -123,6 +125,7 @@ function Details({ stack, containers, style }: Application) {
   const shown = containers.find(({ system }) => system.name === show) ?? containers[0];
   const edit = ({ close }: { close: () => void }) => <ApplicationDialog stack={stack} close={close} />;
   const isOff = containers.every(({ style }) => style.glyph === "stopped");
+  const node = containers[0]?.system.spec.node ?? spec.host;
   const stackName = word(name);
   const start = { ...act("startStack", "Start", { name }), command: `acpctl stack start ${stackName}` };
   const asking = (action: Action, command: string, about: string): Action => ({
@@ -160,9 +163,9 @@ function Details({ stack, containers, style }: Application) {
         <Glyph shape={style.glyph} size={14} />
         <h1 className="state">{style.word}</h1>
         <span className="s2 small grow">
-          {spec.host && (
+          {node && (
             <>
-              on <NodeLink name={spec.host} />
+              on <NodeLink name={node} />
             </>
           )}
         </span>
@@ -172,7 +175,14 @@ function Details({ stack, containers, style }: Application) {
         {containers.length > 0 && (
           <>
             <ActionButton action={update} />
-            <ActionButton action={rollBack} />
+            <ActionButton
+              action={rollBack}
+              not={
+                containers.some(({ system }) => system.runtime.previous_image)
+                  ? undefined
+                  : "There is no update to undo."
+              }
+            />
             {!isOff && <ActionButton action={restart} />}
             {style.glyph !== "runs" && <ActionButton action={start} look="pri" />}
             {!isOff && <ActionButton action={stop} />}

@@ -1,6 +1,6 @@
 //! Converts the fields of an application into a compose project, and back.
 
-import { stringify } from "yaml";
+import { parse, stringify } from "yaml";
 import type { StackSource } from "../../api/schema";
 
 /** The project has no directory on any machine. Its bind mounts become volumes. */
@@ -9,6 +9,7 @@ const FILE = `${DIRECTORY}/compose.yaml`;
 
 export type Application = Partial<{
   name: string;
+  project: string;
   image: string;
   ports: string[];
   volumes: string[];
@@ -59,7 +60,23 @@ export function variablesIn(text = ""): Map<string, boolean> {
     const name = braced ?? bare;
     if (name) found.set(name, !!sign && found.get(name) !== false);
   }
+  for (const name of passedOn(text)) if (!found.has(name)) found.set(name, true);
   return found;
+}
+
+/** The keys of `environment` without a value. Each gets that of the variable with its name, if there is one. */
+function passedOn(text: string): string[] {
+  let services: { environment?: object }[] = [];
+  try {
+    services = Object.values(parse(text).services);
+  } catch {
+    // The server reports a broken file.
+  }
+  return services.flatMap((service) =>
+    Object.entries(service?.environment ?? {}).flatMap(([key, value]) =>
+      Array.isArray(service.environment) ? (/^\w+$/.test(value) ? [String(value)] : []) : value === null ? [key] : [],
+    ),
+  );
 }
 
 /** The paths that were asked for and that a file still names. */

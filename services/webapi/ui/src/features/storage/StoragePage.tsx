@@ -12,9 +12,10 @@ import type { ImageFormat, Node } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { ActionButton } from "../../components/ActionButton";
-import { Head, Waiting } from "../../components/basics";
+import { Head, Meter, Waiting } from "../../components/basics";
 import { Dialog } from "../../components/Dialog";
 import { Glyph } from "../../components/Glyph";
+import { ByNode, SystemNames } from "../../components/SystemNames";
 import { FormButton, type Question } from "../../forms/FormDialog";
 import { useAt } from "../../lib/at";
 import { listed, Some, size, sizeOf, some } from "../../lib/format";
@@ -22,6 +23,7 @@ import { counted, isFull, isShared, PARTS, type Part, usageOf } from "../../lib/
 import { partGlyph, silentNodes } from "../../lib/states";
 import { HealthLines, useScore } from "../alarms";
 import { NewButton, ResourceSections } from "../objects";
+import { isSmallSite } from "../overview";
 import { Devices, emptyDevices } from "./Devices";
 import { ImportImage } from "./ImportImage";
 import { PoolPanel } from "./PoolPanel";
@@ -46,6 +48,8 @@ export function StoragePage() {
   const close = useCallback(() => void navigate({ to: "/storage" }), [navigate]);
   const chosen = pools.find((pool) => pool.name === name);
   const nodes = members.map((one) => one.name);
+  const systems = useResourcesAt("system").resources;
+  const isSmall = isSmallSite(members.length, systems.length);
   const problems = useScore(useAt() === undefined)?.groups.filter((line) => line.kind === "pool") ?? [];
   if (!ready)
     return (
@@ -64,6 +68,20 @@ export function StoragePage() {
         <p className="s2 small">
           {some(pools.length, "pool")} on {some(nodes.length, "node")}
         </p>
+      </div>
+      {problems.length > 0 && (
+        <div className="unscored">
+          <HealthLines lines={problems} />
+        </div>
+      )}
+      {isSmall && (
+        <ul className="lines" aria-label="Pools">
+          {pools.map((pool) => (
+            <PoolLine key={pool.uid} pool={pool} systems={systems} />
+          ))}
+        </ul>
+      )}
+      <ByNode isOpen={!isSmall || problems.length > 0 || !!chosen}>
         <span className="row wrap legend rooms s2 small">
           {Object.entries(PARTS).map(([part, what]) => (
             <span key={part} className="row">
@@ -74,31 +92,53 @@ export function StoragePage() {
             <i className="swatch allocated" aria-hidden /> allocated
           </span>
         </span>
-      </div>
-      {problems.length > 0 && (
-        <div className="unscored">
-          <HealthLines lines={problems} />
+
+        <div className="scroll" tabIndex={0}>
+          <table className="matrix stored">
+            <Nodes members={members} />
+            <tbody>
+              {pools.map((pool) => (
+                <PoolRow
+                  key={pool.uid}
+                  pool={pool}
+                  members={members}
+                  chosen={pool === chosen ? (show ?? "") : undefined}
+                />
+              ))}
+            </tbody>
+          </table>
         </div>
-      )}
-      <div className="scroll" tabIndex={0}>
-        <table className="matrix stored">
-          <Nodes members={members} />
-          <tbody>
-            {pools.map((pool) => (
-              <PoolRow
-                key={pool.uid}
-                pool={pool}
-                members={members}
-                chosen={pool === chosen ? (show ?? "") : undefined}
-              />
-            ))}
-          </tbody>
-        </table>
-      </div>
+      </ByNode>
       <Images members={members} />
       <ResourceSections page="storage" except={["pool", "image"]} />
       <Devices />
     </Page>
+  );
+}
+
+function PoolLine({ pool, systems }: { pool: Resource<"pool">; systems: Resource<"system">[] }) {
+  const rooms = counted(pool).map(usageOf);
+  const [whole, free] = (["whole", "free"] as const).map((part) =>
+    rooms.reduce((sum, room) => sum + room[part], 0),
+  ) as [number, number];
+  const name = (
+    <Link to="/storage/$name" params={{ name: pool.name }}>
+      <b>{pool.name}</b>{" "}
+      <span className="s3">
+        {[pool.spec.driver ?? "directory", isShared(pool) && "shared"].filter(Boolean).join(", ")}
+      </span>
+    </Link>
+  );
+  return (
+    <li className="plan-line">
+      <Meter
+        name={name}
+        value={whole ? sizeOf(whole - free, whole) : pool.state}
+        part={whole && 1 - free / whole}
+        look={pool.places.some(isFull) ? "warn" : ""}
+      />
+      <SystemNames systems={systems.filter(({ spec }) => named(spec.disks).some((disk) => disk.pool === pool.name))} />
+    </li>
   );
 }
 

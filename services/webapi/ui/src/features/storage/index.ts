@@ -1,4 +1,4 @@
 //! The parts of this feature that others use.
 
 export { isDisk } from "./Devices";
-export { ImportImage } from "./ImportImage";
+export { importAction } from "./ImportImage";

@@ -10,6 +10,7 @@ import { named, nodeOf, type Resource } from "../../api/resource";
 import type { Scope } from "../../api/schema";
 import { deleteSystem, undelete } from "../../api/trash";
 import { Confirm, perform, useObstacle } from "../../components/ActionButton";
+import { ErrorBoundary, onDemand } from "../../components/ErrorBoundary";
 import { listed, size, some } from "../../lib/format";
 import { hasVolumes, isOff, memberStyle } from "../../lib/states";
 import { tagPatch } from "../../lib/tags";
@@ -71,6 +72,15 @@ function deletionOf(on: Resource<"system">[], keepMs?: number): string {
   return `${first}${disks.length ? `${some(disks.length, "disk")} with ${size(bytes)} ${disks.length === 1 ? "is" : "are"} deleted as well. ` : ""}This cannot be undone.`;
 }
 
+const BulkEdit = onDemand(() => import("./BulkEdit"));
+/** Its value is a merge patch in JSON. */
+const EDIT: Task = {
+  label: "Edit",
+  scope: "write",
+  fits: () => true,
+  make: (system, patch) => actions.change(system, JSON.parse(patch || "{}") as object),
+};
+
 const tasks = (nodes: string[], keepMs?: number): Task[] => [
   simple(actions.start, isOff),
   simple(actions.shutdown, isRunning),
@@ -97,6 +107,7 @@ const tasks = (nodes: string[], keepMs?: number): Task[] => [
       "Keeps the current contents of the disks of each system, also while it runs. Containers are paused while their disks are copied.",
     question: { label: "Name of the snapshots", value: nextName() },
   },
+  EDIT,
   {
     label: "Tag",
     scope: "write",
@@ -148,6 +159,7 @@ export function Bulk({ systems, clear }: { systems: Resource<"system">[]; clear:
     };
     await Promise.all(Array.from({ length: plan.task.atOnce ?? AT_ONCE }, worker));
   };
+  const close = () => setPlan(undefined);
   const { label, undo } = outcome?.task ?? {};
   const succeeded = (undo && outcome?.on.filter((one) => !outcome.failed.some(({ system }) => system === one))) || [];
   return (
@@ -226,7 +238,13 @@ export function Bulk({ systems, clear }: { systems: Resource<"system">[]; clear:
           )}
         </div>
       )}
-      {plan && <Sure plan={plan} run={(value) => void run(plan, value)} close={() => setPlan(undefined)} />}
+      {plan?.task === EDIT && !plan.value ? (
+        <ErrorBoundary part="The dialog" isOver close={close}>
+          <BulkEdit systems={plan.on} save={(patch) => void run(plan, JSON.stringify(patch))} close={close} />
+        </ErrorBoundary>
+      ) : (
+        plan && <Sure plan={plan} run={(value) => void run(plan, value)} close={close} />
+      )}
     </div>
   );
 }

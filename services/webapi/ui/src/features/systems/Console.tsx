@@ -4,9 +4,10 @@ import { IconArrowsMaximize, IconExternalLink } from "@tabler/icons-react";
 import { useQuery } from "@tanstack/react-query";
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useRef, useState } from "react";
+import { may } from "../../api/action";
 import { start } from "../../api/actions";
 import { apiQuery } from "../../api/client";
-import { useLog } from "../../api/live";
+import { useConnection, useLog } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
 import type { Search } from "../../app/router";
 import { ActionButton } from "../../components/ActionButton";
@@ -33,6 +34,7 @@ export function Console({
   const isContainer = system.spec.type === "container";
   // The page of a container shows its output elsewhere, so a shell comes first. It only starts when somebody asks for it.
   const isShell = isContainer && shown !== "program";
+  const mayExec = may(useConnection().identity?.scope, "exec");
   const isScreen = !isContainer && shown === "screen";
   const [isLeft, setLeft] = useState(isShell && !isAlone);
   const isOn = ["running", "paused", "stopping"].includes(system.state);
@@ -51,7 +53,13 @@ export function Console({
     <div className={isAlone ? "console alone" : "console"} ref={box}>
       <div className="console-head">
         {isContainer && (
-          <button type="button" className="btn s quiet" aria-pressed={isShell} onClick={() => show()}>
+          <button
+            type="button"
+            className="btn s quiet"
+            aria-pressed={isShell}
+            disabled={!mayExec}
+            onClick={() => show()}
+          >
             Shell
           </button>
         )}
@@ -99,7 +107,7 @@ export function Console({
           <Screen system={system.name} fallback={<div className="tty" />} />
         ) : isLeft ? (
           <div className="console-off">
-            <button type="button" className="btn" onClick={() => setLeft(false)}>
+            <button type="button" className="btn" disabled={isShell && !mayExec} onClick={() => setLeft(false)}>
               {isShell ? "Open shell" : "Reconnect"}
             </button>
           </div>

@@ -2,26 +2,45 @@
 
 import { SegmentedControl } from "@mantine/core";
 import { IconFilter } from "@tabler/icons-react";
-import { useQuery } from "@tanstack/react-query";
+import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import { useState } from "react";
+import { may } from "../../api/action";
 import { apiQuery } from "../../api/client";
+import { useConnection } from "../../api/live";
 import { statusOf } from "../../api/problem";
 import type { Resource } from "../../api/resource";
+import { lacking } from "../../components/ActionButton";
 import { Failed, Head, Waiting } from "../../components/basics";
+import { DownloadButton } from "../../components/DownloadButton";
 import { Glyph } from "../../components/Glyph";
 import { LogLines } from "../../components/LogLines";
 import { some } from "../../lib/format";
 import { isProblem, splitStamp } from "../../lib/log";
 
-const LINES = 500;
+/** Lines that are shown at first, and after “Older lines”. */
+const [LINES, LINES_MAX] = [500, 10_000];
 const NOT_FOUND = 404;
 
 /** The output of its program, live. */
-export function ContainerLog({ system, title = "Log" }: { system: Resource<"system">; title?: string }) {
+interface Props {
+  system: Resource<"system">;
+  title?: string;
+}
+
+export const ContainerLog = (props: Props) =>
+  may(useConnection().identity?.scope, "operate") ? (
+    <Log {...props} />
+  ) : (
+    <p className="s2">The log is hidden. {lacking("operate")}</p>
+  );
+
+function Log({ system, title = "Log" }: Props) {
   const [text, setText] = useState("");
   const [shown, setShown] = useState("all");
-  const query = apiQuery("/v1/systems/{name}/log", { name: system.name, lines: LINES });
-  const { data, error, refetch } = useQuery({ ...query, refetchInterval: 2_000 });
+  const [most, setMost] = useState(LINES);
+  const query = apiQuery("/v1/systems/{name}/log", { name: system.name, lines: most });
+  const refetchInterval = most > LINES ? 10_000 : 2_000;
+  const { data, error, refetch } = useQuery({ ...query, refetchInterval, placeholderData: keepPreviousData });
   const lines = (data?.records ?? []).map(({ time_us, stream, text }) =>
     // Some programs write their own times.
     splitStamp(text)[0]
@@ -44,7 +63,15 @@ export function ContainerLog({ system, title = "Log" }: { system: Resource<"syst
           )
         }
         more={
-          <span className="row">
+          <span className="row wrap">
+            {lines.length >= most && most < LINES_MAX && (
+              <button type="button" className="btn s" onClick={() => setMost(Math.min(most * 5, LINES_MAX))}>
+                Older lines
+              </button>
+            )}
+            {lines.length > 0 && (
+              <DownloadButton path={`/v1/systems/${system.name}/log/content`} name={`${system.name}.log`} />
+            )}
             <span className="filter optional">
               <IconFilter size={14} stroke={1.75} className="icon s3" />
               <input
@@ -58,9 +85,9 @@ export function ContainerLog({ system, title = "Log" }: { system: Resource<"syst
               <span className="s3 small num taken">
                 {found.length < lines.length
                   ? `${found.length} of ${lines.length}`
-                  : lines.length < LINES
+                  : lines.length < most
                     ? some(lines.length, "line")
-                    : `last ${LINES} lines`}
+                    : `last ${most} lines`}
               </span>
             </span>
             <SegmentedControl

@@ -1,497 +1,304 @@
-//! The dialog that creates a system: the form at the left, a summary and the equivalent command at the right.
+//! The dialog “New VM”. It sends one request, which creates and starts the system.
 
-import { NativeSelect, SegmentedControl, TextInput } from "@mantine/core";
-import {
-  IconCloudDownload,
-  IconDatabase,
-  IconDisc,
-  IconFileOff,
-  IconPackage,
-  IconServer2,
-  IconShield,
-  IconWorld,
-} from "@tabler/icons-react";
+import { IconDatabase, IconKey, IconServer2, IconShield, IconWorld } from "@tabler/icons-react";
 import { Link, useNavigate } from "@tanstack/react-router";
-import { useEffect, useLayoutEffect, useRef, useState } from "react";
-import type { Action } from "../../api/action";
+import { useLayoutEffect, useState } from "react";
+import { act } from "../../api/action";
 import { useApi } from "../../api/client";
+import { kindInfo } from "../../api/document";
 import { useServers } from "../../api/live";
+import { ApiError } from "../../api/problem";
 import { useResources } from "../../api/resources";
-import { fullName, shortName } from "../../api/rights";
-import { ActionButton, useRun } from "../../components/ActionButton";
-import { Cmd } from "../../components/Cmd";
-import { Dialog } from "../../components/Dialog";
-import { FIRMWARES, OPERATING_SYSTEMS, offered, preferred } from "../../forms/choices";
-import { Lines } from "../../forms/FormDialog";
-import { nameFault, readSize, size, some } from "../../lib/format";
-import { useIsPhone } from "../../lib/hooks";
-import { readVariables } from "../../lib/spec";
+import { shortName } from "../../api/rights";
+import type { ImageSpec, Plan, SystemSpec } from "../../api/schema";
+import { perform } from "../../components/ActionButton";
+import { Effect } from "../../components/Effect";
+import { offered, preferred } from "../../forms/choices";
+import type { FieldError } from "../../forms/context";
+import { type Field, fieldsBelow, toField } from "../../forms/fields";
+import { choiceField, groupOf, Tabs, textField } from "../../forms/flow";
+import { useProjectField } from "../../forms/project";
+import { SchemaDialog, SchemaForm } from "../../forms/SchemaForm";
+import { usePlan } from "../../forms/usePlan";
+import { listed, size, upper } from "../../lib/format";
 import { memberStyle } from "../../lib/states";
-import { Cards, GIB, Plan, SIZES } from "./CreateParts";
-import { type Choice, createAction, nextName, useDefaults } from "./createAction";
+import { notesOf } from "../../lib/tags";
+import { ANY_NODE, createAction, type Machine, NO_NETWORK, namesOf, nextName, type Source } from "./createAction";
+import { type Card, ImagePicker, useNewImage } from "./ImagePicker";
 import { generatePassword, newPasswords } from "./NewPassword";
 
-/** The value of the card for the catalogue. No image can have this name. */
-const CATALOGUE = " ";
+const TABS = ["Image", "Install from ISO", "Import a VM"] as const;
+type Tab = (typeof TABS)[number];
 
 /** A smaller image is an appliance without cloud-init, as in `acpctl`. */
-const CLOUD_IMAGE_MIN = GIB / 8;
+const CLOUD_IMAGE_MIN = 2 ** 27;
+const EMPTY_DISK_BYTES = 20 * 2 ** 30;
 
-/** Where the browser keeps the key that was given last. */
+/** Where the browser keeps the SSH key of somebody who has no account. */
 const KEY = "acp.key";
 
-export function Create({ close }: { close: () => void }) {
-  const systems = useResources("system").resources;
-  const allPools = useResources("pool").resources;
-  const allNetworks = useResources("network").resources;
-  const { resources: allImages, ready } = useResources("image");
-  const allFirewalls = useResources("firewall").resources;
-  const members = useServers();
+/** The controls for the places in a spec. */
+const POINTERS: [RegExp, string][] = [
+  [/^\/(name|count|password)$/, "/$1"],
+  [/^\/spec\/(cpus|node|autostart)$/, "/$1"],
+  [/^\/spec\/memory_bytes$/, "/memory"],
+  [/^\/spec\/disks\/root\/size_bytes$/, "/disk"],
+  [/^\/spec\/vm\/cloud_init\/keys.*/, "/key"],
+  [/^\/spec(\/.+)/, "/more$1"],
+];
+function fieldOf({ field = "", message }: FieldError): string {
+  if (/is already|exists already/.test(message)) return "/name";
+  const [pattern, pointer] = POINTERS.find(([pattern]) => pattern.test(field ?? "")) ?? [];
+  return pattern && pointer ? (field ?? "").replace(pattern, pointer) : "";
+}
+
+const number = (name: string, title: string, usual?: number | null, isSize = false): Field =>
+  toField(name, { title, type: "integer", default: usual ?? undefined, "x-format": isSize ? "size" : undefined });
+const ALL_SETTINGS = groupOf(
+  "more",
+  "All settings",
+  fieldsBelow(toField("", kindInfo("system")?.spec ?? {})).filter(
+    ({ name }) => !["cpus", "memory_bytes", "node", "autostart"].includes(name),
+  ),
+);
+
+/** The choice stays while the dialog is closed, like the input. */
+let last: { tab: Tab; name?: string } = { tab: "Image" };
+
+/** The images of a tab, and the chosen one. The format of an image decides its tab. */
+function useImages() {
+  const { resources: images, ready } = useResources("image");
+  const catalogue = useApi("/v1/catalogue", {}, { refetchInterval: 60_000 }).data?.items ?? [];
+  const [picked, setPicked] = useState(last);
+  const specOf = (name?: string): ImageSpec | undefined => images.find((one) => one.name === name)?.spec;
+  const isIso = specOf(picked.name) ? specOf(picked.name)?.format === "iso" : picked.tab !== "Image";
+  const own = images
+    .filter(({ spec }) => (spec.format === "iso") === isIso)
+    .sort((a, b) => Number(a.spec.format === "oci") - Number(b.spec.format === "oci"))
+    .map(({ name, spec }) => ({
+      name,
+      title: name,
+      about: spec.format === "oci" ? "container" : size(spec.size_bytes),
+    }));
+  const known = catalogue
+    .filter(({ name }) => !isIso && !specOf(name))
+    .map(({ name, description }) => ({ name, title: description, about: "catalogue" }));
+  const cards: Card[] = [...own, ...known, ...(isIso ? [] : [{ name: "", title: "Empty disk", about: "no image" }])];
+  const debian = known.findLast(({ name }) => /^debian-\d+$/.test(name));
+  const usual =
+    own[0]?.about === "container" ? (debian ?? own[0]) : (own[0] ?? (ready ? (debian ?? cards[0]) : undefined));
+  const chosen = (cards.find(({ name }) => name === picked.name) ?? usual)?.name;
+  const pick = (next: typeof last) => {
+    last = next;
+    setPicked(next);
+  };
+  const source: Source = isIso ? { cd: chosen } : { image: chosen || undefined };
+  const tab: Tab = isIso ? "Install from ISO" : "Image";
+  return { cards, chosen, spec: specOf(chosen), source, tab, pick };
+}
+
+/** The SSH keys of the user's account, and a function that adds one. */
+function useSshKeys() {
+  const caller = useApi("/v1/whoami", {}).data;
+  const keys = caller?.ssh_keys ?? (caller?.user ? [] : [localStorage.getItem(KEY) ?? ""].filter(Boolean));
+  const remember = (key = "") => {
+    if (!key || keys.includes(key)) return;
+    // The system has the key in any case.
+    if (caller?.user)
+      void perform(act("setSshKeys", "Save", { keys: [key, ...keys] }), undefined, false).catch(() => {});
+    else localStorage.setItem(KEY, key);
+  };
+  return { keys, remember };
+}
+
+export default function Create({ close, importMachine }: { close: () => void; importMachine: (file?: File) => void }) {
   const navigate = useNavigate();
-  const nodes = members.filter((one) => memberStyle(one).glyph === "runs");
-
-  const [own, setName] = useState<string>();
+  const systems = useResources("system").resources;
+  const networks = useResources("network").resources;
+  const nodes = useServers().flatMap((one) => (memberStyle(one).glyph === "runs" ? one.name : []));
+  const { cards, chosen, spec, source, tab, pick } = useImages();
+  const adding = useNewImage((name) => pick({ tab, name }), importMachine);
+  const { keys, remember } = useSshKeys();
+  const project = useProjectField();
+  const [password] = useState(generatePassword);
+  // The suggestion changes as soon as the system appears in the list, which may be before the answer arrives.
   const [sent, setSent] = useState<string>();
-  const suggestion = nextName(systems.map((one) => ({ name: shortName(one.name) })));
-  const typed = own ?? suggestion;
-  const name = fullName(typed);
-  const nameField = useRef<HTMLInputElement>(null);
-  // The suggestion changes when systems arrive, which clears the selection: the next keystroke would be appended to it.
-  // biome-ignore lint/correctness/useExhaustiveDependencies: each new suggested name is selected, so that typing replaces it
-  useLayoutEffect(() => {
-    if (own === undefined && document.activeElement === nameField.current) nameField.current?.select();
-  }, [own, name]);
-  // Without one the cluster chooses it.
-  const [node, setNode] = useState("");
-  const [pools, networks] = [offered(allPools, node), offered(allNetworks, node)];
-  // A node copies an image that it lacks from another node.
-  const images = allImages.map((one) => one.name);
-  const catalogue = (useApi("/v1/catalogue", {}, { refetchInterval: 60_000 }).data?.items ?? []).filter(
-    (one) => !images.includes(one.name),
-  );
-  const suggested = (catalogue.findLast((one) => /^debian-\d+$/.test(one.name)) ?? catalogue[0])?.name;
-  const [image, setImage] = useState<string>();
-  const [search, setSearch] = useState("");
-  const [picked, setSize] = useState<string>();
-  const [cpus, setCpus] = useState("2");
-  const [memory, setMemory] = useState("2 GiB");
-  const [disk, setDisk] = useState("");
-  const [pool, setPool] = useState("");
-  const [network, setNetwork] = useState<string>();
-  const [floating, setFloating] = useState(false);
-  const [firmware, setFirmware] = useState("");
-  const [os, setOs] = useState("linux");
-  const [firewall, setFirewall] = useState("");
-  const [key, setKey] = useState(() => localStorage.getItem(KEY) ?? "");
-  const [password, setPassword] = useState(generatePassword);
-  const [variables, setVariables] = useState("");
-  const env = readVariables(variables);
-  const firewalls = allFirewalls.map((one) => one.name);
+  const suggested =
+    sent ??
+    nextName(
+      systems.filter((one) => !notesOf(one).tags.stack).map(({ name }) => ({ name: shortName(name).split(".")[0]! })),
+    );
+  // Typing replaces the suggestion, also after it has changed.
+  const select = (input: unknown) => input instanceof HTMLInputElement && input.value === suggested && input.select();
+  // biome-ignore lint/correctness/useExhaustiveDependencies: only a new suggestion is selected
+  useLayoutEffect(() => void select(document.activeElement), [suggested]);
 
-  const specOf = (name: string) => allImages.find((one) => one.name === name)?.spec;
-  const isDisc = (name: string) => specOf(name)?.format === "iso";
-  const chosenImage =
-    image ??
-    images.find((one) => !isDisc(one) && specOf(one)?.format !== "oci") ??
-    images.find((one) => !isDisc(one)) ??
-    (ready ? suggested : undefined) ??
-    "";
-  const find = (text: string) => {
-    const matches = (one: string) => one.includes(text.trim().toLowerCase());
-    setSearch(text);
-    if (!matches(chosenImage)) setImage([...images, ...catalogue.map((one) => one.name)].find(matches) ?? chosenImage);
-  };
-  const cd = isDisc(chosenImage) ? chosenImage : "";
-  const from = cd ? "" : chosenImage;
-  const isRemote = catalogue.some((one) => one.name === from);
-  const isContainer = specOf(from)?.format === "oci";
-  const isWindows = os === "windows" && !isContainer;
-  const hasPassword = !isContainer && !isWindows && (isRemote || (specOf(from)?.size_bytes ?? 0) >= CLOUD_IMAGE_MIN);
-  const defaults = useDefaults(fullName(suggestion), isRemote ? "" : chosenImage, isWindows);
-  const wanted = picked ?? "default";
-  const chosen = wanted === "default" && !chosenImage ? (isWindows ? "M" : "S") : wanted;
-  const fixed =
-    chosen === "default" ? { cpus: undefined, memory: undefined } : SIZES.find((one) => one.name === chosen);
-  const choice: Choice = {
-    name,
-    node,
-    image: from,
-    cd,
-    key: from ? key.trim() : "",
-    password: hasPassword ? password : "",
-    cpus: fixed ? fixed.cpus : Number(cpus),
-    memory: fixed ? fixed.memory : (readSize(memory) ?? 0),
-    disk,
-    pool: pool || (from ? "" : preferred(pools)),
-    network: network ?? preferred(networks, fullName("default")),
-    floating,
-    firmware,
-    isWindows,
-    firewall,
-    isContainer,
-    env: typeof env === "string" ? {} : env,
-  };
-  const open = () => void navigate({ to: "/systems/$name", params: { name: sent ?? name } });
-  const running = useRun(open);
-  const submit = {
-    ...running,
-    // The suggested name changes as soon as the system appears in the list, which may be before the answer arrives.
-    run: (action: Action) => {
-      localStorage.setItem(KEY, key);
-      setName(typed);
-      setSent(name);
-      if (choice.password) newPasswords.set(name, choice.password);
-      else newPasswords.delete(name);
-      return running.run(action);
-    },
-  };
-  const isCreated = name === sent && systems.some((one) => one.name === sent);
-  const faults = {
-    name: name ? nameFault(name, isCreated ? [] : systems) : undefined,
-    size: fixed
-      ? undefined
-      : !(Number(cpus) >= 1)
-        ? "Enter at least one CPU."
-        : (choice.memory ?? 0) < 32 * 1024 ** 2
-          ? "Enter a size like 512 MiB, at least 32 MiB."
-          : undefined,
-    disk:
-      disk && readSize(disk) === undefined
-        ? "Enter a size like 20 GiB."
-        : !chosenImage && !disk
-          ? "Enter the size of the empty disk."
-          : undefined,
-  };
-  const badKey =
-    choice.key && !/\sAAAA/.test(choice.key) ? "Paste the content of a file like ~/.ssh/id_ed25519.pub." : undefined;
-  const fault = !name
-    ? "Enter a name."
-    : (faults.name ??
-      faults.size ??
-      faults.disk ??
-      badKey ??
-      (isContainer && typeof env === "string" ? env : undefined) ??
-      (nodes.length ? undefined : "No node is online."));
-  const action = createAction(choice);
-
-  useEffect(() => {
-    const onKey = (event: KeyboardEvent) => {
-      if (event.ctrlKey && event.key === "Enter" && !fault && !submit.busy && !isCreated) void submit.run(action);
-    };
-    addEventListener("keydown", onKey);
-    return () => removeEventListener("keydown", onKey);
+  const isContainer = spec?.format === "oci";
+  const hasLogin = !!source.image && !isContainer;
+  const hasPassword = hasLogin && (!spec || spec.size_bytes >= CLOUD_IMAGE_MIN);
+  const [os, setOs] = useState<string>();
+  const base = { name: project.fullName(suggested), os, disk: chosen ? undefined : EMPTY_DISK_BYTES };
+  const usual: SystemSpec | undefined =
+    usePlan(chosen === undefined ? undefined : createAction(source, base))?.plan?.changes[0]?.after ?? undefined;
+  const networksOf = ({ node }: Machine) => offered(networks, node === ANY_NODE ? "" : (node ?? ""));
+  const whole = (value: Machine) => ({
+    ...value,
+    name: project.fullName(value.name ?? suggested, value.project),
+    network: value.network ?? (preferred(networksOf(value), project.fullName("default", value.project)) || NO_NETWORK),
+    disk: isContainer ? undefined : (value.disk ?? base.disk),
+    os: isContainer ? undefined : value.os,
+    key: hasLogin ? value.key : undefined,
+    password: hasPassword && value.os !== "Windows" ? value.password : undefined,
   });
-  const diskSize = defaults?.disks?.root?.size_bytes ?? specOf(from)?.virtual_size_bytes;
-  const osField = (
-    <NativeSelect
-      key="os"
-      label="Operating system"
-      value={os}
-      onChange={(event) => setOs(event.target.value)}
-      data={OPERATING_SYSTEMS}
-    />
-  );
-  const more = [
-    !!from && !isContainer && osField,
-    nodes.length > 1 && (
-      <NativeSelect
-        key="node"
-        label="Node"
-        value={node}
-        onChange={(event) => setNode(event.target.value)}
-        data={[{ value: "", label: "automatic" }, ...nodes.map((one) => one.name)]}
-      />
-    ),
-    !isContainer && (
-      <NativeSelect
-        key="pool"
-        label="Pool"
-        value={choice.pool}
-        onChange={(event) => setPool(event.target.value)}
-        data={[...(from ? [{ value: "", label: "as the image" }] : []), ...pools]}
-      />
-    ),
-    !isContainer && (
-      <NativeSelect
-        key="firmware"
-        label="Firmware"
-        value={firmware}
-        onChange={(event) => setFirmware(event.target.value)}
-        data={[{ value: "", label: "as the image requires" }, ...FIRMWARES]}
-      />
-    ),
-    firewalls.length > 0 && (
-      <NativeSelect
-        key="firewall"
-        label="Firewall"
-        value={firewall}
-        onChange={(event) => setFirewall(event.target.value)}
-        data={[{ value: "", label: "none" }, ...firewalls]}
-      />
-    ),
-  ];
-
+  const rootOf = (value: Machine): Field =>
+    groupOf("", "", [
+      textField("name", "Name", { default: suggested }),
+      number("count", "Count", 1),
+      number("cpus", "CPUs", usual?.cpus),
+      number("memory", "Memory", usual?.memory_bytes, true),
+      ...(isContainer
+        ? []
+        : [number("disk", "Disk", usual?.disks?.root?.size_bytes ?? spec?.virtual_size_bytes, true)]),
+      choiceField(
+        "network",
+        "Network",
+        [...networksOf(value).flatMap((one) => (one.disabled ? [] : one.value)), NO_NETWORK],
+        whole(value).network,
+      ),
+      ...(nodes.length > 1 ? [choiceField("node", "Node", [ANY_NODE, ...nodes], ANY_NODE)] : []),
+      ...(isContainer ? [] : [choiceField("os", "Operating system", ["Linux", "Windows"], "Linux")]),
+      ...project.fields,
+      ...(hasPassword && value.os !== "Windows" ? [textField("password", "Password", { "x-secret": true })] : []),
+      ...(hasLogin ? [textField("key", "SSH public key")] : []),
+      toField("autostart", { title: "Start with the node", type: "boolean", default: !!usual?.autostart }),
+      ALL_SETTINGS,
+    ]);
+  const created = (value: Machine) => {
+    const { name, count, password, key } = whole(value);
+    const names = namesOf(name, count);
+    for (const one of names) password ? newPasswords.set(one, password) : newPasswords.delete(one);
+    remember(key?.trim());
+    return names[0]!;
+  };
+  const missing = source.cd || tab === "Image" ? undefined : "Upload an ISO image, or paste its URL.";
   return (
-    <Dialog
-      onClose={close}
-      withCloseButton={false}
-      size={984}
-      padding={0}
-      yOffset="8vh"
-      fullScreen={useIsPhone()}
-      attributes={{ content: { "aria-label": "New VM" } }}
-      transitionProps={{ duration: 120 }}
-    >
-      <div className="create">
-        <div className="create-form">
-          <div className="row">
-            <h1 className="say grow">New VM</h1>
-            <Link to="/systems" search={{ import: "yes" }} className="btn quiet">
-              Import file
-            </Link>
-          </div>
-          <TextInput
-            ref={nameField}
-            data-autofocus
-            autoFocus
-            label="Name"
-            value={typed}
-            description={name === typed ? undefined : `Full name: ${name}`}
-            onChange={(event) => setName(event.target.value)}
-            error={faults.name}
-            spellCheck={false}
-            autoComplete="off"
-          />
-          {images.length + catalogue.length > 1 && (
-            <TextInput
-              type="search"
-              label="Search images"
-              value={search}
-              onChange={(event) => find(event.target.value)}
-              spellCheck={false}
-              autoComplete="off"
-            />
-          )}
-          <Cards
-            label="Image"
-            value={isRemote ? CATALOGUE : chosenImage}
-            change={(value) => setImage(value === CATALOGUE ? suggested : value)}
-            cards={[
-              ...images
-                .filter((one) => one === chosenImage || one.includes(search.trim().toLowerCase()))
-                .map((value) => {
-                  const isOci = specOf(value)?.format === "oci";
-                  const Icon = isOci ? IconPackage : IconDisc;
-                  const line = isDisc(value)
-                    ? "installation CD"
-                    : isOci
-                      ? "container"
-                      : size(specOf(value)?.virtual_size_bytes);
-                  return { value, title: value, lines: [line], icon: <Icon size={18} stroke={1.75} /> };
-                }),
-              ...(suggested
-                ? [
-                    {
-                      value: CATALOGUE,
-                      title: "Catalogue",
-                      lines: ["download"],
-                      icon: <IconCloudDownload size={18} stroke={1.75} />,
-                    },
-                  ]
-                : []),
-              { value: "", title: "Empty disk", lines: ["no image"], icon: <IconFileOff size={18} stroke={1.75} /> },
-            ]}
-          />
-          {isRemote && (
-            <NativeSelect
-              label="Image to download"
-              value={from}
-              onChange={(event) => setImage(event.target.value)}
-              data={catalogue.map((one) => ({ value: one.name, label: one.description }))}
-            />
-          )}
-          {!from && osField}
-          <Cards
-            label="Size"
-            value={chosen}
-            change={setSize}
-            cards={[
-              ...(chosenImage
-                ? [
-                    {
-                      value: "default",
-                      title: "Default",
-                      lines: defaults?.cpus ? [some(defaults.cpus, "CPU"), size(defaults.memory_bytes)] : [],
-                    },
-                  ]
-                : []),
-              ...SIZES.map((one) => ({
-                value: one.name,
-                title: one.name,
-                lines: [some(one.cpus, "CPU"), size(one.memory)],
-              })),
-              { value: "own", title: "Custom", lines: [] },
-            ]}
-          />
-          {!fixed && (
-            <div className="pair">
-              <TextInput
-                label="CPUs"
-                inputMode="numeric"
-                value={cpus}
-                onChange={(event) => setCpus(event.target.value)}
-              />
-              <TextInput
-                label="Memory"
-                value={memory}
-                onChange={(event) => setMemory(event.target.value)}
-                error={faults.size}
-              />
-            </div>
-          )}
-          <div className="pair">
-            {!isContainer && (
-              <TextInput
-                label="Disk"
-                placeholder={diskSize ? `${size(diskSize)} (default)` : chosenImage ? "default" : "20 GiB"}
-                value={disk}
-                onChange={(event) => setDisk(event.target.value)}
-                error={disk ? faults.disk : undefined}
-              />
-            )}
-            <NativeSelect
-              label="Network"
-              value={choice.network}
-              onChange={(event) => setNetwork(event.target.value)}
-              data={[...networks, { value: "", label: "none" }]}
-            />
-          </div>
-          {from && !isContainer && (
-            <TextInput
-              label="SSH public key"
-              placeholder="ssh-ed25519 AAAA…"
-              value={key}
-              onChange={(event) => setKey(event.target.value)}
-              error={badKey}
-              spellCheck={false}
-              autoComplete="off"
-            />
-          )}
-          {hasPassword && (
-            <TextInput
-              type="password"
-              label="Password"
-              description="Generated. It is shown beside the console."
-              value={password}
-              onChange={(event) => setPassword(event.target.value)}
-              autoComplete="new-password"
-            />
-          )}
-          {isContainer && (
-            <Lines label="Environment variables" hint="NAME=VALUE" value={variables} set={setVariables} />
-          )}
-          {nodes.length > 1 && !isContainer && (
-            <div>
-              <div className="label">If the node fails</div>
-              <SegmentedControl
-                value={floating ? "floats" : "stays"}
-                onChange={(value) => setFloating(value === "floats")}
-                data={[
-                  { value: "stays", label: "Wait for the node" },
-                  { value: "floats", label: "Start on another node" },
-                ]}
-              />
-            </div>
-          )}
-          {more.some(Boolean) && (
-            <details>
-              <summary>More: {isContainer ? "node, firewall" : "node, pool, firmware, firewall"}</summary>
-              <div className="pair">{more}</div>
-            </details>
-          )}
-        </div>
-        <div className="create-plan">
-          <h2 className="box-title">Summary</h2>
-          <ul>
-            <Plan
-              icon={IconServer2}
-              what={
-                <>
-                  Runs on <b>{node || (nodes.length > 1 ? "the best node" : nodes[0]?.name)}</b>
-                </>
-              }
-              why={node || nodes.length < 2 ? "" : "with enough free memory and all pools and networks"}
-            />
-            <Plan
-              icon={IconDatabase}
-              what={
-                isContainer ? (
-                  <>
-                    Container from <b>{from}</b>
-                  </>
-                ) : from ? (
-                  <>
-                    Disk from <b>{from}</b>
-                  </>
-                ) : cd ? (
-                  <>
-                    An empty disk, and <b>{cd}</b> in the CD drive
-                  </>
-                ) : (
-                  "An empty disk"
-                )
-              }
-              why={
-                isContainer ? "shares the kernel of its node" : from ? "uses space only for data that is written" : disk
-              }
-            />
-            {choice.isWindows && (
-              <Plan
-                icon={IconShield}
-                what={firmware === "bios" ? "Windows with BIOS" : "Windows with Secure Boot and TPM 2.0"}
-                why="its disk and network card need no additional drivers"
-              />
-            )}
-            {choice.network && (
-              <Plan
-                icon={IconWorld}
-                what={
-                  <>
-                    An address on <b>{choice.network}</b>
-                  </>
-                }
-                why=""
-              />
-            )}
-            {floating && !isContainer && (
-              <Plan icon={IconShield} what="High availability" why="starts on another node if its node fails" />
-            )}
-          </ul>
-          <div className="grow" />
-          <Cmd text={action.command} />
-          {isCreated && submit.refused ? (
-            <div className="stack">
-              <p className="refused" role="alert">
-                {submit.refused}
-              </p>
-              <button type="button" className="btn" onClick={open}>
-                Open {name}
-              </button>
-            </div>
-          ) : isCreated ? (
-            <p className="busy">Created. {submit.step}</p>
-          ) : (
-            <div className="row wrap create-buttons">
-              <ActionButton action={action} look="pri big" not={fault} shared={submit} />
-              <button type="button" className="btn quiet" onClick={close}>
-                Cancel
-              </button>
-              <kbd className="end optional">Ctrl ↵</kbd>
-            </div>
-          )}
-          {fault && name && !submit.busy && !isCreated && <p className="s2 small">{fault}</p>}
-        </div>
+    <SchemaDialog title="New VM" close={close} isFlow>
+      <div
+        className="new-vm"
+        onFocusCapture={({ target }) => select(target)}
+        onSubmitCapture={() => setSent(suggested)}
+      >
+        <SchemaForm
+          id="new VM"
+          root={rootOf({})}
+          initial={{ password, key: keys[0] }}
+          action={(value) => createAction(source, whole(value))}
+          label="Create and start"
+          hasPlan={!missing && chosen !== undefined}
+          featured={{ "/key": keys.length > 1 ? keys : [] }}
+          about={<Tabs all={TABS} tab={tab} set={(tab) => (tab === "Import a VM" ? importMachine() : pick({ tab }))} />}
+          flow={{
+            rootOf,
+            fieldOf,
+            above: <ImagePicker cards={cards} chosen={chosen} choose={(name) => pick({ tab, name })} adding={adding} />,
+            not: () =>
+              adding.step
+                ? "The image is not ready yet."
+                : chosen === undefined
+                  ? (missing ?? "Loading the images.")
+                  : missing,
+            below: (value) => <Follower value={whole(value)} setOs={setOs} exists={!!sent} />,
+            effects: (value, plan) => (
+              <>
+                <Effects source={source} machine={whole(value)} plan={plan} image={spec} />
+                {project.quota((value as Machine).project)}
+              </>
+            ),
+          }}
+          done={(_answer, value) => {
+            const name = created(value);
+            last = { tab: "Image" };
+            void navigate({
+              to: "/systems/$name",
+              params: { name },
+              search: { console: source.cd ? "screen" : undefined },
+            });
+          }}
+          failed={(error, value) => {
+            // The job may have created the system before it failed.
+            if (!(error instanceof ApiError)) created(value);
+            return false;
+          }}
+          cancel={close}
+        />
       </div>
-    </Dialog>
+    </SchemaDialog>
+  );
+}
+
+/** Tells the dialog the operating system, on which the defaults depend, and links to a system that has been created. */
+function Follower({ value, setOs, exists }: { value: Machine; setOs: (os?: string) => void; exists: boolean }) {
+  const [name = ""] = namesOf(value.name ?? "", Math.min(Number(value.count) || 1, 2));
+  const isThere = useResources("system").resources.some((one) => one.name === name);
+  useLayoutEffect(() => {
+    setOs(value.os);
+  }, [setOs, value.os]);
+  if (!exists || !isThere) return null;
+  return (
+    <Link to="/systems/$name" params={{ name }} className="btn">
+      Open {name}
+    </Link>
+  );
+}
+
+interface EffectsProps {
+  source: Source;
+  machine: Machine & { name: string };
+  plan?: Plan;
+  image?: ImageSpec;
+}
+
+function Effects({ source, machine, plan, image }: EffectsProps) {
+  const { name, count, network, password, key, os } = machine;
+  const spec: SystemSpec | undefined = plan?.changes[0]?.after ?? undefined;
+  const root = spec?.disks?.root;
+  const isPhysical = useResources("network").resources.some((one) => one.name === network && !one.spec.address);
+  const logins = [password && "password on the console", key && "your key over SSH"].filter(Boolean);
+  return (
+    <>
+      {Number(count) > 1 && plan ? (
+        <Effect icon={IconServer2} title={`${listed(namesOf(name, count))} start`} />
+      ) : (
+        <Effect icon={IconServer2} title={spec?.node ? `${name} starts on ${spec.node}` : `${name} starts`} />
+      )}
+      <Effect
+        icon={IconDatabase}
+        title={
+          source.image
+            ? `${image?.format === "oci" ? "Container" : "Disk"} from ${source.image}`
+            : `An empty disk${source.cd ? `, and ${source.cd} in the CD drive` : ""}`
+        }
+      >
+        {root?.size_bytes
+          ? `${size(root.size_bytes)} in pool ${root.pool}`
+          : source.image && !image && "it is downloaded first"}
+      </Effect>
+      {network !== NO_NETWORK && (
+        <Effect icon={IconWorld} title={isPhysical ? "Your router assigns the address" : `An address on ${network}`} />
+      )}
+      {logins.length > 0 && (
+        <Effect icon={IconKey} title={`Sign in as ${image?.template?.login ?? "the default user of the image"}`}>
+          {logins.join(", ")}
+        </Effect>
+      )}
+      {os === "Windows" && (
+        <Effect icon={IconShield} title="Secure Boot and TPM 2.0">
+          its disk and network card need no additional drivers
+        </Effect>
+      )}
+      {[...(plan?.warnings ?? []), ...(plan?.changes[0]?.warnings ?? [])].map((one) => (
+        <Effect key={one} title={upper(one)} />
+      ))}
+    </>
   );
 }

@@ -6,7 +6,7 @@ import { useState } from "react";
 import type { Action } from "../../api/action";
 import { adapt, change } from "../../api/actions";
 import { useVolumes } from "../../api/live";
-import { named, nodeOf, placeOn, type Resource, statusOf } from "../../api/resource";
+import { named, nodeOf, type Resource, statusOf } from "../../api/resource";
 import { useResources } from "../../api/resources";
 import { ActionButton, useObstacle } from "../../components/ActionButton";
 import { Checkbox } from "../../components/basics";
@@ -240,9 +240,7 @@ export function Device({ system, close }: FormProps) {
 /** Images of CDs, from which systems are installed. */
 export function Disc({ system, close }: FormProps) {
   const images = useResources("image").resources;
-  const discs = images
-    .filter((image) => image.spec.format === "iso" && placeOn(image, nodeOf(system)))
-    .map((image) => image.name);
+  const discs = images.filter((image) => image.spec.format === "iso").map((image) => image.name);
   const [picked, setPicked] = useState("");
   const disc = picked || discs[0] || "";
   return (
@@ -254,7 +252,7 @@ export function Disc({ system, close }: FormProps) {
         action={change(system, { vm: { cd: [disc, ...(system.spec.vm?.cd ?? []).slice(1)] } })}
         fault={
           !disc
-            ? `No ISO image on ${nodeOf(system)}. Import one under Storage.`
+            ? "There is no ISO image. Import one under Storage."
             : system.spec.vm?.cd?.includes(disc)
               ? "This CD is in the drive already."
               : undefined

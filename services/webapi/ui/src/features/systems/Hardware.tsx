@@ -9,6 +9,7 @@ import {
   IconFolderShare,
   IconKey,
   IconPencil,
+  IconPower,
   IconShieldLock,
   IconUsb,
   IconVariable,
@@ -24,6 +25,7 @@ import { ActionButton, isTyping } from "../../components/ActionButton";
 import { Bar } from "../../components/basics";
 import { size, some } from "../../lib/format";
 import { isOff } from "../../lib/states";
+import { notesOf } from "../../lib/tags";
 import { Device, Disc, Disk, DiskChange, type FormProps, Nic, NicChange, Share } from "./DeviceForms";
 import { Firmware, Size } from "./MachineForms";
 import { Variables } from "./Variables";
@@ -136,7 +138,6 @@ export function Parts({ system, open, edit }: PartsProps) {
               container.burst_cpus && "may use all CPUs",
               container.burst_memory && "may use half of the node's memory",
               container.layered_disks && "layered disks",
-              spec.autostart && "starts with its node",
               vm.hotplug && "hot-plug",
               vm.hugepages && "huge pages",
               (vm.numa_nodes ?? 1) > 1 && `${vm.numa_nodes} NUMA nodes`,
@@ -157,6 +158,18 @@ export function Parts({ system, open, edit }: PartsProps) {
           "layered-disks",
         ),
       )}
+      {edit &&
+        row(
+          "autostart",
+          IconPower,
+          "Start with the node",
+          spec.autostart ? "yes" : "no",
+          <ActionButton
+            action={change(system, { autostart: !spec.autostart })}
+            label={spec.autostart ? "Turn off" : "Turn on"}
+            look="s"
+          />,
+        )}
       {spec.type !== "container" &&
         row(
           "firmware",
@@ -351,6 +364,20 @@ const FORMS = {
 /** The hardware with all that changes it; one form at a time. */
 export function Hardware({ system }: { system: Resource<"system"> }) {
   const [open, setOpen] = useState<string>();
+  const { stack } = notesOf(system).tags;
+  if (stack)
+    return (
+      <>
+        <Parts system={system} />
+        <p className="s2 small">
+          The compose file of{" "}
+          <Link to="/applications/$name" params={{ name: stack }} className="link">
+            application {stack}
+          </Link>{" "}
+          decides this.
+        </p>
+      </>
+    );
   return (
     <>
       <Parts system={system} open={open} edit={setOpen} />

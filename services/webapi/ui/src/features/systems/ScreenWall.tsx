@@ -36,7 +36,8 @@ export default function Screens({ systems, silent }: { systems: Resource<"system
       ),
     [score],
   );
-  const ordered = inPlace(places.current, systems, new Set(problems.keys()), silent);
+  const running = systems.filter((system) => !isOff(system) || problems.has(system.uid));
+  const ordered = inPlace(places.current, running, new Set(problems.keys()), silent);
   const box = useRef<HTMLUListElement>(null);
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
@@ -55,6 +56,7 @@ export default function Screens({ systems, silent }: { systems: Resource<"system
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);
   }, [at, set]);
+  if (!running.length) return <p className="nothing">No system is running.</p>;
   return (
     <ul className="tiles" ref={box} style={{ "--tile": `${size.width}px` } as React.CSSProperties} aria-label="Screens">
       {ordered.map((system) => (

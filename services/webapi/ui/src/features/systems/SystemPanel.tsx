@@ -34,13 +34,13 @@ const asked = (action: Action, danger = false): Question => ({
   danger,
 });
 
-/** The menu of a system. */
-function questions(system: Resource<"system">): (Question | false)[] {
+/** The menu of a system. `down`: why its node cannot be asked. */
+function questions(system: Resource<"system">, down?: string): (Question | false)[] {
   const { name, state } = system;
   return [
-    state === "running" && asked(actions.pause(name)),
-    ["running", "paused"].includes(state) && asked(actions.reset(name), true),
-    !isOff(system) && asked(actions.stop(name), true),
+    !down && state === "running" && asked(actions.pause(name)),
+    !down && ["running", "paused"].includes(state) && asked(actions.reset(name), true),
+    !down && !isOff(system) && asked(actions.stop(name), true),
     ...copies(system),
     ask({
       title: "Rename",
@@ -134,7 +134,7 @@ export function SystemActions({
       {hasSnapshot && (
         <TakeSnapshot system={system} isShort not={down ?? (isMoving ? "The system is being migrated." : restoring)} />
       )}
-      <More questions={[...questions(system), deletion(system, obstacle(deleteSystem(name)))]} />
+      <More questions={[...questions(system, down), deletion(system, obstacle(deleteSystem(name)))]} />
     </>
   );
 }

@@ -16,16 +16,17 @@ import { FileDrop } from "../../components/FileDrop";
 import { Glyph } from "../../components/Glyph";
 import { matches, parse, wrong } from "../../lib/filter";
 import { some } from "../../lib/format";
+import { useInProject } from "../../lib/projects";
 import { rowsOf } from "../../lib/rows";
 import { silentNodes, systemStyle } from "../../lib/states";
 import { fieldNames, fieldsOf } from "../../lib/systemFields";
 import { Bulk } from "./Bulk";
-import { Create } from "./Create";
 import { FilterField } from "./FilterField";
 import { SystemPanel } from "./SystemPanel";
 import { SystemTable } from "./SystemTable";
 import { TileSize } from "./TileSize";
 
+const Create = onDemand(() => import("./Create"));
 const Screens = onDemand(() => import("./ScreenWall"));
 const ImportMachine = onDemand(() => import("./ImportMachine"));
 
@@ -33,7 +34,8 @@ const ImportMachine = onDemand(() => import("./ImportMachine"));
 const SETTLED_MS = 1_000;
 
 export function SystemsPage() {
-  const { resources: systems, ready } = useResourcesAt("system");
+  const { resources: all, ready } = useResourcesAt("system");
+  const systems = useInProject(all);
   const members = useMembers();
   const search = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
@@ -77,7 +79,8 @@ export function SystemsPage() {
   const [dropped, setDropped] = useState<File>();
   const isImport = mayImport && !!search.import && !isNew;
   const closeImport = () => set({ import: undefined });
-  const drop = (file: File) => {
+  const closeNew = () => void navigate({ to: "/systems" });
+  const drop = (file?: File) => {
     setDropped(file);
     void navigate({ to: "/systems", search: (now: Search) => ({ ...now, import: "yes" }) });
   };
@@ -155,7 +158,7 @@ export function SystemsPage() {
         <div className="nothing">
           <p className="say">No systems yet.</p>
           <Link to="/systems/new" className="btn pri">
-            Create system
+            Create your first VM
           </Link>
         </div>
       ) : !shown.length ? (
@@ -185,8 +188,11 @@ export function SystemsPage() {
         />
       )}
       <Bulk systems={chosen} clear={() => setSelected(new Set())} />
-      {isNew && <Create close={() => void navigate({ to: "/systems" })} />}
-      {isImport ? (
+      {isNew ? (
+        <ErrorBoundary part="The dialog" isOver close={closeNew}>
+          <Create close={closeNew} importMachine={drop} />
+        </ErrorBoundary>
+      ) : isImport ? (
         <ErrorBoundary part="The import" isOver close={closeImport}>
           <ImportMachine dropped={dropped} close={closeImport} />
         </ErrorBoundary>

@@ -1,13 +1,10 @@
-//! The request that creates a system from the choices of the dialog, and its command.
+//! The request that creates a system from the fields of “New VM”, and its command.
 
 import type { Action } from "../../api/action";
-import * as actions from "../../api/actions";
 import { post } from "../../api/request";
-import type { ContainerSpec, NewSystem, NicSpec, SystemSpec, VmSpec } from "../../api/schema";
-import { chosenIn, FIRMWARES } from "../../forms/choices";
-import { usePlan } from "../../forms/usePlan";
-import { flagSize, readSize } from "../../lib/format";
-import { flagsOf, word } from "../../lib/spec";
+import type { NewSystem, SystemSpec } from "../../api/schema";
+import { flagSize } from "../../lib/format";
+import { fieldsIn, flagsOf, merged, word } from "../../lib/spec";
 
 /** `web-4` after `web-3`, `demo-2` after `demo`; `first` if there is none. */
 export function nextName(systems: { name: string }[]): string {
@@ -21,90 +18,81 @@ export function nextName(systems: { name: string }[]): string {
   }
 }
 
-export interface Choice {
+export type Machine = Partial<{
   name: string;
-  /** Empty: the only one. */
-  node: string;
-  image: string;
-  /** The disc to install from; the disk is empty then. */
-  cd: string;
-  /** Who may log in to what an image brings. */
-  key: string;
-  password: string;
-  /** Absent: the default for the image. */
-  cpus?: number;
-  memory?: number;
-  disk: string;
-  pool: string;
+  project: string;
+  count: number;
+  cpus: number;
+  memory: number;
+  disk: number;
   network: string;
-  floating: boolean;
-  firmware: string;
-  isWindows?: boolean;
-  firewall: string;
-  /** Whether its image is a container's: then it has no disk, firmware or lease. */
-  isContainer: boolean;
-  /** What its programs see beside what its image says. */
-  env: Record<string, string>;
+  node: string;
+  os: string;
+  password: string;
+  key: string;
+  autostart: boolean;
+  more: SystemSpec;
+}>;
+
+/** An image for the disk, or one for the CD drive. With neither, the disk is empty. */
+export interface Source {
+  image?: string;
+  cd?: string;
 }
 
-/** The spec that a new system gets by default. It is unknown for an image that has not been fetched yet. */
-export function useDefaults(name: string, image: string, isWindows: boolean): SystemSpec | undefined {
-  const spec: SystemSpec = { disks: { root: { image } }, vm: isWindows ? { os: "windows" } : undefined };
-  const request = image ? post("/v1/systems", {}, { name, spec, defaults: true }) : undefined;
-  return usePlan(request)?.plan?.changes[0]?.after ?? undefined;
-}
+/** The values of the fields Network and Node that name no object. */
+export const [NO_NETWORK, ANY_NODE] = ["none", "automatic"];
 
-export function createAction(choice: Choice): Action {
-  const { name, node, image, cpus, memory, network, firewall, isContainer, env } = choice;
-  const { disk, pool, floating, firmware, key, cd, isWindows } = isContainer
-    ? { disk: "", pool: "", floating: false, firmware: "", key: "", cd: "", isWindows: false }
-    : choice;
-  const bytes = disk ? readSize(disk) : undefined;
-  const root = ["root", image && `image=${image}`, bytes && `size=${flagSize(bytes)}`, pool && `pool=${pool}`].filter(
-    Boolean,
-  );
-  const vm: VmSpec = {
-    os: isWindows ? "windows" : undefined,
-    firmware: chosenIn(FIRMWARES, firmware),
-    cd: cd ? [cd] : undefined,
-    cloud_init: key ? { keys: [key] } : undefined,
+/** The names that the server gives to equal systems. */
+export const namesOf = (name: string, count = 1): string[] =>
+  count > 1 ? Array.from({ length: count }, (_, at) => name.replace(/(\..*)?$/, `-${at + 1}$1`)) : [name];
+
+export function createAction({ image, cd }: Source, machine: Machine & { name: string }): Action {
+  const {
+    name,
+    count,
+    cpus,
+    memory,
+    disk,
+    network = NO_NETWORK,
+    node,
+    os,
+    password,
+    key,
+    autostart,
+    more = {},
+  } = machine;
+  const vm = { os: os === "Windows" ? ("windows" as const) : undefined, cd: cd ? [cd] : undefined };
+  const plain: SystemSpec = { node: node === ANY_NODE ? undefined : node, cpus, memory_bytes: memory, autostart };
+  const parts: SystemSpec = {
+    disks: { root: { image, size_bytes: disk } },
+    nics: network === NO_NETWORK ? {} : { [network]: {} },
+    vm: { ...vm, cloud_init: key?.trim() ? { keys: [key.trim()] } : undefined },
   };
-  const container: ContainerSpec | undefined = isContainer && Object.keys(env).length ? { env } : undefined;
-  const flags = [
-    node && `--on ${word(node)}`,
-    cd && `--cd ${word(cd)}`,
-    isContainer && "--type container",
-    image && root.length === 2 ? `--image ${word(image)}` : `--disk ${root.join(",")}`,
-    key && `--key ${word(key)}`,
-    choice.password && "--password-file FILE",
-    !!cpus && `--cpus ${cpus}`,
-    !!memory && `--memory ${flagSize(memory)}`,
-    network && firewall ? `--nic ${word(network)},firewall=${word(firewall)}` : `--network ${word(network || "none")}`,
-    isWindows && "--os windows",
-    firmware && `--firmware ${firmware}`,
-    floating && "--floating",
-    ...flagsOf({ container } satisfies SystemSpec),
+  // A container must not have the section `vm`, even an empty one.
+  if (!Object.values(parts.vm ?? {}).some(Boolean)) parts.vm = undefined;
+  const spec = fieldsIn(merged({ ...plain, ...parts }, more)) as SystemSpec;
+  const { cloud_init: cloud, ...others } = more.vm ?? {};
+  const words = [
+    `acpctl system create ${word(name)}`,
+    count && `--count ${count}`,
+    image ? `--image ${word(image)}` : cd && `--cd ${word(cd)}`,
+    disk && `--size ${flagSize(disk)}`,
+    vm.os && "--os windows",
+    key && `--key ${word(key.trim())}`,
+    password && "--password-file FILE",
+    cloud?.user_data && "--user-data FILE",
+    `--network ${word(network)}`,
+    ...flagsOf({ ...plain, ...more, vm: others, container: more.container && { ...more.container, env: undefined } }),
     "--start",
   ];
-  const spec: SystemSpec = {
-    node: node || undefined,
-    type: isContainer ? "container" : undefined,
-    cpus,
-    memory_bytes: memory,
-    disks: { root: { image: image || undefined, size_bytes: bytes, pool: pool || undefined } },
-    nics: network ? { [network]: { firewall: firewall || undefined } satisfies NicSpec } : {},
-    floating: floating || undefined,
-    vm: Object.values(vm).some(Boolean) ? vm : undefined,
-    container,
-  };
-  const command = ["acpctl system create", word(name || "NAME"), ...flags].filter(Boolean).join(" ");
-  const body = { name, spec, start: true, defaults: true, password: choice.password || undefined } satisfies NewSystem;
+  const body = { name, spec, start: true, defaults: true, password, count } satisfies NewSystem;
   return {
-    ...actions.create("system", name, spec),
-    body,
-    command,
+    ...post("/v1/systems", {}, body),
+    scope: "write",
+    command: words.filter(Boolean).join(" "),
     label: "Create and start",
     isJob: true,
-    hasSecret: !!choice.password,
+    hasSecret: !!(password || cloud || more.container?.env),
   };
 }

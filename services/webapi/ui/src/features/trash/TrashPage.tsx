@@ -7,6 +7,7 @@ import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Time, Waiting } from "../../components/basics";
 import { ask, FormButton } from "../../forms/FormDialog";
+import { some } from "../../lib/format";
 import { who } from "../events";
 import { keepInWords, useKeepMs } from "./retention";
 import { UndeleteButton } from "./UndeleteButton";
@@ -68,10 +69,7 @@ function Entry({ entry, isOlder }: { entry: TrashItem; isOlder: boolean }) {
         <div className="s3 small">
           Deleted <Time ms={entry.deleted_ms} /> by {who({ actor: entry.by })}
           {!entry.is_purging && (
-            <>
-              {" "}
-              · kept until <Time ms={entry.until_ms} />
-            </>
+            <> · {some(Math.max(0, Math.ceil((entry.until_ms - Date.now()) / 86_400_000)), "day")} left</>
           )}
         </div>
       </div>

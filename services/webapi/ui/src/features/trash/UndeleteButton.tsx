@@ -24,7 +24,7 @@ export function UndeleteButton({ entry, isOlder, label, done }: Props) {
   // The system itself appears in the list before the response arrives.
   const others = systems.filter(({ uid }) => uid !== entry.uid);
   const question = ask({
-    title: "Undelete",
+    title: "Restore",
     // The fields replace the advice about options of `acpctl`.
     about: `${upper(run.refused.replace(/; to resolve this.*/, ""))}.`,
     fields: {

@@ -1,0 +1,76 @@
+//! The dialog that joins this node to a cluster. The session ends with it, so the sign-in form shows the result.
+
+import { useEffect } from "react";
+import { type Action, act } from "../../api/action";
+import { connection } from "../../api/connection";
+import { useConnection } from "../../api/live";
+import { ApiError, statusOf } from "../../api/problem";
+import type { JoinReply } from "../../api/schema";
+import { ending } from "../../api/session";
+import { Effect } from "../../components/Effect";
+import { groupOf, PlanEffects, textField } from "../../forms/flow";
+import { SchemaDialog, SchemaForm } from "../../forms/SchemaForm";
+import { switchesOf } from "../../lib/spec";
+
+const ROOT = groupOf("", "", [
+  textField("token", "Join code", { isRequired: true, description: "On a node of the cluster: Nodes, Add node." }),
+  groupOf("more", "All settings", [
+    textField("name", "New name of this node"),
+    textField("address", "Address", { description: "Default: the one from which this node reaches the cluster." }),
+  ]),
+]);
+
+const action = ({ token = "", more }: { token?: string; more?: { name?: string; address?: string } }): Action => ({
+  ...act("joinCluster", "Join", { token, ...more }),
+  command: ["acpctl node join --token-file -", ...switchesOf({ as: more?.name, address: more?.address })].join(" "),
+  hasSecret: true,
+});
+
+export default function JoinCluster({ close }: { close: () => void }) {
+  // A join ends the session, which can happen before the answer arrives.
+  const isSignedOut = useConnection().state === "signed-out";
+  useEffect(() => {
+    if (isSignedOut && ending.notice) close();
+  }, [isSignedOut, close]);
+  const begin = () => {
+    ending.notice = {
+      title: "Joined",
+      text: "The users of this node have ended. Sign in with an account of the cluster.",
+    };
+  };
+  return (
+    <SchemaDialog title="Join a cluster" close={close} isFlow>
+      <div onSubmitCapture={begin}>
+        <SchemaForm
+          id="join"
+          root={ROOT}
+          initial={{}}
+          action={action}
+          label="Join"
+          hasPlan
+          flow={{
+            fieldOf: ({ message }) => (/\bnode (named|called)|\bname\b/i.test(message) ? "/more/name" : "/token"),
+            effects: (_value, plan) =>
+              plan ? <PlanEffects plan={plan} /> : <Effect title="The users of this node end" />,
+          }}
+          done={(answer, { token }) => {
+            const { cluster, node } = answer!.body as JoinReply;
+            const text = `${node.name} is a member of ${cluster.name}. Sign in with an account of that cluster.`;
+            ending.notice = {
+              title: "Joined",
+              text,
+              host: /^acpj\/([\d.]+|\[[\da-f:]+\]):/.exec(String(token).trim())?.[1],
+            };
+            close();
+            connection.askToSignIn("");
+          }}
+          failed={(error) => {
+            if (error instanceof ApiError && statusOf(error) !== 401) ending.notice = undefined;
+            return false;
+          }}
+          cancel={close}
+        />
+      </div>
+    </SchemaDialog>
+  );
+}
