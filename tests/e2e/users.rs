@@ -135,6 +135,7 @@ fn own_account_only(world: &World, operator: &Laptop<'_>, principals: &[(Scope, 
         ("auth", "ApproveProgram", json!({ "from": "10.0.0.1", "program": "x" })),
         ("auth", "ExplainAccess", json!({ "name": "with-admin" })),
         ("auth", "ListSessions", json!({})),
+        ("auth", "SetSshKeys", json!({ "keys": [] })),
         ("auth", "EndSession", json!({ "uid": others["uid"] })),
     ];
     let open_to_all = acp_wire_api::all().into_iter().flat_map(|interface| interface.methods);
