@@ -62,7 +62,7 @@ with browsers() as (chromium,), Tab(chromium) as page:
     page.get_by_role("link", name="Create system").click()
     expect(dialog.get_by_title("more-9", exact=True)).to_be_attached()
     page.get_by_label("Search images").fill("more-9")
-    expect(dialog.get_by_role("group", name="Image").locator("b")).to_have_text(["demo", "more-9"])
+    expect(dialog.get_by_role("group", name="Image").locator("b")).to_have_text(["more-9"])
     page.get_by_label("Search images").fill("trixie")
     dialog.get_by_title("Debian 13, trixie").click()
     expect(dialog).to_contain_text("--image debian-13 --password-file FILE --network default")
