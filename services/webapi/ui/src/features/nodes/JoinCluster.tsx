@@ -34,8 +34,8 @@ export default function JoinCluster({ close }: { close: () => void }) {
   }, [isSignedOut, close]);
   const begin = () => {
     ending.notice = {
-      title: "Joined",
-      text: "The users of this node have ended. Sign in with an account of the cluster.",
+      title: "The session has ended",
+      text: "The result of the join is not known. If the cluster lists this node, sign in with an account of the cluster.",
     };
   };
   return (
@@ -51,7 +51,7 @@ export default function JoinCluster({ close }: { close: () => void }) {
           flow={{
             fieldOf: ({ message }) => (/\bnode (named|called)|\bname\b/i.test(message) ? "/more/name" : "/token"),
             effects: (_value, plan) =>
-              plan ? <PlanEffects plan={plan} /> : <Effect title="The users of this node end" />,
+              plan ? <PlanEffects plan={plan} /> : <Effect title="The users of this node are removed" />,
           }}
           done={(answer, { token }) => {
             const { cluster, node } = answer!.body as JoinReply;
