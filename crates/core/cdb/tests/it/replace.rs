@@ -183,6 +183,17 @@ fn omitted_fields_return_to_their_defaults_unless_the_cluster_has_set_them() {
 }
 
 #[test]
+fn a_restored_disk_keeps_its_source_if_the_new_spec_has_none() {
+    let mut world = world();
+    let spec = |disk| json!({"node": "n1", "disks": {"data": disk}});
+    let restored = spec(json!({"size_bytes": 1 << 20, "snapshot": "web-data@backup"}));
+    world.create(Kind::System, "web", restored).expect("valid");
+    let patch = replace(&mut world, Kind::System, "web", &spec(json!({"size_bytes": 1 << 20})));
+    assert_eq!(patch.expect("it is the same disk"), json!({}));
+    assert!(replace(&mut world, Kind::System, "web", &spec(json!({"snapshot": "web-data@other"}))).is_err());
+}
+
+#[test]
 fn every_field_that_the_cluster_sets_exists() {
     for about in ABOUT {
         for path in about.server_set {
