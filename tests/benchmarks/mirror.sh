@@ -2,22 +2,8 @@
 # Compares mirrors with DRBD that is set up by hand, and with floating systems on NFS. Both sides run in the same lab, alternately.
 # packages: jq fio nfs-kernel-server drbd-utils xfsprogs wireguard-tools
 # programs: release
-exec {report}>&1 >&2
-. "$(dirname "$0")/../journeys/lib.sh"
+. "$(dirname "$0")/lib.sh"
 . "$journeys/two-servers/lib.sh"
-
-now_ms() { date +%s%3N; }
-median() { sort --numeric-sort "$1" | awk '{ values[NR] = $1 } END { print (values[int((NR + 1) / 2)] + values[int(NR / 2) + 1]) / 2 }'; }
-
-# figure NAME UNIT OPERATOR LIMIT: records the ratio of the medians of the files `ours` and `peer`, and deletes them.
-figure() {
-    echo "$1: $(xargs <ours) against $(xargs <peer) $2"
-    jq --null-input --compact-output --arg name "$1" --arg unit "$2" --argjson limit "$4" --argjson ours "$(median ours)" \
-        --argjson peer "$(median peer)" \
-        "(\$ours / \$peer) as \$ratio | {\$name, \$ours, \$peer, ratio: ((\$ratio * 100 | round) / 100), \$limit, \$unit, holds: (\$ratio $3 \$limit)}" |
-        tee --append figures
-    rm ours peer
-}
 
 step "Memory of a witness, beside a node that does not lead"
 run lab up --witness --bin-dir "$bin"
@@ -154,5 +140,4 @@ fail_over ours-{1..10}
 fail_over peer-{1..10}
 figure 'failover of ten systems, beside ten on NFS' ms '<=' 1.5
 
-jq --slurp --compact-output '{bench: "mirror", figures: .}' figures >&$report
-jq --slurp --exit-status 'all(.holds)' figures
+end_report

@@ -1,0 +1,55 @@
+# Functions for benchmarks that are scripts. Their output is the report, so the transcript goes to standard error.
+exec {report}>&1 >&2
+. "$(dirname "$0")/../journeys/lib.sh"
+
+now_ms() { date +%s%3N; }
+median() { sort --numeric-sort "$1" | awk '{ values[NR] = $1 } END { print (values[int((NR + 1) / 2)] + values[int(NR / 2) + 1]) / 2 }'; }
+
+# timed FILE COMMAND...: adds the milliseconds that a command takes to a file.
+timed() {
+    local begun=$(now_ms)
+    "${@:2}"
+    echo $(($(now_ms) - begun)) >>"$1"
+}
+
+# figure NAME UNIT [OPERATOR LIMIT]: records the ratio of the medians of the files `ours` and `peer`, and deletes them.
+figure() {
+    echo "$1: $(xargs <ours) against $(xargs <peer) $2"
+    jq --null-input --compact-output --arg name "$1" --arg unit "$2" --argjson limit "${4:-null}" --argjson ours "$(median ours)" \
+        --argjson peer "$(median peer)" \
+        "(\$ours / \$peer) as \$ratio | {\$name, \$ours, \$peer, ratio: ((\$ratio * 100 | round) / 100), \$limit, \$unit, holds: (${checked:-\$ratio} ${3:->} \$limit)}" |
+        tee --append figures
+    rm ours peer
+}
+
+# own_figure NAME UNIT LIMIT: the same with a maximum for our own value.
+own_figure() { checked='$ours' figure "$1" "$2" '<=' "$3"; }
+
+# Prints the report. Fails if a figure misses its limit.
+end_report() {
+    jq --slurp --compact-output --arg bench "$journey" '{$bench, figures: .}' figures >&$report
+    jq --slurp --exit-status 'all(.holds)' figures
+}
+
+# Prints the time in which the processors of this machine were busy, in milliseconds.
+busy_ms() { awk '$1 == "cpu" { print ($2 + $3 + $4 + $7 + $8) * 10 }' /proc/stat; }
+
+# costed SIDE COMMAND...: adds the milliseconds of a command to the file SIDE, and those of all processors to SIDE.cpu.
+costed() {
+    local before=$(busy_ms)
+    timed "$@"
+    echo $(($(busy_ms) - before)) >>"$1.cpu"
+}
+
+# cost_figures NAME LIMIT [LIMIT OF PROCESSOR TIME]: records both results of `costed`.
+cost_figures() {
+    figure "$1" ms '<=' "$2"
+    mv ours.cpu ours && mv peer.cpu peer
+    figure "$1, processor time" ms ${3:+'<=' "$3"}
+}
+
+# Starts one node. `acpctl` then runs directly, like the clients of the peers.
+start_node() {
+    run lab up --nodes 1 --bin-dir "$bin"
+    acpctl() { ACP_RUN_DIR=$work/lab/n1/run "$bin/acpctl" "$@" </dev/null; }
+}
