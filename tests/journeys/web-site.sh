@@ -1,6 +1,6 @@
 #!/bin/bash
 # In a browser, an admin makes a cluster of three new hosts, and does the everyday jobs of a small site.
-# packages: chromium docker-registry openssl postgresql-client nmap openssh-client restic tesseract-ocr guestfish linux-image-amd64
+# packages: iputils-ping chromium docker-registry openssl postgresql-client nmap openssh-client restic tesseract-ocr guestfish linux-image-amd64
 # fixtures: oci-images nginx-image cloud-disk debian-installer
 # programs: playwright
 . "$(dirname "$0")/lib.sh"

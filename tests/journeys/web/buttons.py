@@ -128,6 +128,7 @@ if __name__ == "__main__":
         users = [("member", invite(first, "anna", "write", "team"), MEMBER_AREAS + OWN), ("reader", invite(first, "ben", "read"), AREAS + OWN + OTHERS)]
         step("The admin")
         refusals = press_all(first, AREAS + OWN + OTHERS)
+        first.goto("about:blank")
         for role, link, pages in users:
             step(f"The {role}")
             with window(browser) as other:

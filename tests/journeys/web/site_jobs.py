@@ -66,7 +66,7 @@ def deploy_compose_file(page, dialog):
         dialog.get_by_role("tab", name="Compose file").click()
         text = dialog.get_by_label("compose.yaml")
         text.fill("services:\n  a: [")
-        expect(text).to_have_attribute("aria-invalid", "true")
+        expect(button(dialog, "Go to line 2")).to_be_visible()
         text.fill(COMPOSE)
         expect(dialog.get_by_label("DB_PASSWORD")).to_have_attribute("aria-invalid", "true")
         dialog.get_by_label("DB_PASSWORD").fill(PASSWORD)

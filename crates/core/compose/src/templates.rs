@@ -230,10 +230,15 @@ fn variable(fields: &Value) -> TemplateVariable {
         ["PASS", "PASSWORD", "PASSWD", "SECRET", "ADMIN_KEY"].iter().any(|end| name.to_uppercase().ends_with(end));
     let needs_password = is_secret && value.is_some() && choices.is_empty();
     let mut parts: Vec<String> = ["label", "description"].iter().map(|field| plain(&fields[field], NOTE_MAX)).collect();
-    let values: Vec<String> = choices.iter().map(|choice| plain(&choice["value"], TITLE_MAX)).collect();
-    parts.extend((!values.is_empty()).then(|| format!("One of: {}", values.join(", "))));
+    let meaning = |choice: &Value| {
+        let [value, label] = ["value", "text"].map(|field| plain(&choice[field], TITLE_MAX));
+        (!label.is_empty() && label != value).then(|| format!("{value}: {label}"))
+    };
+    parts.extend(choices.iter().filter_map(meaning));
     parts.retain(|part| !part.is_empty() && *part != name);
-    TemplateVariable { name, description: parts.join(". "), value: value.filter(|_| !needs_password), needs_password }
+    let choices = choices.iter().map(|choice| text(&choice["value"])).filter(|value| !value.is_empty()).collect();
+    let (description, value) = (parts.join(". "), value.filter(|_| !needs_password));
+    TemplateVariable { name, description, value, choices, needs_password }
 }
 
 /// Returns a scalar as a text, and an empty one for anything else.
@@ -280,6 +285,14 @@ mod tests {
         let template = read(list.as_bytes())?[1].convert(used)?;
         let file = yaml::read(&template.compose)?.pop().unwrap_or_default();
         Ok((file["services"]["my-app"].clone(), template))
+    }
+
+    #[test]
+    fn a_variable_keeps_its_choices_and_their_labels() {
+        let select = serde_json::json!([{"text": "Off", "value": "0"}, {"text": "On", "value": "1", "default": true}]);
+        let found = variable(&serde_json::json!({"name": "TLS", "select": select}));
+        assert_eq!((found.value.as_deref(), found.description.as_str()), (Some("1"), "0: Off. 1: On"));
+        assert_eq!(found.choices, ["0", "1"]);
     }
 
     #[test]

@@ -371,6 +371,8 @@ pub struct JoinPlan {
     pub code: Option<String>,
     /// Whether root of the node would get a key with the scope admin.
     pub root_key: bool,
+    /// Time of the cluster, in milliseconds since the Unix epoch.
+    pub now_ms: u64,
 }
 
 /// See [`RenewCertificate`].

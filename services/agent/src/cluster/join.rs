@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use acp_base::{Code, Failure};
+use acp_io_daemon::wall_now;
 use acp_io_failpoint::point;
 use acp_io_node_link::{Class, Link, dial_to_join};
 use acp_io_pki::Fingerprint;
@@ -70,6 +71,7 @@ pub(crate) async fn plan(node: &Arc<Node>, request: &JoinClusterRequest) -> Resu
     }
     let mut asking = ask(node, &token, request, port(node)).await?;
     let request = JoinRequest { token: token.secret, node: asking.joining_node };
+    let asked_ms = wall_now().0;
     let found = asking.hub.call::<PlanJoin>(&request, "plan-join", HUB_LIMIT).await?;
     let code = found.code.as_deref().and_then(Code::from_name).unwrap_or(Code::FailedPrecondition);
     let plan = Plan::effect(format!(
@@ -77,9 +79,21 @@ pub(crate) async fn plan(node: &Arc<Node>, request: &JoinClusterRequest) -> Resu
         found.cluster.name,
         found.nodes + 1
     ));
-    let plan = Plan { warnings: vec!["the users, sessions and API keys of this node end".to_owned()], ..plan };
+    let mut plan = Plan { warnings: vec!["the users, sessions and API keys of this node end".to_owned()], ..plan };
+    plan.warnings.extend(clock_warning(asked_ms, wall_now().0, found.now_ms));
     let plan = plan.with_obstacles(found.obstacles.clone()).with_details::<JoinCluster>(&found);
     plan.check(|obstacles| Failure::new(code, obstacles.join("; ")))
+}
+
+/// Compares the time of the cluster with the own times before and after the call that has returned it.
+fn clock_warning(asked_ms: u64, answered_ms: u64, cluster_ms: u64) -> Option<String> {
+    let (ahead, behind) = (asked_ms.saturating_sub(cluster_ms), cluster_ms.saturating_sub(answered_ms));
+    let (seconds, side) = (ahead.max(behind) / 1000, if ahead > behind { "ahead of" } else { "behind" });
+    (seconds > 0).then(|| {
+        format!(
+            "the clock of this node is {seconds} s {side} that of the cluster; use the same time server on all hosts"
+        )
+    })
 }
 
 /// Joins a cluster. If this node has already joined with the same token, it returns the same reply.
@@ -204,6 +218,13 @@ pub(super) async fn converse(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_answer_is_no_wrong_clock() {
+        assert_eq!(clock_warning(10_000, 15_000, 12_000), None);
+        assert!(clock_warning(10_000, 10_100, 7_000).is_some_and(|text| text.contains("3 s ahead")));
+        assert!(clock_warning(10_000, 10_100, 70_100).is_some_and(|text| text.contains("60 s behind")));
+    }
 
     #[test]
     fn only_a_well_formed_token_is_parsed() {

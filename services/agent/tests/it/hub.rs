@@ -345,6 +345,7 @@ impl Hub {
             obstacles,
             root_key: request.node.root_key_hash.is_some(),
             code: None,
+            now_ms: wall_now().0,
         })
     }
 

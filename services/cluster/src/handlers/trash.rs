@@ -113,10 +113,10 @@ pub(super) async fn set_retention(app: Arc<App>, call: Call<SetRetention>) -> Re
     }))
 }
 
-fn item(TrashEntry { uid, name, node, volume, deletion, .. }: TrashEntry) -> TrashItem {
+fn item(TrashEntry { uid, name, node, volume, size_bytes, deletion, .. }: TrashEntry) -> TrashItem {
     let kind = if volume.is_some() { Kind::Volume } else { Kind::System };
     let (deleted_ms, until_ms, is_purging) = (deletion.at_ms, deletion.until_ms, deletion.is_purging);
-    TrashItem { uid, kind, name, node, deleted_ms, by: deletion.by, until_ms, is_purging }
+    TrashItem { uid, kind, name, node, size_bytes, deleted_ms, by: deletion.by, until_ms, is_purging }
 }
 
 impl App {

@@ -64,6 +64,7 @@ pub(super) async fn plan(app: Arc<App>, call: Call<api::PlanJoin>) -> Result<api
         obstacles: plan.obstacles.iter().map(ToString::to_string).collect(),
         code: plan.obstacles.first().map(|obstacle| obstacle.code().name().to_owned()),
         root_key: plan.root_key,
+        now_ms,
     })
 }
 

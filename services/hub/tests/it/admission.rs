@@ -74,7 +74,10 @@ async fn single_use_token_admits_one_node_and_allows_retries() {
     let second = Peer { root_key_hash: Some("ab".repeat(32)), ..Peer::new("n2", 2) };
     let planned = plan(&node, &token, &second).await;
     let cluster = node.status().await.cluster.expect("there is one");
-    assert_eq!(planned, JoinPlan { cluster, nodes: 1, obstacles: vec![], root_key: true, code: None });
+    assert_eq!(
+        planned,
+        JoinPlan { cluster, nodes: 1, obstacles: vec![], root_key: true, code: None, now_ms: planned.now_ms }
+    );
     assert_eq!(node.nodes().await.len(), 1, "a plan changes nothing");
 
     let joined = node.join(&token, &second).await.expect("it joins");

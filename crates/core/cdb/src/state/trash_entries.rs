@@ -29,6 +29,8 @@ pub struct TrashEntry {
     pub pools: Vec<Uid>,
     /// The volume, if it is not a system.
     pub volume: Option<VolumeKey>,
+    /// Size of the disks of a system, as its guest sees them.
+    pub size_bytes: Option<u64>,
     /// The deletion.
     pub deletion: Deletion,
 }
@@ -76,13 +78,15 @@ impl State {
     /// Lists the entries in a record: the system itself, or the volumes of a pool.
     pub fn trash_of(&self, record: &Record) -> Vec<TrashEntry> {
         if let (Spec::System(spec), Some(deletion)) = (&record.spec, &record.runtime.deleted) {
-            let pools = spec.disks.0.values().filter(|disk| disk.is_own()).filter_map(|disk| disk.place());
+            let disks = spec.disks.0.values().filter(|disk| disk.is_own());
+            let pools = disks.clone().filter_map(|disk| disk.place());
             return vec![TrashEntry {
                 uid: record.uid,
                 name: deletion.name.to_string(),
                 node: Some(spec.node.clone()),
                 pools: pools.filter_map(|(pool, _volume)| Some(self.objects.named(Kind::Pool, pool)?.uid)).collect(),
                 volume: None,
+                size_bytes: disks.map(|disk| disk.size_bytes.map(|size| size.0)).sum(),
                 deletion: deletion.clone(),
             }];
         }
@@ -94,6 +98,7 @@ impl State {
                 node: one.volume.node.and_then(|node| Some(self.get(node)?.name.clone())),
                 pools: vec![record.uid],
                 volume: Some(one.volume.clone()),
+                size_bytes: None,
             })
         });
         volumes.collect()

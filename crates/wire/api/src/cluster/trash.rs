@@ -73,6 +73,9 @@ pub struct TrashItem {
     /// Its node; absent for a volume in a shared pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Name>,
+    /// Size of the disks of a system, as its guest sees them; absent for a volume, or if a disk has no size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<u64>,
     /// Time of the deletion, in milliseconds since the Unix epoch.
     pub deleted_ms: u64,
     /// The user who has deleted it.

@@ -69,6 +69,9 @@ pub struct TemplateVariable {
     /// The suggested value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
+    /// The possible values; empty if it is any text.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub choices: Vec<String>,
     /// Whether the client has to generate a password, because the template has one that everybody knows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_password: bool,

@@ -201,6 +201,7 @@ fn agent_router(heard: &RequestLog, cluster: Cluster, takes_root_key: bool, root
             obstacles: obstacles.clone(),
             code: None,
             root_key: takes_root_key,
+            now_ms: 0,
         };
         let (plan, path) =
             (Plan::default().with_obstacles(obstacles).with_details::<agent::JoinCluster>(&details), path.clone());

@@ -188,3 +188,17 @@ test("a text that is pasted into a console goes in several frames, and a request
   await expect(link.act("POST", "/v1/systems", { user_data: "x".repeat(70_000) })).rejects.toThrow("at most 64 KiB");
   expect(link.state).toBe("open");
 });
+
+test("a refused call does not cut off the answer to the request that has ended the session", async () => {
+  const link = new Connection();
+  await link.connect();
+  const socket = Socket.all[0]!;
+  socket.open();
+  link.expectsSessionEnd = true;
+  const [join, poll] = [link.act("POST", "/v1/cluster/join"), link.get("/v1/health")];
+  socket.say({ id: 2, status: 401 });
+  await expect(poll).rejects.toThrow();
+  expect(link.state).toBe("open");
+  socket.say({ id: 1, status: 200, body: {} });
+  expect((await join).status).toBe(200);
+});

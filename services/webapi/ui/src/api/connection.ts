@@ -87,6 +87,8 @@ export class Connection {
   refused = "";
   /** Why there is no connection, if that is known. */
   obstacle = "";
+  /** A request is about to end the session. Other calls are then refused, which must not cut off its answer. */
+  expectsSessionEnd = false;
 
   #socket: WebSocket | undefined;
   #next = 1;
@@ -368,7 +370,7 @@ export class Connection {
     clearTimeout(call.timer);
     const { status = message.end?.status ?? 500, headers = {}, media_type: type } = message;
     const json: Frame["body"] = message.in_pieces && !type ? JSON.parse(joined(call.pieces)) : message.body;
-    if (message.status === 401) this.askToSignIn();
+    if (message.status === 401 && !this.expectsSessionEnd) this.askToSignIn();
     if (status < 400) call.done({ status, headers, body: type ? new Blob(call.pieces, { type }) : json });
     else call.failed(new ApiError({ title: "The request was refused", ...(json ?? message.end), status }));
   }
@@ -380,11 +382,11 @@ export class Connection {
   }
 
   #ended(id: number, watch: Watch, problem: ErrorBody | null): void {
-    if (problem?.status === 401) {
+    if (problem?.status === 401 && !this.expectsSessionEnd) {
       this.askToSignIn();
       return;
     }
-    if (problem) watch.take("problem", problem);
+    if (problem && problem.status !== 401) watch.take("problem", problem);
     setTimeout(
       () => {
         if (this.#watches.get(id) === watch && this.state === "open") this.#begin(id, watch);

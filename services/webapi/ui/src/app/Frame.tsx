@@ -99,7 +99,8 @@ export function Frame() {
             <Side />
           </ErrorBoundary>
         </aside>
-        {isAllowed ? <Outlet /> : <Navigate to="/systems" replace />}
+        {/* A page is drawn before the rights of the user are known. */}
+        {isAllowed ? <Outlet key={String(isTenant(identity))} /> : <Navigate to="/systems" replace />}
         <ErrorBoundary part="The timeline">
           <Timeline jobs={{ isOpen: isJobs, toggle: toggleJobs }} script={mayChange ? showScript : undefined} />
         </ErrorBoundary>

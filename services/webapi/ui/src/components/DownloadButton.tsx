@@ -1,10 +1,12 @@
 //! A button that saves the response to a request as a file. An incomplete response saves nothing.
 
 import { useMutation } from "@tanstack/react-query";
+import { useState } from "react";
 import { problemOf } from "../api/connection";
 import { PAGE, pageSecret } from "../api/pageSecret";
 import { ApiError, inWords } from "../api/problem";
 import { saveFile } from "../lib/download";
+import { size } from "../lib/format";
 
 interface Props {
   path: string;
@@ -16,7 +18,7 @@ interface Props {
   disabled?: boolean;
 }
 
-async function download({ path, body, name }: Props): Promise<void> {
+async function download({ path, body, name }: Props, tell: (bytes: number) => void): Promise<void> {
   const options = {
     method: body ? "POST" : "GET",
     headers: { [PAGE]: pageSecret() },
@@ -24,12 +26,28 @@ async function download({ path, body, name }: Props): Promise<void> {
   };
   const answer = await fetch(path, options);
   if (!answer.ok) throw new ApiError(await problemOf(answer));
-  const content = await answer.blob().catch(() => Promise.reject(new Error("The download was interrupted.")));
+  let received = 0;
+  const counter = new TransformStream<Uint8Array, Uint8Array>({
+    transform(piece, out) {
+      received += piece.length;
+      tell(received);
+      out.enqueue(piece);
+    },
+  });
+  const content = await new Response(answer.body?.pipeThrough(counter), { headers: answer.headers })
+    .blob()
+    .catch(() => Promise.reject(new Error("The download was interrupted.")));
   saveFile(content.type === "application/x-tar" ? `${name}.tar` : name, content);
 }
 
 export function DownloadButton(props: Props) {
-  const { mutate, isPending, error } = useMutation({ mutationFn: download, gcTime: 0, networkMode: "always" });
+  const [received, setReceived] = useState("");
+  const { mutate, isPending, error } = useMutation({
+    mutationFn: (wanted: Props) => download(wanted, (bytes) => setReceived(size(bytes))),
+    onSettled: () => setReceived(""),
+    gcTime: 0,
+    networkMode: "always",
+  });
   return (
     <>
       <button
@@ -39,7 +57,7 @@ export function DownloadButton(props: Props) {
         aria-busy={isPending}
         onClick={() => mutate(props)}
       >
-        {isPending ? "Downloading" : "Download"}
+        {!isPending ? "Download" : received ? `Received ${received}` : "Opening"}
       </button>
       {error && (
         <span className="refused wrapped" role="alert">

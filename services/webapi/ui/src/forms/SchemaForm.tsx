@@ -65,6 +65,8 @@ export interface Flow {
   rootOf?: (value: JsonObject) => Field;
   /** Returns the value with the fields that a plan asks for, or nothing if it has them. */
   complete?: (value: JsonObject, details: Plan["details"]) => JsonObject | undefined;
+  /** A second button, which sends the value with these fields. */
+  other?: { label: string; fields: JsonObject };
   /** The items of “What happens”. */
   effects: (value: JsonObject, plan?: Plan) => React.ReactNode;
 }
@@ -97,13 +99,14 @@ function useForm({ id, initial, suggested, action, hasPlan, isEdit, done, failed
     if (missing.length) refuse(missing.map(([field, { title }]) => ({ field, message: `${title} is required.` })));
     return !missing.length;
   };
-  const submit = async () => {
+  const submit = async (fields?: JsonObject) => {
     if (running || flow?.not?.(draft.value)) return;
     if (draft.yaml?.error || overlaps.length) return refuse([]);
     if (!check()) return;
-    if (request) setRunning({ action: request });
+    const sent = fields ? action({ ...draft.value, ...fields }, draft.base) : request;
+    if (sent) setRunning({ action: sent });
     try {
-      const answer = request && (await perform(request, (job) => setRunning({ action: request, job })));
+      const answer = sent && (await perform(sent, (job) => setRunning({ action: sent, job })));
       draft.forget();
       if (isOpen.current) done(answer, draft.value);
     } catch (error) {
@@ -268,6 +271,16 @@ function Footer({
         >
           {running ? stepOf(running.job) : label}
         </button>
+        {flow?.other && !running && (
+          <button
+            type="button"
+            className="btn"
+            disabled={!!obstacle}
+            onClick={() => void form.submit(flow.other?.fields)}
+          >
+            {flow.other.label}
+          </button>
+        )}
         <button type="button" className="btn quiet" onClick={discard}>
           {running ? "Close" : "Cancel"}
         </button>

@@ -5,7 +5,7 @@ import "@mantine/core/styles/Pill.css";
 import "@mantine/core/styles/PillsInput.css";
 
 import { Autocomplete, Input, InputBase, NativeSelect, TagsInput, TextInput } from "@mantine/core";
-import { use, useId, useState } from "react";
+import { use, useId, useRef, useState } from "react";
 import { may } from "../api/action";
 import { kindInfo } from "../api/document";
 import { useConnection } from "../api/live";
@@ -54,6 +54,10 @@ export function TextControl(props: ControlProps) {
   const labels = useLabels(props);
   const suggestions = use(FormContext).featured[props.pointer];
   const isHidden = isSecret && !isShown;
+  const area = useRef<HTMLTextAreaElement>(null);
+  // A parser names the line after the last one if the text ends too early.
+  const named = /\b(?:line |at L)(\d+)/.exec(useError(props.pointer) || "")?.[1];
+  const line = named && String(Math.min(Number(named), text.split("\n").length));
   const toggle = (
     <button type="button" className="btn" onClick={() => setShown(!isShown)}>
       {isShown ? "Hide" : "Show"}
@@ -62,11 +66,18 @@ export function TextControl(props: ControlProps) {
   const common = { ...PLAIN, ...labels, value: text, inputContainer: isSecret ? beside(toggle) : undefined };
   if (suggestions?.length && !isSecret)
     return <Autocomplete {...common} {...LIST} data={suggestions} onChange={setText} />;
+  const lineButton = (
+    <button type="button" className="btn s" onClick={() => selectLine(area.current!, Number(line))}>
+      Go to line {line}
+    </button>
+  );
   // An input would drop the line breaks of a pasted key.
   if (format === "multiline" || text.includes("\n"))
     return (
       <InputBase
         {...common}
+        inputContainer={common.inputContainer ?? below(line && lineButton)}
+        ref={area}
         component="textarea"
         multiline
         className={isHidden ? "many-lines masked" : "many-lines"}
@@ -84,6 +95,22 @@ export function TextControl(props: ControlProps) {
     />
   );
 }
+
+/** Marks a line, counted from 1, and scrolls to it. */
+function selectLine(area: HTMLTextAreaElement, number: number): void {
+  const lines = area.value.split("\n");
+  const end = lines.slice(0, number).join("\n").length;
+  area.focus();
+  area.setSelectionRange(end - (lines[number - 1]?.length ?? 0), end);
+  area.scrollTop = (area.scrollHeight * number) / lines.length - area.clientHeight / 2;
+}
+
+const below = (button: React.ReactNode) => (input: React.ReactNode) => (
+  <>
+    {input}
+    {button}
+  </>
+);
 
 /** Puts a button beside an input. */
 const beside = (button: React.ReactNode) => (input: React.ReactNode) => (

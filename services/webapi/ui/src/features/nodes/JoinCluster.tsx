@@ -1,16 +1,12 @@
 //! The dialog that joins this node to a cluster. The session ends with it, so the sign-in form shows the result.
 
-import { useEffect } from "react";
 import { type Action, act } from "../../api/action";
-import { connection } from "../../api/connection";
-import { useConnection } from "../../api/live";
-import { ApiError, statusOf } from "../../api/problem";
 import type { JoinReply } from "../../api/schema";
-import { ending } from "../../api/session";
 import { Effect } from "../../components/Effect";
 import { groupOf, PlanEffects, textField } from "../../forms/flow";
 import { SchemaDialog, SchemaForm } from "../../forms/SchemaForm";
 import { switchesOf } from "../../lib/spec";
+import { useSessionEnd } from "./useSessionEnd";
 
 const ROOT = groupOf("", "", [
   textField("token", "Join code", { isRequired: true, description: "On a node of the cluster: Nodes, Add node." }),
@@ -27,50 +23,35 @@ const action = ({ token = "", more }: { token?: string; more?: { name?: string; 
 });
 
 export default function JoinCluster({ close }: { close: () => void }) {
-  // A join ends the session, which can happen before the answer arrives.
-  const isSignedOut = useConnection().state === "signed-out";
-  useEffect(() => {
-    if (isSignedOut && ending.notice) close();
-  }, [isSignedOut, close]);
-  const begin = () => {
-    ending.notice = {
-      title: "The session has ended",
-      text: "The result of the join is not known. If the cluster lists this node, sign in with an account of the cluster.",
-    };
-  };
+  const { end, failed } = useSessionEnd(close, {
+    title: "The session has ended",
+    text: "The result of the join is not known. If the cluster lists this node, sign in with an account of the cluster.",
+  });
   return (
     <SchemaDialog title="Join a cluster" close={close} isFlow>
-      <div onSubmitCapture={begin}>
-        <SchemaForm
-          id="join"
-          root={ROOT}
-          initial={{}}
-          action={action}
-          label="Join"
-          hasPlan
-          flow={{
-            fieldOf: ({ message }) => (/\bnode (named|called)|\bname\b/i.test(message) ? "/more/name" : "/token"),
-            effects: (_value, plan) =>
-              plan ? <PlanEffects plan={plan} /> : <Effect title="The users of this node are removed" />,
-          }}
-          done={(answer, { token }) => {
-            const { cluster, node } = answer!.body as JoinReply;
-            const text = `${node.name} is a member of ${cluster.name}. Sign in with an account of that cluster.`;
-            ending.notice = {
-              title: "Joined",
-              text,
-              host: /^acpj\/([\d.]+|\[[\da-f:]+\]):/.exec(String(token).trim())?.[1],
-            };
-            close();
-            connection.askToSignIn("");
-          }}
-          failed={(error) => {
-            if (error instanceof ApiError && statusOf(error) !== 401) ending.notice = undefined;
-            return false;
-          }}
-          cancel={close}
-        />
-      </div>
+      <SchemaForm
+        id="join"
+        root={ROOT}
+        initial={{}}
+        action={action}
+        label="Join"
+        hasPlan
+        flow={{
+          fieldOf: ({ message }) => (/\bnode (named|called)|\bname\b/i.test(message) ? "/more/name" : "/token"),
+          effects: (_value, plan) =>
+            plan ? <PlanEffects plan={plan} /> : <Effect title="The users of this node are removed" />,
+        }}
+        done={(answer, { token }) => {
+          const { cluster, node } = answer!.body as JoinReply;
+          end({
+            title: "Joined",
+            text: `${node.name} is a member of ${cluster.name}. Sign in with an account of that cluster.`,
+            host: /^acpj\/([\d.]+|\[[\da-f:]+\]):/.exec(String(token).trim())?.[1],
+          });
+        }}
+        failed={failed}
+        cancel={close}
+      />
     </SchemaDialog>
   );
 }

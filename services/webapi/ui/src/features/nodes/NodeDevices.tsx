@@ -1,4 +1,4 @@
-//! The PCI and USB devices of a node, and the mappings through which systems use them.
+//! The disks of a node, its updates, its PCI and USB devices, and the mappings through which systems use them.
 
 import { IconCpu2, IconUsb } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
@@ -6,9 +6,20 @@ import { type Resource, statusOf } from "../../api/resource";
 import { useResources } from "../../api/resources";
 import { Head } from "../../components/basics";
 import { FormMenu } from "../objects";
-import { isDisk } from "../storage";
+import { Devices, isDisk } from "../storage";
+import { Upgrades } from "./Upgrades";
 
 export default function NodeDevices({ node }: { node: string }) {
+  return (
+    <>
+      <Devices node={node} />
+      <Upgrades />
+      <Passthrough node={node} />
+    </>
+  );
+}
+
+function Passthrough({ node }: { node: string }) {
   const devices = useResources("device").resources.filter((device) => device.node === node && !isDisk(device));
   const mappings = useResources("mapping").resources;
   const formsFor = (device: string) => {

@@ -2,11 +2,8 @@
 
 import { useState } from "react";
 import { type Action, act } from "../../api/action";
-import { connection } from "../../api/connection";
 import { OPERATIONS } from "../../api/document";
-import { statusOf } from "../../api/problem";
 import type { Kit, RestoreSiteRequest } from "../../api/schema";
-import { ending } from "../../api/session";
 import { Effect } from "../../components/Effect";
 import { fieldsBelow, toField } from "../../forms/fields";
 import { groupOf, OpenFile, PlanEffects, textField } from "../../forms/flow";
@@ -15,6 +12,7 @@ import { SchemaDialog, SchemaForm } from "../../forms/SchemaForm";
 import { switchesOf } from "../../lib/spec";
 import { ownAddress } from "./AddNode";
 import { useLostNodes } from "./buttons";
+import { useSessionEnd } from "./useSessionEnd";
 
 const operation = (id: string) => OPERATIONS.find((one) => one.id === id)!;
 const OPTIONS = fieldsBelow(toField("", operation("restoreSite").body ?? {}));
@@ -39,10 +37,23 @@ function readKit(text: string): Kit | undefined {
   }
 }
 
+const CONTINUE = {
+  title: "Sign in to continue",
+  text: "The recovery replaces the users of this node. Sign in with an account of the recovered site, to bring back its systems.",
+};
+
 export default function RecoverSite({ close }: { close: () => void }) {
   const [isRestored] = useState(useLostNodes() > 0);
+  return isRestored ? (
+    <OperationDialog operation={operation("recoverSite")} close={close} />
+  ) : (
+    <Restore close={close} />
+  );
+}
+
+function Restore({ close }: { close: () => void }) {
   const [file, setFile] = useState<{ kit?: Kit }>();
-  if (isRestored) return <OperationDialog operation={operation("recoverSite")} close={close} />;
+  const { end, failed } = useSessionEnd(close, CONTINUE);
   const kit = file?.kit;
   const action = ({ location, more }: Value): Action | undefined => {
     const { at, drill, new_secrets, address = ownAddress() } = more ?? {};
@@ -55,11 +66,6 @@ export default function RecoverSite({ close }: { close: () => void }) {
         hasSecret: true,
       }
     );
-  };
-  const end = () => {
-    const text =
-      "The recovery replaces the users of this node. Sign in with an account of the recovered site, to bring back its systems.";
-    ending.notice = { title: "Sign in to continue", text };
   };
   const wrong = file && !kit ? "This file is not a whole recovery kit." : "Choose the recovery kit.";
   return (
@@ -84,16 +90,8 @@ export default function RecoverSite({ close }: { close: () => void }) {
             </>
           ),
         }}
-        done={() => {
-          end();
-          close();
-          connection.askToSignIn("");
-        }}
-        failed={(error) => {
-          // The session can end before the answer arrives.
-          if (statusOf(error) < 400 || statusOf(error) >= 500) end();
-          return false;
-        }}
+        done={() => end(CONTINUE)}
+        failed={failed}
         cancel={close}
       />
     </SchemaDialog>

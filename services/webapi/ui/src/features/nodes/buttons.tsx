@@ -2,6 +2,7 @@
 
 import { may } from "../../api/action";
 import { useCluster, useConnection, useMembers } from "../../api/live";
+import { useResources } from "../../api/resources";
 import { onDemand } from "../../components/ErrorBoundary";
 import { FlowButton } from "../../components/FlowButton";
 
@@ -15,7 +16,7 @@ export const AddNodeButton = ({ look }: { look?: string }) => (
 export const JoinButton = () => (
   <FlowButton label="Join a cluster" scope="admin" path="/v1/cluster/join" dialog={JoinCluster} />
 );
-export const RecoverSiteButton = ({ label = "Recover a site", look }: { label?: string; look?: string }) => (
+const RecoverSiteButton = ({ label = "Recover a site", look }: { label?: string; look?: string }) => (
   <FlowButton label={label} scope="admin" path="/v1/site/restore" look={look} dialog={RecoverSite} />
 );
 
@@ -25,6 +26,7 @@ export const useLostNodes = (): number => useMembers().filter(({ notes }) => "lo
 /** For the overview: a single node can join a cluster, and a site that is being recovered needs its second step. */
 export function ClusterButtons() {
   const [cluster, lost] = [useCluster(), useLostNodes()];
+  const { resources: systems, ready } = useResources("system");
   if (!may(useConnection().identity?.scope, "admin") || !cluster || (cluster.cluster && !lost)) return null;
   return (
     <div className="card row wrap" style={{ marginBottom: 14 }}>
@@ -35,6 +37,7 @@ export function ClusterButtons() {
       </span>
       <AddNodeButton />
       {lost ? <RecoverSiteButton label="Recover systems" look="s pri" /> : <JoinButton />}
+      {!lost && ready && !systems.length && <RecoverSiteButton />}
     </div>
   );
 }

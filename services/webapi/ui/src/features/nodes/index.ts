@@ -1,3 +1,3 @@
 //! The parts of this feature that others use.
 
-export { AddNodeButton, ClusterButtons, JoinButton, RecoverSiteButton } from "./buttons";
+export { AddNodeButton, ClusterButtons } from "./buttons";

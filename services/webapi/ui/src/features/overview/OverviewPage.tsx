@@ -23,7 +23,6 @@ import { HealthReport, useMemberStyle, useScore } from "../alarms";
 import { JobProgress, Lines, useEvents } from "../events";
 import { ClusterButtons } from "../nodes";
 import { type Failure, FailureList, FailureReport, useFailure } from "./FailureReport";
-import { FirstRun } from "./FirstRun";
 import { NoQuorum, NoQuorumBanner } from "./NoQuorum";
 import { Outages } from "./Outages";
 import { Setup } from "./Setup";
@@ -49,12 +48,6 @@ export function OverviewPage() {
     return (
       <Page title="Overview" ownBanner={<NoQuorumBanner quorum={quorum} />}>
         <NoQuorum quorum={quorum} systems={systems} members={members} />
-      </Page>
-    );
-  if (!all.length && at === undefined && members.length === 1)
-    return (
-      <Page title="Overview">
-        <FirstRun />
       </Page>
     );
   const servers = members.filter(isServer);

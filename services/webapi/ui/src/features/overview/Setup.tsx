@@ -28,7 +28,18 @@ export function Setup() {
       Add user
     </Link>
   );
+  const systems = useResources("system");
   const steps = [
+    {
+      done: "First system",
+      open: systems.ready && !systems.resources.length && "There is no system yet",
+      detail: "",
+      button: (
+        <Link to="/systems/new" className="btn s pri">
+          Create system
+        </Link>
+      ),
+    },
     { done: "User account", open: lacksAccount && "There is no user account", detail: "", button: account },
     {
       done: "Guests on the LAN",

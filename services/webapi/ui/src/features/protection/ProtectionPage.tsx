@@ -28,6 +28,7 @@ import {
 } from "./backups";
 import { SetUpBackupsButton } from "./buttons";
 import { CauseHead } from "./CauseHead";
+import { Coverage } from "./Coverage";
 import { ReplicaAge, Replicas, useReplicas } from "./ReplicaList";
 import { RestorePanel } from "./RestorePanel";
 import { replicasOf } from "./replicas";
@@ -287,6 +288,7 @@ export function ProtectionPage() {
           {!rows.length && <p className="s2">No systems with disks yet.</p>}
         </>
       )}
+      <Coverage />
       <Replicas replicas={replicas} systems={systems} />
       <ResourceSection kind="repository" initial={{ name: "nas" }} more={(one) => [showKey(one)]} />
       <ResourceSection

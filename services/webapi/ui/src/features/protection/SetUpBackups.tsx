@@ -155,6 +155,8 @@ function Saved({
   });
   const isReady = nodes.some(({ place }) => place?.state === "ready");
   const hasFailed = nodes.some(({ place }) => place?.state === "failed");
+  // Each node creates a repository if it finds none.
+  const ids = new Set(nodes.flatMap(({ place }) => place?.status.id ?? []));
   return (
     <div className="stack">
       <ul className="effects" aria-live="polite">
@@ -170,6 +172,11 @@ function Saved({
               title={place ? `${member.name} has opened the repository` : `Waiting for ${member.name}`}
             />
           ),
+        )}
+        {ids.size > 1 && (
+          <Effect title="These backups are lost with their node">
+            the nodes do not see each other's files there. Add a repository on a server too
+          </Effect>
         )}
       </ul>
       {isReady && (

@@ -33,3 +33,15 @@ test("a refused pull offers the form for the login of its registry", async () =>
   await button("New registry").click();
   await expect.element(field("Host")).toHaveValue("ghcr.io");
 });
+
+test("an error in a compose file leads to its line", async () => {
+  new FakeServer("write").plan = () =>
+    Promise.reject(refusal("go-yaml load error in parser at L2.C7: did not find expected node content"));
+  await show(() => <ApplicationDialog close={() => {}} />);
+  await page.getByRole("tab", { name: "Compose file" }).click();
+  await field("compose.yaml").fill("services:\n  a: [\n# end");
+  await button("Go to line 2").click();
+  const { value, selectionStart, selectionEnd } = field("compose.yaml").element() as HTMLTextAreaElement;
+  expect(value.slice(selectionStart, selectionEnd)).toBe("  a: [");
+  await button("Cancel").click();
+});

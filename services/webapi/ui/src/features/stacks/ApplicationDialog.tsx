@@ -50,13 +50,14 @@ const IMAGE_FIELDS = [
 ];
 
 function composeFields(value: Application, template?: Chosen): Field[] {
-  const variables = [...variablesIn(composeTexts(value))].map(([name, hasDefault]) =>
-    textField(name, name, {
+  const variables = [...variablesIn(composeTexts(value))].map(([name, hasDefault]) => {
+    const known = template?.variables.find((one) => one.name === name);
+    return textField(name, name, {
       "x-secret": /PASS|SECRET|TOKEN|KEY/i.test(name),
-      description:
-        template?.variables.find((one) => one.name === name)?.description ?? (hasDefault ? "It is optional." : ""),
-    }),
-  );
+      description: known?.description ?? (hasDefault ? "It is optional." : ""),
+      enum: known?.choices,
+    });
+  });
   const description = "The text of the file. If it is empty, this path is a new directory.";
   const files = pathsOf(value).map((path) =>
     textField(path, shortPath(path), { "x-format": "multiline", description }),

@@ -27,20 +27,21 @@ export const emptyDevices = (devices: Resource<"device">[]): string[] => [
   ...new Set(devices.flatMap((device) => poolOn(device, devices)?.source ?? [])),
 ];
 
-export function Devices() {
+export function Devices({ node }: { node?: string }) {
   const devices = useResources("device").resources.filter(isDisk);
-  if (!devices.length) return null;
+  const shown = devices.filter((one) => !node || one.node === node);
+  if (!shown.length) return null;
   return (
     <section className="sec">
       <Head title="Disks" />
       <ul className="lines">
-        {[...devices]
+        {shown
           .sort((a, b) => a.node.localeCompare(b.node, "en", { numeric: true }))
           .map((device) => (
             <li key={device.uid} className="row" style={{ minHeight: 40 }}>
               <IconDatabase size={16} stroke={1.75} className={device.reason ? "icon warn" : "icon s3"} />
               <span>
-                <NodeLink name={device.node} /> {device.name}
+                {!node && <NodeLink name={device.node} />} {device.name}
               </span>
               <span className={device.reason ? "warn ell grow" : "s2 ell grow"}>{device.reason || about(device)}</span>
               <span className="s3 small optional">{heat(device)}</span>

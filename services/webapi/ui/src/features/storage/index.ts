@@ -1,4 +1,4 @@
 //! The parts of this feature that others use.
 
-export { isDisk } from "./Devices";
+export { Devices, isDisk } from "./Devices";
 export { importAction } from "./ImportImage";

@@ -200,6 +200,7 @@ export default function Create({ close, importMachine }: { close: () => void; im
           flow={{
             rootOf,
             fieldOf,
+            other: { label: "Create only", fields: { start: false } },
             above: <ImagePicker cards={cards} chosen={chosen} choose={(name) => pick({ tab, name })} adding={adding} />,
             not: () =>
               adding.step

@@ -31,6 +31,7 @@ export type Machine = Partial<{
   password: string;
   key: string;
   autostart: boolean;
+  start: boolean;
   more: SystemSpec;
 }>;
 
@@ -60,6 +61,7 @@ export function createAction({ image, cd }: Source, machine: Machine & { name: s
     password,
     key,
     autostart,
+    start = true,
     more = {},
   } = machine;
   const vm = { os: os === "Windows" ? ("windows" as const) : undefined, cd: cd ? [cd] : undefined };
@@ -84,14 +86,14 @@ export function createAction({ image, cd }: Source, machine: Machine & { name: s
     cloud?.user_data && "--user-data FILE",
     `--network ${word(network)}`,
     ...flagsOf({ ...plain, ...more, vm: others, container: more.container && { ...more.container, env: undefined } }),
-    "--start",
+    start && "--start",
   ];
-  const body = { name, spec, start: true, defaults: true, password, count } satisfies NewSystem;
+  const body = { name, spec, start, defaults: true, password, count } satisfies NewSystem;
   return {
     ...post("/v1/systems", {}, body),
     scope: "write",
     command: words.filter(Boolean).join(" "),
-    label: "Create and start",
+    label: start ? "Create and start" : "Create only",
     isJob: true,
     hasSecret: !!(password || cloud || more.container?.env),
   };

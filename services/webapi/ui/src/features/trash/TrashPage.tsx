@@ -7,7 +7,7 @@ import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Time, Waiting } from "../../components/basics";
 import { ask, FormButton } from "../../forms/FormDialog";
-import { some } from "../../lib/format";
+import { size, some } from "../../lib/format";
 import { who } from "../events";
 import { keepInWords, useKeepMs } from "./retention";
 import { UndeleteButton } from "./UndeleteButton";
@@ -65,6 +65,7 @@ function Entry({ entry, isOlder }: { entry: TrashItem; isOlder: boolean }) {
         <span className="s2">
           {entry.kind}
           {entry.node && ` on ${entry.node}`}
+          {!!entry.size_bytes && `, ${size(entry.size_bytes)}`}
         </span>
         <div className="s3 small">
           Deleted <Time ms={entry.deleted_ms} /> by {who({ actor: entry.by })}
