@@ -188,8 +188,8 @@ fn a_restored_disk_keeps_its_source_if_the_new_spec_has_none() {
     let spec = |disk| json!({"node": "n1", "disks": {"data": disk}});
     let restored = spec(json!({"size_bytes": 1 << 20, "snapshot": "web-data@backup"}));
     world.create(Kind::System, "web", restored).expect("valid");
-    let patch = replace(&mut world, Kind::System, "web", &spec(json!({"size_bytes": 1 << 20})));
-    assert_eq!(patch.expect("it is the same disk"), json!({}));
+    let new = replace(&mut world, Kind::System, "web", &spec(json!({"size_bytes": 1 << 20})));
+    assert_eq!(new.expect("it is the same disk")["disks"]["data"]["snapshot"], "web-data@backup");
     assert!(replace(&mut world, Kind::System, "web", &spec(json!({"snapshot": "web-data@other"}))).is_err());
 }
 
