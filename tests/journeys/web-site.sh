@@ -9,7 +9,7 @@
 step "Three new hosts on a LAN that has a private registry and a list of templates"
 start_hosts 3
 publish "$fixtures"/oci-images/*.tar "$fixtures/nginx-image/nginx.tar"
-run ssh-keygen -q -t ed25519 -N '' -f key
+run ssh-keygen -q -t ed25519 -N '' -C admin -f key
 mkdir templates
 serve router python3 -m http.server --directory templates 8000
 browse site_jobs

@@ -61,7 +61,8 @@ class Look:
     def names(self):
         """The label and the kind of each of these buttons. They are read in one step, because buttons come and go."""
         read = "all => all.map(one => [one.getAttribute('aria-label') || one.innerText.trim(), one.getAttribute('aria-haspopup')])"
-        return [tuple(one) for one in self.openers().evaluate_all(read)]
+        # "Add node" adds a step to the script.
+        return [(name.split(" as a script")[0], kind) for name, kind in self.openers().evaluate_all(read)]
 
     def button(self, name, kind):
         """The first button of this name, which a list may have moved since."""

@@ -49,7 +49,7 @@ with browsers(node["net"]) as (chromium,), Tab(chromium, run=node["run"], viewpo
         dialog.get_by_role("button", name="Upload", exact=True).click()
         expect(dialog).to_have_count(0)
 
-        page.get_by_role("link", name="default", exact=True).first.click()
+        page.get_by_role("link", name="default directory").first.click()
         page.get_by_role("button", name="Upload volume").click()
         dialog.get_by_label("File").set_input_files(disk)
         dialog.get_by_role("button", name="Upload", exact=True).click()

@@ -50,10 +50,10 @@ def life_of_a_system(page):
         page.get_by_role("button", name="Grow by 32 MiB").click()
         expect(page.get_by_text("96 MiB in default")).to_be_visible()
     run("system", "set", "daily", "--autostart")
-    expect(page.get_by_text("starts with its node")).to_be_visible()
+    expect(page.get_by_role("button", name="Turn off")).to_be_visible()
     with clicks(page, 1, "undo a change"):
         page.get_by_role("listitem").filter(has_text="Autostart").get_by_role("button", name="Undo").click()
-        expect(page.get_by_text("starts with its node")).to_have_count(0)
+        expect(page.get_by_role("button", name="Turn off")).to_have_count(0)
     home = spec("daily")["node"]
     with clicks(page, 2, "migrate a running system"):
         page.get_by_role("link", name="Move", exact=True).click()
@@ -139,8 +139,9 @@ def care(page):
     """A log, a key, and a problem."""
     dialog, sidebar = page.locator(".mantine-Modal-content"), page.get_by_label("Cluster", exact=True)
     at(page, "/")
-    with clicks(page, 2, "read the log of a daemon"):
+    with clicks(page, 3, "read the log of a daemon"):
         sidebar.get_by_role("link", name="n1").click()
+        page.get_by_text("Services of ACP").click()
         page.get_by_role("link", name="ready storage", exact=True).click()
         expect(page.get_by_label("Log", exact=True)).to_contain_text("pool ready")
     at(page, "/access")

@@ -95,7 +95,7 @@ with browsers() as (chromium,), Tab(chromium) as page:
     def delete_volume():
         """Opens the dialog that deletes the volume."""
         sidebar.get_by_role("link", name="Storage").click()
-        page.get_by_role("link", name="default", exact=True).first.click()
+        page.get_by_role("link", name="default directory").first.click()
         press("More", page.locator("li", has_text="spare"))
         delete.click()
 

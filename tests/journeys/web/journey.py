@@ -139,6 +139,7 @@ def make_cluster(browser, page, first, others):
     """Leaves the page on the overview of a cluster that trusts the registry."""
     dialog = page.get_by_role("dialog")
     create_admin(page, first)
+    expect(page.get_by_role("link", name="Create system")).to_be_visible()
     look_at(page, "first-run")
     used = []
     for node in others:

@@ -75,7 +75,7 @@ def deploy_compose_file(page, dialog):
         expect(dialog.get_by_text("./site.conf is a volume")).to_have_count(0)
         expect(dialog.get_by_text("Create system shop-db")).to_be_visible()
         expect(dialog.get_by_role("region", name="What happens")).to_have_attribute("aria-busy", "false")
-        text.scroll_into_view_if_needed()
+        dialog.get_by_role("tab", name="Compose file").scroll_into_view_if_needed()
         look_at(page, "new-application")
         button(dialog, "Deploy").click()
     expect(page).to_have_url(re.compile("/applications/shop$"))

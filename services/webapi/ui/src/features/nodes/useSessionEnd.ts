@@ -23,6 +23,8 @@ export function useSessionEnd(close: () => void, unknown: Notice) {
   const failed = (error: unknown) => {
     const isRefused = error instanceof ApiError && statusOf(error) < 500;
     ending.notice = isRefused ? undefined : unknown;
+    // If the session has ended without an answer, the next call shows it.
+    connection.expectsSessionEnd = isRefused;
     if (statusOf(error) === 401) connection.askToSignIn();
     return false;
   };

@@ -270,6 +270,7 @@ function Images({ members }: { members: Node[] }) {
       {images.length ? (
         <div className="scroll" tabIndex={0}>
           <table className="matrix images stored">
+            <Nodes members={members} />
             <tbody>
               {images.map((image) => (
                 <tr key={image.uid}>
