@@ -45,5 +45,5 @@ pub use reference::{Reference, image_pool};
 pub use size::{DISK_BYTES_MAX, DISK_BYTES_MIN, SECTOR_BYTES, SizeError, check_expansion, check_size};
 pub use source::{Source, SourceError, URL_BYTES_MAX, is_outside, is_public};
 pub use sums::listed;
-pub use tables::{TABLES_BYTES_MAX, Tables, covered};
+pub use tables::{MappedRange, TABLES_BYTES_MAX, Tables, covered};
 pub use truncation::check_extent;

@@ -450,6 +450,8 @@ pub(crate) fn format_node(node: &str, layer: DiskLayer, below: Option<&str>) -> 
         DiskFormat::Qcow2 => {
             options["driver"] = json!("qcow2");
             options["backing"] = json!(below);
+            // Zeros become a flag in the tables. `unmap` would also give up reserved space.
+            options["detect-zeroes"] = json!("on");
             // QEMU uses only as much of it as the size of the disk needs.
             options["l2-cache-size"] = json!(crate::limits::TABLE_CACHE_MAX.0);
             // A scattered read then loads 4 KiB of tables instead of 64. The lowest layer may be an image with smaller clusters.

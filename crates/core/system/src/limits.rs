@@ -30,7 +30,7 @@ const PER_CPU: ByteSize = ByteSize::mib(8);
 /// Buffers of a disk, mostly those of a mirror during a migration or a move.
 const PER_DISK: ByteSize = ByteSize::mib(16);
 
-/// Disk size per byte of a layer's table cache: an entry of 8 bytes maps a cluster of 64 KiB.
+/// Disk size per byte of a layer's table cache: an entry of 16 bytes maps a cluster of 128 KiB.
 const BYTES_PER_CACHE_BYTE: u64 = 8192;
 
 /// Maximum size of the table cache of a qcow2 layer. It covers a disk of 1 TiB.

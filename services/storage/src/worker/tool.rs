@@ -20,6 +20,9 @@ use super::{WorkerError, staged::StagedFile};
 
 const PROGRAM: &str = "qemu-img";
 
+/// Format of new layers. With subclusters of 4 KiB, the first write after a snapshot copies nothing from the layer below.
+const SUBCLUSTERS: &str = "cluster_size=128k,extended_l2=on";
+
 /// Creates an empty qcow2 disk of this size in the staged file, optionally with a backing file. The backing file is not opened.
 pub(super) async fn create(
     staged: &StagedFile,
@@ -31,7 +34,7 @@ pub(super) async fn create(
         .map_err(WorkerError::errno("make the disk"))?;
     let mut command = Command::new(PROGRAM);
     let target = path(command.inherit(memory.try_clone().map_err(WorkerError::io("duplicate a descriptor"))?));
-    command = command.args(["create", "-q", "-u", "-f", "qcow2"]);
+    command = command.args(["create", "-q", "-u", "-f", "qcow2", "-o", SUBCLUSTERS]);
     if let Some((place, format)) = backing {
         command = command.arg("-b").arg(place.backing_name(*format)).arg("-F").arg(name(*format));
     }
@@ -107,7 +110,7 @@ pub(super) enum OutputFormat {
 impl OutputFormat {
     const fn arguments(self) -> &'static [&'static str] {
         match self {
-            Self::Disk(DiskFormat::Qcow2) => &["-O", "qcow2"],
+            Self::Disk(DiskFormat::Qcow2) => &["-O", "qcow2", "-o", SUBCLUSTERS],
             Self::Disk(DiskFormat::Raw | DiskFormat::Oci) => &["-O", "raw"],
             Self::Image => &["-c", "-O", "qcow2"],
         }

@@ -392,21 +392,24 @@ fn overwritten_ranges(layer: &File, above: &[File]) -> std::io::Result<Vec<Range
     let heads = above.iter().map(beginning).collect::<std::io::Result<Vec<_>>>()?;
     let Some(tables) = Tables::parse(&beginning(layer)?) else { return Ok(Vec::new()) };
     let firsts = above.iter().zip(&heads).filter_map(|(file, head)| {
-        let above = Tables::parse(head).filter(|above| above.cluster_bytes == tables.cluster_bytes)?;
-        Some(read(file, above.first, above.first_bytes).map(|first| (file, first)))
+        let above = Tables::parse(head)?;
+        Some(read(file, above.first, above.first_bytes).map(|first| (file, above, first)))
     });
     let firsts = firsts.collect::<std::io::Result<Vec<_>>>()?;
     let (own, length) = (read(layer, tables.first, tables.first_bytes)?, layer.metadata()?.len());
     let mut ranges = Vec::new();
-    for at in 0..own.len() / 8 {
-        let Some(second) = Tables::second(&own, at) else { continue };
-        let newer = firsts.iter().filter_map(|(file, first)| Some((file, Tables::second(first, at)?)));
-        let newer = newer.map(|(file, second)| read(file, second, tables.cluster_bytes));
-        let newer = newer.collect::<std::io::Result<Vec<_>>>()?;
+    for (second, start) in tables.seconds(&own, 0..u64::MAX) {
+        let mut newer = Vec::new();
+        for (file, above, first) in &firsts {
+            for (second, start) in above.seconds(first, start..start + tables.table_span()) {
+                let mapped = above.ranges(&read(file, second, above.cluster_bytes)?, start);
+                newer.extend(mapped.into_iter().map(|range| range.disk));
+            }
+        }
         if newer.is_empty() {
             continue;
         }
-        let found = covered(&read(layer, second, tables.cluster_bytes)?, &newer, tables.cluster_bytes);
+        let found = covered(&tables.ranges(&read(layer, second, tables.cluster_bytes)?, start), newer);
         ranges.extend(found.into_iter().filter(|range| next_data(layer, range.start, length) < range.end));
         if ranges.len() >= RANGES_MAX {
             break;
