@@ -8,7 +8,9 @@ use acp_wire_model::{
     Kind,
     cpu_model::CpuModel,
     pool::PoolDriver,
-    system::{Clock, DiskBus, DiskCache, DiskSpec, Firmware, HARDWARE_NEWEST, NicModel, QUEUES_MAX, SystemSpec},
+    system::{
+        Clock, DiskBus, DiskCache, DiskSpec, Firmware, HARDWARE_NEWEST, NicModel, QUEUES_MAX, QueueCount, SystemSpec,
+    },
 };
 use serde_json::{Value, json};
 
@@ -16,6 +18,9 @@ use crate::{State, refusal::Refusal, spec::Spec};
 
 /// Valid limits for the data of a disk per second. With less, a guest's requests time out.
 const DISK_RATES: std::ops::RangeInclusive<ByteSize> = ByteSize(64 << 10)..=ByteSize::gib(1024);
+
+/// Most queues that the cards of a new system get by default. That leaves room for four cards.
+const QUEUES_DEFAULT_MAX: u32 = 4;
 
 /// Returns the size that the installer of Windows 11 requires.
 pub(super) fn windows_template() -> Value {
@@ -34,6 +39,16 @@ pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
     }
     if spec.vm.time_zone.is_some() {
         spec.vm.clock.get_or_insert(Clock::Local);
+    }
+    let queues = spec.cpus.get().min(QUEUES_DEFAULT_MAX);
+    let cards = u32::try_from(spec.nics.0.len()).unwrap_or(QUEUES_MAX);
+    if old.is_none()
+        && !spec.is_container()
+        && !spec.is_windows()
+        && queues > 1
+        && (1..=QUEUES_MAX / queues).contains(&cards)
+    {
+        spec.vm.nic_queues = spec.vm.nic_queues.or(QueueCount::new(queues));
     }
     if !spec.is_windows() {
         return;

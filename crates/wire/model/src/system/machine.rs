@@ -30,7 +30,8 @@ pub struct VmSpec {
     /// Number of NUMA nodes and sockets in a virtual machine that is larger than one NUMA node of its host. Default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub numa_nodes: Option<BoundedU32<1, 8>>,
-    /// Number of queues of each virtio network card, so that several processors handle its packets. Default: 1.
+    /// Number of queues of each virtio network card, so that several processors handle its packets. Default for a new system: one
+    /// for each processor, at most 4. If it is removed: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nic_queues: Option<QueueCount>,
     /// Operating system. A new system with `windows` gets UEFI, Secure Boot, a TPM, a local clock, 2 processors, 4 GiB,
