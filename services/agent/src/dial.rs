@@ -5,14 +5,23 @@ use std::{
     time::Duration,
 };
 
-use acp_base::{Code, Failure};
+use acp_base::{Code, Failure, Name};
 use acp_io_daemon::Tasks;
 use acp_io_node_link::{Class, Link, LinkError};
-use acp_wire_api::hub;
+use acp_wire_api::{
+    cluster::{Get, GetRequest},
+    hub,
+};
+use acp_wire_model::Kind;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use crate::{config::PORT_DEFAULT, limits::PAUSE_MAX, member::Member};
+use crate::{
+    config::PORT_DEFAULT,
+    limits::{PAUSE_MAX, SOCKET_LIMIT},
+    member::Member,
+    node::Node,
+};
 
 /// Reason why a member could not be reached.
 #[derive(Clone, Debug)]
@@ -63,6 +72,34 @@ pub(crate) async fn stream(member: &Member, to: &hub::Member, class: Class) -> R
     })?;
     metrics::counter!("acp_agent_dials_total", "class" => word(class)).increment(1);
     member.dialer.dial(address, to.uid, class).await.map_err(|error| DialError::of(error, to))
+}
+
+/// Opens a connection for much data. That for disks and guests uses the migration network, if both nodes are in one.
+pub(crate) async fn bulk(
+    node: &Node,
+    member: &Member,
+    to: &hub::Member,
+    service: &str,
+) -> Result<TlsStream<TcpStream>, Failure> {
+    let is_migration =
+        matches!(service, "hypervisor" | "storage") && migration_address(node, &node.name()).await.is_some();
+    let other = if is_migration { migration_address(node, &to.name).await } else { None };
+    let Some(other) = other else { return Ok(stream(member, to, Class::Bulk).await?) };
+    let address = SocketAddr::new(other, parse(&to.address)?.port()).to_string();
+    stream(member, &hub::Member { address, ..to.clone() }, Class::Bulk).await.map_err(|error| {
+        let name = &to.name;
+        let advice = format!(
+            "that is its migration address; check the network, or run: acpctl node set {name} --unset migration-address"
+        );
+        Failure { message: format!("{}; {advice}", error.failure.message), ..error.failure }
+    })
+}
+
+/// Returns nothing while the cluster service does not answer, so that transfers do not depend on it.
+async fn migration_address(node: &Node, of: &Name) -> Option<IpAddr> {
+    let cluster = node.context.client.own("cluster").deadline(SOCKET_LIMIT);
+    let found = cluster.call::<Get>(GetRequest::named(Kind::Node, of)).await.ok()?;
+    found.object.spec["migration_address"].as_str()?.parse().ok()
 }
 
 /// Opens a link to a member, on which this node can open streams.

@@ -310,7 +310,7 @@ async fn reach(
     let opening = asked.context(to, false).opening(&request.service, request.instance.as_deref());
     if request.bulk {
         let started = Instant::now();
-        let mut stream = dial::stream(member, to, Class::Bulk).await?;
+        let mut stream = dial::bulk(node, member, to, &request.service).await?;
         let opened = open_bulk(&mut stream, &opening, time).await;
         opened.map_err(|error| DialError::of(error, to).failure)?;
         let hops = vec![hop(&to.name, "agent", "new_link", started)];

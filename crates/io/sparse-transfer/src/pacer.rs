@@ -15,6 +15,11 @@ const CREDIT: Duration = Duration::from_millis(500);
 pub struct Pacer(Mutex<(u64, Option<Instant>)>);
 
 impl Pacer {
+    /// Returns one without a limit.
+    pub const fn new() -> Self {
+        Self(Mutex::new((0, None)))
+    }
+
     /// Sets the bytes per second; 0: no limit.
     pub fn set_rate(&self, rate_bytes: u64) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).0 = rate_bytes;

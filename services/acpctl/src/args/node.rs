@@ -80,6 +80,12 @@ pub enum NodeVerb {
         /// Let running systems have more memory than the host, like 150%; a guest is killed if they really use more
         #[arg(long, value_name = "N%", value_parser = |text: &str| text.trim_end_matches('%').parse::<u32>())]
         overcommit: Option<u32>,
+        /// Its address in a network for migrations and replicas; two nodes use it if both have one
+        #[arg(long, value_name = "IP")]
+        migration_address: Option<std::net::IpAddr>,
+        /// Limit for the data that its migrations send per second, like 100MiB
+        #[arg(long, value_name = "SIZE")]
+        migration_rate: Option<acp_base::ByteSize>,
         /// The other settings.
         #[command(flatten)]
         notes: NotesArgs<NodeSpec>,

@@ -54,9 +54,14 @@ pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<u8, Fai
         NodeVerb::Link(verb) => links::run(session, verb).await,
         NodeVerb::Firewall(verb) => links::open_firewall(session, verb).await,
         NodeVerb::Balance { apply, disks } => balance::run(session, apply, disks).await,
-        NodeVerb::Set { words, overcommit, mut notes } => {
-            if let Some(percent) = overcommit {
-                notes.0["overcommit_percent"] = json!(percent);
+        NodeVerb::Set { words, overcommit, migration_address, migration_rate, mut notes } => {
+            let fields = [
+                ("overcommit_percent", json!(overcommit)),
+                ("migration_address", json!(migration_address)),
+                ("migration_rate_bytes", json!(migration_rate)),
+            ];
+            for (field, value) in fields.into_iter().filter(|(_field, value)| !value.is_null()) {
+                notes.0[field] = value;
             }
             set(session, words, notes.0).await
         }

@@ -133,7 +133,7 @@ impl OutgoingMigration {
             ways: CancellationToken::new(),
             receiving: None,
             ends,
-            traffic: Traffic::new(),
+            traffic: Traffic::limited(),
             paused_at: OnceLock::new(),
             begun: Instant::now(),
             writes: Mutex::default(),

@@ -11,6 +11,7 @@ use acp_core_system::{
 };
 use acp_io_daemon::Context;
 use acp_io_rpc::{UpgradedStream, socket_pair};
+use acp_io_sparse_transfer::Pacer;
 use acp_wire_api::cluster::GetReply;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader},
@@ -25,6 +26,9 @@ const PIECE_BYTES: usize = 256 << 10;
 /// Time for which a test of the rate sends data, and the time limit for that data to arrive.
 const TEST_TIME: Duration = Duration::from_secs(1);
 const TEST_MAX: Duration = Duration::from_secs(15);
+
+/// Keeps all migrations from this node within its rate.
+pub(crate) static SENT: Pacer = Pacer::new();
 
 /// Returns a socket for QEMU that is connected to this stream until `end` is cancelled.
 pub(crate) fn to_descriptor(
@@ -42,21 +46,29 @@ pub(crate) fn to_descriptor(
 
 /// Time at which the connections of a migration last carried data. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Traffic(Arc<Mutex<Instant>>);
+pub(crate) struct Traffic {
+    last: Arc<Mutex<Instant>>,
+    is_limited: bool,
+}
 
 impl Traffic {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Instant::now())))
+        Self { last: Arc::new(Mutex::new(Instant::now())), is_limited: false }
+    }
+
+    /// The same for the source of a migration, which obeys the rate of its node.
+    pub(crate) fn limited() -> Self {
+        Self { is_limited: true, ..Self::new() }
     }
 
     /// Notes progress.
     pub(crate) fn note(&self) {
-        *self.0.lock() = Instant::now();
+        *self.last.lock() = Instant::now();
     }
 
     /// Fails if there was no progress for this long.
     pub(crate) fn check(&self, limit: Duration) -> Result<(), Failure> {
-        let silent = self.0.lock().elapsed();
+        let silent = self.last.lock().elapsed();
         match silent < limit {
             true => Ok(()),
             false => Err(Failure::unavailable(format!(
@@ -69,7 +81,7 @@ impl Traffic {
     /// Returns when there was no progress for [`STALL_MAX`].
     pub(crate) async fn stalled(&self) -> Failure {
         loop {
-            let last = *self.0.lock();
+            let last = *self.last.lock();
             sleep_until(last + STALL_MAX).await;
             if let Err(failure) = self.check(STALL_MAX) {
                 return failure;
@@ -81,7 +93,9 @@ impl Traffic {
 /// Forwards data in both directions until both sides have finished or one has failed.
 pub(crate) async fn join(stream: UpgradedStream, socket: UnixStream, traffic: Traffic) {
     let ((from_node, to_node), (from_qemu, to_qemu)) = (tokio::io::split(stream), socket.into_split());
-    if let Err(error) = tokio::try_join!(forward(from_node, to_qemu, &traffic), forward(from_qemu, to_node, &traffic)) {
+    let received = Traffic { is_limited: false, ..traffic.clone() };
+    if let Err(error) = tokio::try_join!(forward(from_node, to_qemu, &received), forward(from_qemu, to_node, &traffic))
+    {
         tracing::debug!(%error, "the connection between two QEMU processes was interrupted");
     }
 }
@@ -98,6 +112,9 @@ pub(crate) async fn forward(
         if count == 0 {
             return to.shutdown().await;
         }
+        if traffic.is_limited {
+            SENT.pause(count).await;
+        }
         to.write_all(&piece[..count]).await?;
         to.flush().await?;
         traffic.note();
@@ -109,6 +126,7 @@ pub(crate) async fn measure(mut stream: UpgradedStream) -> io::Result<ByteSize> 
     let (begun, piece, mut sent) = (Instant::now(), vec![0; PIECE_BYTES], 0);
     let test = async {
         while begun.elapsed() < TEST_TIME {
+            SENT.pause(PIECE_BYTES).await;
             stream.write_all(&piece).await?;
             sent += PIECE_BYTES as u64;
         }
@@ -117,7 +135,9 @@ pub(crate) async fn measure(mut stream: UpgradedStream) -> io::Result<ByteSize> 
         stream.read(&mut [0]).await
     };
     timeout(TEST_MAX, test).await??;
-    Ok(ByteSize(sent * 1000 / u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)))
+    let rate = sent * 1000 / u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+    // After an idle time, the pacer allows a burst.
+    Ok(ByteSize(if SENT.rate_bytes() > 0 { rate.min(SENT.rate_bytes()) } else { rate }))
 }
 
 /// The other end of [`measure`].

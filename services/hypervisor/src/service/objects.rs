@@ -9,7 +9,7 @@ use acp_wire_api::cluster::{Get, GetRequest};
 use acp_wire_model::{Kind, Object, container::UNFILLED, notes::Notes, runtime::Power, system::SystemSpec};
 
 use super::{Message, Owner, floating, work::Cancel};
-use crate::{guest::disks, persist::Record, service::entry::Entry, task};
+use crate::{guest::disks, operations::migration_stream::SENT, persist::Record, service::entry::Entry, task};
 
 /// Pause before a system on another node is checked again, while the framework has not reported what runs here.
 const SETTLING_PAUSE: Duration = Duration::from_secs(1);
@@ -18,7 +18,11 @@ impl Owner {
     pub(super) fn take_object(&mut self, change: Change) {
         match change {
             Change::Put(object) if object.kind == Kind::Pool => self.check_pool_space(),
-            Change::Put(object) if object.kind == Kind::Node => {}
+            Change::Put(object) if object.kind == Kind::Node => {
+                if Some(object.uid) == self.context.node_uid() {
+                    SENT.set_rate(object.spec["migration_rate_bytes"].as_u64().unwrap_or_default());
+                }
+            }
             Change::Ended(object) if object.kind != Kind::System => {}
             Change::Put(object) => self.put(&object),
             // The system was deleted, or a floating system is on another node now.
