@@ -22,7 +22,9 @@ END
 # Runs a line of shell on a host that has libvirt. Its processes end with it. The cache of QEMU's capabilities stays.
 with_libvirt=(unshare --mount --pid --fork --mount-proc --kill-child sh -ec '
     mount -t overlay overlay -o lowerdir=/usr:$0/libvirt/usr /usr
-    mount -t overlay overlay -o lowerdir=libvirt/etc:/etc /etc
     mount -t tmpfs tmpfs /run
-    for directory in lib cache log; do mkdir -p libvirt/$directory; mount --bind libvirt/$directory /var/$directory; done
+    mkdir /run/upper /run/work
+    mount -t overlay overlay -o lowerdir=libvirt/etc:/etc,upperdir=/run/upper,workdir=/run/work /etc
+    for directory in lib cache log; do mkdir -p libvirt/$directory/libvirt; mount --bind libvirt/$directory /var/$directory; done
+    PATH=/usr/sbin:/usr/bin
     eval "$1"' "$fixtures")

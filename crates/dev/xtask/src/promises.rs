@@ -9,6 +9,14 @@ use crate::{command::workspace, test::TIERS};
 
 pub(crate) const PAGE: &str = "docs/promises.md";
 
+/// The page that charts the ratios of some benchmarks.
+const CHART_PAGE: &str = "docs/speed.md";
+const CHARTED: [&str; 6] = ["disk", "backup", "container", "boot-storm", "idle", "web-list"];
+
+/// Characters of a bar for equal speed, and the most.
+const BAR_EQUAL: u8 = 10;
+const BAR_MAX: u8 = 30;
+
 /// The last figures of each benchmark. Only `test --all` writes this file.
 pub(crate) const FIGURES: &str = "tests/benchmarks.tsv";
 
@@ -73,37 +81,64 @@ pub(crate) fn table(rows: &str) -> String {
     text
 }
 
+/// Draws the ratios in rows of [`FIGURES`]. A longer bar is always better.
+fn chart(rows: &str) -> String {
+    let mut text = "| benchmark | figure | ours | peer | unit | ours is better by | | target |\n".to_owned();
+    text += "|---|---|---|---|---|---|---|---|\n";
+    for row in rows.lines() {
+        let cells: Vec<&str> = row.split('\t').collect();
+        let [bench, figure, ours, peer, _ratio, limit, unit, holds, ..] = cells[..] else { continue };
+        let (true, Ok(own), Ok(other)) = (CHARTED.contains(&bench), ours.parse::<f64>(), peer.parse::<f64>()) else {
+            continue;
+        };
+        let factor = if unit == "per second" { own / other } else { other / own };
+        let bar = "█".repeat((0..BAR_MAX).filter(|at| f64::from(*at) + 0.5 < factor * f64::from(BAR_EQUAL)).count());
+        let target = match (limit, holds) {
+            ("", _) => "",
+            (_, "no") => "**missed**",
+            _ => "met",
+        };
+        text += &format!("| `{bench}` | {figure} | {ours} | {peer} | {unit} | {factor:.2} | {bar} | {target} |\n");
+    }
+    text
+}
+
+/// Returns each generated page with the text that it must have.
+fn pages() -> Result<Vec<(&'static str, String)>> {
+    let generated = [(PAGE, table(&figures())), (CHART_PAGE, chart(&figures()))];
+    generated.into_iter().map(|(path, part)| Ok((path, with_part(&read(path)?, &part).context(path)?))).collect()
+}
+
 fn figures() -> String {
     fs::read_to_string(workspace().join(FIGURES)).unwrap_or_default()
 }
 
-fn page() -> Result<String> {
-    fs::read_to_string(workspace().join(PAGE)).with_context(|| format!("cannot read {PAGE}"))
+fn read(page: &str) -> Result<String> {
+    fs::read_to_string(workspace().join(page)).with_context(|| format!("cannot read {page}"))
 }
 
-fn with_figures(page: &str, figures: &str) -> Result<String> {
+fn with_part(page: &str, part: &str) -> Result<String> {
     let [begin, end] = MARKERS;
     let parts = page.split_once(begin).zip(page.split_once(end));
-    let ((before, _), (_, after)) = parts.with_context(|| format!("{PAGE} lacks one of the lines {MARKERS:?}"))?;
-    Ok(format!("{before}{begin}\n{}\n{end}{after}", table(figures)))
+    let ((before, _), (_, after)) = parts.with_context(|| format!("it lacks one of the lines {MARKERS:?}"))?;
+    Ok(format!("{before}{begin}\n{part}\n{end}{after}"))
 }
 
-/// Writes the stored figures into the page.
+/// Writes the stored figures into the pages.
 pub(crate) fn generate() -> Result<()> {
-    let text = with_figures(&page()?, &figures())?;
-    fs::write(workspace().join(PAGE), text).with_context(|| format!("cannot write {PAGE}"))
+    let write = |(page, text)| fs::write(workspace().join(page), text).with_context(|| format!("cannot write {page}"));
+    pages()?.into_iter().try_for_each(write)
 }
 
-/// Returns a finding for `tidy` if the page does not show the stored figures.
+/// Returns a finding for `tidy` if a page does not show the stored figures.
 pub(crate) fn finding() -> Result<Option<String>> {
-    let page = page()?;
-    let is_stale = with_figures(&page, &figures())? != page;
-    Ok(is_stale.then(|| format!("{PAGE}: the measured values differ from {FIGURES}; run `cargo xtask fix`")))
+    let stale = pages()?.into_iter().find(|(page, text)| read(page).ok().as_ref() != Some(text));
+    Ok(stale.map(|(page, _text)| format!("{page}: the measured values differ from {FIGURES}; run `cargo xtask fix`")))
 }
 
 /// Fails if a guarantee names a test that is not among these.
 pub(crate) fn check_tests(names: &[String]) -> Result<()> {
-    let page = page()?;
+    let page = read(PAGE)?;
     let paths: Vec<String> = names.iter().flat_map(|name| paths(name)).collect();
     let mut missing = named_tests(&page);
     missing.retain(|pattern| !is_matched(pattern, &paths));
@@ -160,11 +195,18 @@ mod tests {
     }
 
     #[test]
+    fn a_longer_bar_is_better_for_rates_and_for_times() {
+        let rows = "disk\ta\t50\t100\t0.5\t0.9\tper second\tno\nbackup\tb\t50\t100\t0.5\t1\tms\tyes\nwatch\tc\t1\t1\t1\t\tms\tyes";
+        let bars: Vec<usize> = chart(rows).lines().skip(2).map(|line| line.matches('█').count()).collect();
+        assert_eq!(bars, [5, 20]);
+    }
+
+    #[test]
     fn only_the_part_between_the_markers_is_generated() {
-        let page = with_figures(&format!("before\n{}stale\n{}after\n", MARKERS[0], MARKERS[1]), "").unwrap();
+        let page = with_part(&format!("before\n{}stale\n{}after\n", MARKERS[0], MARKERS[1]), "").unwrap();
         assert!(page.starts_with("before\n") && page.ends_with("after\n") && !page.contains("stale"), "{page}");
-        assert_eq!(with_figures(&page, "").unwrap(), page);
-        assert!(with_figures("no markers", "").is_err());
+        assert_eq!(with_part(&page, "").unwrap(), page);
+        assert!(with_part("no markers", "").is_err());
     }
 
     #[test]
