@@ -100,7 +100,6 @@ fn start_with(folder: &Path, arguments: &str) -> Child {
             ),
         ])
         .args(["-device", "isa-serial,chardev=con", "-device", "pci-bridge,id=disks,chassis_nr=1,shpc=off"])
-        .args(["-object", "iothread,id=disks-thread"])
         .args(["-drive", &format!("file={},format=raw,if=none,id=d0", disk.display()), "-device", "ide-hd,drive=d0"])
         .args(arguments.split_whitespace())
         .stdin(Stdio::null())

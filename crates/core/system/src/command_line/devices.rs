@@ -14,9 +14,6 @@ pub(crate) const SATA_DISK: &str = "ide-hd";
 /// QEMU's device for a SCSI disk.
 const SCSI_DISK: &str = "scsi-hd";
 
-/// The thread that serves the virtio disks, so that they wait neither for the display nor for a migration.
-const IO_THREAD: &str = "disks-thread";
-
 /// Default boot index of the first drive. It comes after every disk, so an installer's disc only starts while nothing is installed.
 const BOOT_CD: usize = 17;
 
@@ -58,11 +55,7 @@ pub(crate) fn disk_device(spec: &SystemSpec, disk: &Disk) -> (&'static str, Vec<
     let ssd = declared.ssd.unwrap_or(true).then(|| ("rotation_rate", json!(1)));
     let (controller, port) = sata_port(disk);
     let properties = match declared.bus.unwrap_or_default() {
-        DiskBus::Virtio => vec![
-            ("bus", json!("disks")),
-            ("addr", json!(format!("{:#04x}", disk.slot))),
-            ("iothread", json!(IO_THREAD)),
-        ],
+        DiskBus::Virtio => vec![("bus", json!("disks")), ("addr", json!(format!("{:#04x}", disk.slot)))],
         DiskBus::Sata => [("bus", json!(format!("sata{controller}.{port}")))].into_iter().chain(ssd).collect(),
         DiskBus::Scsi => [("bus", json!("scsi0.0")), ("scsi-id", json!(disk.slot))].into_iter().chain(ssd).collect(),
     };
@@ -98,7 +91,6 @@ fn sata_port(disk: &Disk) -> (u32, u32) {
 impl Line {
     /// Adds the disks in boot order, and the SATA controllers that they need.
     pub(super) fn disks(&mut self, machine: &Machine<'_>, fdset: &mut usize) {
-        self.option("-object", format!("iothread,id={IO_THREAD}"));
         // It always exists, so that the first SCSI disk can be hot-plugged. Its queues must not depend on the number of processors.
         self.option("-device", format!("virtio-scsi-pci,id=scsi0,num_queues=1,addr={SLOT_SCSI:#04x}"));
         let on_sata = machine.disks.iter().filter(|disk| is_sata(machine.spec, disk.slot));
