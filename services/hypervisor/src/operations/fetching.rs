@@ -27,8 +27,10 @@ pub(crate) async fn fetch(
     request: FetchDisksRequest,
     sink: Sink<FetchDisks>,
 ) -> Result<FetchDisksReply, Failure> {
-    let vmm = client.instance(VMM, &request.system.simple()).deadline(FLUSH_DEADLINE);
-    let apply = |steps| vmm.call::<Apply>(ApplyRequest { steps });
+    // Only the steps get the long time limit: a question to a monitor that has ended would wait for all of it.
+    let vmm = client.instance(VMM, &request.system.simple());
+    let patient = vmm.clone().deadline(FLUSH_DEADLINE);
+    let apply = |steps| patient.call::<Apply>(ApplyRequest { steps });
     let (mut ticks, mut said) = (tokio::time::interval(LOOK_EVERY), None);
     for (slot, before) in request.slots.iter().copied().zip(0_u64..) {
         loop {
