@@ -192,7 +192,15 @@ impl<'a> Verifier<'a> {
                 false => return false,
             },
             _ if credential.principal.kind == PrincipalKind::Root => return true,
-            (Some(key), _) if self.keys.contains(key) => self.of_key(key),
+            // The key of root is renamed with its node, and the answer to that call must still arrive.
+            (Some(key), _)
+                if self
+                    .keys
+                    .iter()
+                    .any(|now| now.uid == key.uid && *key == Key { name: key.name.clone(), ..now.clone() }) =>
+            {
+                self.of_key(key)
+            }
             (None, Some(session)) => self.of_session(session),
             _revoked => return false,
         };
