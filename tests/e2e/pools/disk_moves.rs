@@ -189,6 +189,8 @@ fn with_faults(world: &World) -> Result<()> {
         ensure!((guest.free_pool().context(fault.clone())? != to) == result.is_ok(), "wrong result: {fault}");
         world.wait_state("shaken", "running", LIMIT).context(fault.clone())?;
         ensure!(world.show("shaken")?.status["pid"] == pid, "the guest has restarted: {fault}");
+        // On a fast host, it would be killed too often within a minute. A restart resets that count.
+        guest.run("service restart hypervisor")?;
     }
     guest.run("system snapshot NAME second; snapshot show NAME/first")?;
     guest.reboot_and_delete(guest.stop_writing()?)
