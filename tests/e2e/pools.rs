@@ -80,7 +80,7 @@ fn full(world: &World) -> Result<()> {
         world.wait_greeting(name, 1)?;
     }
     let mut inside = world.terminal("writer")?;
-    inside.write(b"\rdd if=/dev/zero of=/dev/vdb bs=1M count=200 conv=fsync && echo wrote-$((1+1))\r")?;
+    inside.write(b"\rdd if=/dev/urandom of=/dev/vdb bs=1M count=200 conv=fsync && echo wrote-$((1+1))\r")?;
     let said = wait_for("the guest to stand still for want of room", LOOK_LIMIT, || {
         let status = world.show("writer").map_err(|error| format!("{error:#}"))?.status;
         let reason = status["reason"].as_str().unwrap_or_default().to_owned();

@@ -170,7 +170,7 @@ run acpctl stop web web-old --force
 step "A small pool has a system and a volume in the recycle bin"
 # write NAME MIB: starts a guest that writes this much to a disk in the small pool, and waits for the result.
 write() {
-    printf '#!/bin/sh\ndd if=/dev/zero of=/dev/vdb bs=1M count=%s conv=fsync\necho "dd ended with $?"\n' "$2" >"$1.sh"
+    printf '#!/bin/sh\ndd if=/dev/urandom of=/dev/vdb bs=1M count=%s conv=fsync\necho "dd ended with $?"\n' "$2" >"$1.sh"
     run acpctl run demo "$1" --disk data,pool=small,size=256MiB --user-data "$work/$1.sh"
     eventually prints 'dd ended with' acpctl logs "$1" >/dev/null
     run prints 'dd ended with 0' acpctl logs "$1"

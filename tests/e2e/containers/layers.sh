@@ -98,7 +98,7 @@ kill -CONT "$server"
 inside scribe 'echo late | busybox dd of=/a/late conv=fsync 2>/dev/null'
 
 step "it writes more than its memory limit"
-inside scribe 'busybox dd if=/dev/zero of=/b/large bs=1M count=160 conv=fsync 2>/dev/null && busybox rm /b/large'
+inside scribe 'busybox dd if=/dev/urandom of=/b/large bs=1M count=160 conv=fsync 2>/dev/null && busybox rm /b/large'
 
 step "its monitor, the hypervisor and the framework are killed, and it continues"
 kill -9 "$(pid_of 'vmm@.*-disks')" "$(pid_of hypervisor)" "$(pgrep -x acp-framework)"
