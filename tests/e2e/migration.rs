@@ -170,10 +170,11 @@ pub(crate) fn first_line(file: &Path) -> Result<String> {
 /// Hypervisor to kill (on the source or the target node), and the step at which it dies. A unit is not restarted after
 /// eight failures within a minute, but no node reaches this number. After the first of these failures, the guest is on
 /// the other node.
-const DEATHS: [(Side, &str); 9] = [
+const DEATHS: [(Side, &str); 10] = [
     (Side::Leaves, "hypervisor.move.given"),
     (Side::Leaves, "hypervisor.move.begun"),
     (Side::Comes, "hypervisor.receive.ready"),
+    (Side::Leaves, "hypervisor.move.channel"),
     (Side::Leaves, "hypervisor.move.standing"),
     (Side::Comes, "hypervisor.receive.loaded"),
     (Side::Leaves, "hypervisor.move.carried"),
@@ -228,18 +229,22 @@ enum Failure {
     Cut,
     /// The target's agent is killed, and with it all connections to that node.
     Agent,
+    /// The same when the main connection for the memory is open, but not its channels.
+    Channels,
     /// Most voters are frozen, so the log accepts no entries.
     ControlPlane,
 }
 
 impl Failure {
-    const ALL: [Self; 6] = [Self::Qemu, Self::FullDisk, Self::Cancel, Self::Cut, Self::Agent, Self::ControlPlane];
+    const ALL: [Self; 7] =
+        [Self::Qemu, Self::FullDisk, Self::Cancel, Self::Cut, Self::Agent, Self::Channels, Self::ControlPlane];
 
     /// Returns the time of the failure: before anything is copied, or between the disks and the memory.
     const fn step(self) -> (NodeId, &'static str) {
         match self {
             Self::Qemu | Self::FullDisk | Self::Cancel => (NodeId::N2, "hypervisor.receive.ready"),
             Self::Cut | Self::Agent | Self::ControlPlane => (NodeId::N1, "hypervisor.move.copied"),
+            Self::Channels => (NodeId::N1, "hypervisor.move.channel"),
         }
     }
 
@@ -248,7 +253,7 @@ impl Failure {
         match self {
             Self::Cancel => "was cancelled",
             Self::FullDisk => "n2 has no space left for its disks; homebody still runs on n1",
-            Self::Qemu | Self::Cut | Self::Agent | Self::ControlPlane => "homebody still runs on n1",
+            Self::Qemu | Self::Cut | Self::Agent | Self::Channels | Self::ControlPlane => "homebody still runs on n1",
         }
     }
 
@@ -262,7 +267,7 @@ impl Failure {
                 cluster.run(NodeId::N1, &["job", "cancel", job]).map(drop)
             }
             Self::Cut => cluster.cut("n1|n2"),
-            Self::Agent => cluster.unit(NodeId::N2, "agent")?.signal(Signal::KILL),
+            Self::Agent | Self::Channels => cluster.unit(NodeId::N2, "agent")?.signal(Signal::KILL),
             Self::ControlPlane => silence(cluster, Signal::STOP),
         }
     }

@@ -82,8 +82,8 @@ pub(crate) async fn bulk(
     service: &str,
 ) -> Result<TlsStream<TcpStream>, Failure> {
     let is_migration =
-        matches!(service, "hypervisor" | "storage") && migration_address(node, &node.name()).await.is_some();
-    let other = if is_migration { migration_address(node, &to.name).await } else { None };
+        matches!(service, "hypervisor" | "storage") && migration_address(node, &node.name()).await?.is_some();
+    let other = if is_migration { migration_address(node, &to.name).await? } else { None };
     let Some(other) = other else { return Ok(stream(member, to, Class::Bulk).await?) };
     let address = SocketAddr::new(other, parse(&to.address)?.port()).to_string();
     stream(member, &hub::Member { address, ..to.clone() }, Class::Bulk).await.map_err(|error| {
@@ -95,11 +95,20 @@ pub(crate) async fn bulk(
     })
 }
 
-/// Returns nothing while the cluster service does not answer, so that transfers do not depend on it.
-async fn migration_address(node: &Node, of: &Name) -> Option<IpAddr> {
+/// While the cluster service does not answer, returns its last answer, so that running transfers do not depend on it.
+async fn migration_address(node: &Node, of: &Name) -> Result<Option<IpAddr>, Failure> {
     let cluster = node.context.client.own("cluster").deadline(SOCKET_LIMIT);
-    let found = cluster.call::<Get>(GetRequest::named(Kind::Node, of)).await.ok()?;
-    found.object.spec["migration_address"].as_str()?.parse().ok()
+    let found = cluster.call::<Get>(GetRequest::named(Kind::Node, of)).await;
+    let mut known = node.migration_addresses.lock();
+    match found {
+        Ok(found) => {
+            let address = found.object.spec["migration_address"].as_str().and_then(|text| text.parse().ok());
+            known.insert(of.clone(), address);
+            Ok(address)
+        }
+        Err(failure) if failure.code == Code::NotFound => Ok(None),
+        Err(failure) => known.get(of).copied().ok_or_else(|| failure.context("cannot look up the migration network")),
+    }
 }
 
 /// Opens a link to a member, on which this node can open streams.

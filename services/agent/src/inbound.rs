@@ -26,7 +26,7 @@ use crate::{
     member::Member,
     node::Node,
     peers::{ConnectionGuard, StreamGuard},
-    proxy::forward,
+    proxy::{forward, forward_bulk},
     route::{self, Limits, RoutedStream},
     socket,
 };
@@ -100,6 +100,9 @@ impl Inbound {
     pub(crate) async fn bulk(&self, mut stream: TlsStream<TcpStream>) {
         let accepted = accept_bulk(&mut stream, OPEN_LIMIT, async |opening| self.take(opening).await).await;
         match accepted {
+            Ok((Target { end: Destination::Socket(socket), ground, _seat }, _answer)) => {
+                forward_bulk((socket, stream.into()), false, &self.member, &ground, &self.node.context.drain).await;
+            }
             Ok((target, _answer)) => self.forward(target, stream).await,
             Err(error) => tracing::debug!(%error, "cannot open a bulk connection"),
         }

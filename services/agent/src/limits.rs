@@ -11,10 +11,10 @@ pub(crate) const LINKS_MAX: usize = 4_096;
 pub(crate) const LINKS_PER_PEER_MAX: usize = 4;
 
 /// Maximum number of bulk connections from one peer: enough migrations and disk copies to saturate a network card.
-pub(crate) const BULKS_PER_PEER_MAX: usize = 16;
+pub(crate) const BULKS_PER_PEER_MAX: usize = 64;
 
 /// Maximum number of bulk connections from all peers.
-pub(crate) const BULKS_MAX: usize = 64;
+pub(crate) const BULKS_MAX: usize = 128;
 
 /// Maximum number of connections of new nodes. A further one replaces the oldest, because anyone can open them.
 pub(crate) const JOINS_MAX: usize = 16;

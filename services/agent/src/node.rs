@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     future::Future,
+    net::IpAddr,
     sync::{Arc, OnceLock},
 };
 
@@ -32,6 +33,8 @@ pub(crate) struct Node {
     pub(crate) refused: RejectionLog,
     pub(crate) handles: crate::delegation::Handles,
     pub(crate) key_uses: crate::key_use::KeyUses,
+    /// Last known migration address of each node that was called.
+    pub(crate) migration_addresses: Mutex<BTreeMap<Name, Option<IpAddr>>>,
     pub(crate) problems: HealthProblems,
     /// Held while the membership changes. There is one change at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
@@ -58,6 +61,7 @@ impl Node {
             refused: RejectionLog::default(),
             handles: crate::delegation::Handles::default(),
             key_uses: crate::key_use::KeyUses::default(),
+            migration_addresses: Mutex::default(),
             changing: tokio::sync::Mutex::default(),
             member: watch::Sender::new(None),
         }

@@ -34,7 +34,7 @@ use crate::{
     member::Member,
     node::Node,
     offline::unless_offline,
-    proxy::forward,
+    proxy::{forward, forward_bulk},
     route::{self, Limits, RoutedStream},
     socket, standalone_keys,
 };
@@ -404,7 +404,7 @@ async fn forward_connection(
                 Destination::Here => {}
                 Destination::Socket(socket) => forward(io, socket, &member, &ground, drain).await,
                 Destination::Conversation(conversation) => forward(io, conversation, &member, &ground, drain).await,
-                Destination::Bulk(stream) => forward(io, stream, &member, &ground, drain).await,
+                Destination::Bulk(stream) => forward_bulk((io, (*stream).into()), true, &member, &ground, drain).await,
             }
         };
         ended.run_until_cancelled(forwarding).await;

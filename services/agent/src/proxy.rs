@@ -5,6 +5,7 @@
 
 use std::{
     io,
+    os::fd::AsFd as _,
     pin::Pin,
     sync::{
         Arc,
@@ -14,7 +15,14 @@ use std::{
 };
 
 use acp_io_node_link::splice;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use acp_io_rpc::UpgradedStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+    runtime::Builder,
+    sync::oneshot,
+};
+use tokio_rustls::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -38,7 +46,42 @@ pub(crate) async fn forward<C, S>(
     forward_until(caller, service, (lapsed(member, ground), ground.key.as_ref()), drain).await;
 }
 
-/// Does the same with other requirements. They are no longer fulfilled when `lapsed` returns.
+/// Does the same for a bulk connection, on a thread of its own. So several connections use several processors, and their encryption
+/// delays no lease. `is_outgoing`: the caller is on this node.
+pub(crate) async fn forward_bulk(
+    (local, mut remote): (UpgradedStream, TlsStream<TcpStream>),
+    is_outgoing: bool,
+    member: &Member,
+    ground: &AccessBasis,
+    drain: &CancellationToken,
+) {
+    let (pace, (mut ended, has_ended)) = (Arc::new(Activity::default()), oneshot::channel::<io::Result<()>>());
+    let tracked = Arc::clone(&pace);
+    let copy = async move {
+        let socket = remote.get_mut().0;
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        let local = local.register_here()?;
+        match is_outgoing {
+            true => splice(TrackedStream { stream: local, pace: tracked }, remote).await.map(drop),
+            false => splice(TrackedStream { stream: remote, pace: tracked }, local).await.map(drop),
+        }
+    };
+    let thread = std::thread::Builder::new().name("bulk".to_owned()).spawn(move || {
+        let until_dropped = async {
+            tokio::select! {
+                copied = copy => copied,
+                () = ended.closed() => Ok(()),
+            }
+        };
+        let copied =
+            Builder::new_current_thread().enable_io().build().and_then(|runtime| runtime.block_on(until_dropped));
+        drop(ended.send(copied));
+    });
+    let copied = async { thread.map(drop).and(has_ended.await.unwrap_or(Ok(()))) };
+    supervise(copied, &pace, (lapsed(member, ground), ground.key.as_ref()), drain).await;
+}
+
+/// Does what [`forward`] does, with other requirements. They are no longer fulfilled when `lapsed` returns.
 pub(crate) async fn forward_until<C, S>(
     caller: C,
     service: S,
@@ -50,21 +93,31 @@ pub(crate) async fn forward_until<C, S>(
 {
     let pace = Arc::new(Activity::default());
     let caller = TrackedStream { stream: caller, pace: Arc::clone(&pace) };
+    supervise(splice(caller, service), &pace, (lapsed, key), drain).await;
+}
+
+/// Returns when the copy has ended, or must end.
+async fn supervise<T>(
+    copy: impl Future<Output = io::Result<T>>,
+    pace: &Activity,
+    (lapsed, key): (impl Future<Output = ()>, Option<&Credential>),
+    drain: &CancellationToken,
+) {
     tokio::select! {
-           spliced = splice(caller, service) => {
-               if let Err(error) = spliced {
-                   tracing::debug!(%error, "a connection was interrupted");
-               }
-           }
-           () = lapsed => {
-               metrics::counter!("acp_agent_conversations_cut_total").increment(1);
-               tracing::info!("closed a connection because its API key, session or node is no longer valid");
-           }
-           () = GuestAccess::revoked(key.and_then(|key| key.guest.as_ref())) => {
-    tracing::info!("closed a connection because its caller has lost the scope on the system");
+        copied = copy => {
+            if let Err(error) = copied {
+                tracing::debug!(%error, "a connection was interrupted");
+            }
+        }
+        () = lapsed => {
+            metrics::counter!("acp_agent_conversations_cut_total").increment(1);
+            tracing::info!("closed a connection because its API key, session or node is no longer valid");
+        }
+        () = GuestAccess::revoked(key.and_then(|key| key.guest.as_ref())) => {
+            tracing::info!("closed a connection because its caller has lost the scope on the system");
+        }
+        () = drained(pace, drain) => {}
     }
-           () = drained(&pace, drain) => {}
-       }
 }
 
 /// Waits until the requirements are no longer fulfilled, or this node has left the cluster.

@@ -1,6 +1,6 @@
 //! Handlers for the methods of `acp.vmm`.
 
-use std::pin::Pin;
+use std::{path::PathBuf, pin::Pin};
 
 use acp_base::Failure;
 use acp_io_daemon::{Router, Sink};
@@ -11,7 +11,7 @@ use acp_wire_api::{
     vmm::{
         Apply, AttachConsole, AttachConsoleReply, AttachConsoleRequest, AttachDisplay, AttachProgram, Execute,
         ExecuteReply, ExecuteRequest, ExtendLease, ExtendLeaseRequest, GetProgress, Inspect, MachineState,
-        MachineStatus, MeasureDirtyRate, Pause, Powerdown, Quiesce, Quit, ReadConsole, ReadConsoleReply,
+        MachineStatus, MeasureDirtyRate, Migrate, Pause, Powerdown, Quiesce, Quit, ReadConsole, ReadConsoleReply,
         ReadConsoleRequest, Reset, Resume, ScreenshotReply, SwitchDisks, TakeScreenshot, Watch,
     },
 };
@@ -45,6 +45,7 @@ pub(crate) struct Handlers {
     pub(crate) agent: Agent,
     pub(crate) switching: DiskSwitcher,
     pub(crate) display: Display,
+    pub(crate) migration_socket: PathBuf,
 }
 
 /// Creates the router with every method of `acp.vmm`.
@@ -63,6 +64,7 @@ pub(crate) fn router(handlers: &Handlers) -> Router {
     routes.once::<MeasureDirtyRate, _>(|own, _call| hardware::dirty_rate(own.machine));
     routes.once::<GetProgress, _>(|own, _call| hardware::progress(own.machine));
     routes.once::<Apply, _>(|own, call| hardware::apply(own.machine, call.request, call.fds));
+    routes.once_fds::<Migrate, _>(|own, call| crate::migration::begin(own.machine, own.migration_socket, call.request));
     routes.once::<Quit, _>(|own, _call| quit(own.machine));
     routes.upgrade::<AttachConsole, _, _, _>(|own, call| attach(own.machine, own.console, call.request));
     routes.upgrade::<AttachDisplay, _, _, _>(|own, _call| view(own.machine, own.display));

@@ -20,6 +20,7 @@ mod hardware;
 mod lease;
 mod live_snapshot;
 mod metrics;
+mod migration;
 mod run_state;
 mod service;
 
@@ -69,7 +70,16 @@ impl Daemon for Vmm {
         let switching = DiskSwitcher::new(&context, &instance, &machine, &lease, &agent);
         context.spawn("left standing", switching.clone().recover());
         let display = Display::new(machine.clone());
-        context.serve(handlers::router(&Handlers { machine, console, lease, agent, switching, display }))?;
+        let migration_socket = context.paths.run.join("streams").join(&instance).join("memory");
+        context.serve(handlers::router(&Handlers {
+            machine,
+            console,
+            lease,
+            agent,
+            switching,
+            display,
+            migration_socket,
+        }))?;
         context.ready();
         context.drain.cancelled().await;
         Ok(())

@@ -6,8 +6,9 @@
 //! **Invariant**: none of these steps starts the processors, on either side.
 
 use crate::fetch;
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
+use acp_base::ByteSize;
 use acp_wire_api::vmm::{BlockJob, BlockNode, Hardware, Step};
 use serde_json::json;
 
@@ -22,6 +23,12 @@ pub(crate) const PREFIX: &str = "move-disk";
 
 /// Maximum bandwidth for the memory in bytes per second. It is practically unlimited.
 const RATE_MAX: u64 = 100 << 30;
+
+/// Number of channels for the memory. Even a small guest has two, so that all migrations work in the same way.
+pub const CHANNELS: RangeInclusive<u8> = 2..=8;
+
+/// Memory of a guest for which another channel is worth its buffers.
+const MEMORY_PER_CHANNEL: ByteSize = ByteSize::gib(1);
 
 /// First throttling. QEMU begins with 20 %, and needs many passes until that has an effect.
 const SLOWED_PERCENT_FIRST: u32 = 50;
@@ -128,10 +135,16 @@ pub fn release(qemu: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
-/// Starts to send a guest's memory. Takes the connection. The processors are paused before the last part is sent, so
-/// that the disks can be completed first.
-pub fn send_memory(pause: Duration) -> Vec<Step> {
-    begin_migration(true, pause)
+/// Returns the number of connections that carry the pages of a guest at the same time. Each one keeps about one processor of both nodes
+/// busy.
+pub fn channels(memory: ByteSize, processors: usize) -> u8 {
+    let wanted = (memory.0 / MEMORY_PER_CHANNEL.0).min(processors as u64 / 2);
+    u8::try_from(wanted).unwrap_or(u8::MAX).clamp(*CHANNELS.start(), *CHANNELS.end())
+}
+
+/// Prepares to send a guest's memory. The processors are paused before the last part is sent, so that the disks can be completed first.
+pub fn prepare_sending(pause: Duration, channels: u8) -> Vec<Step> {
+    prepare(Some(channels), pause)
 }
 
 /// Sets the limit of the pause in which the last part of the memory is sent.
@@ -142,33 +155,49 @@ pub fn allow_pause(pause: Duration) -> Vec<Step> {
 /// Starts to write a guest's memory to a file, whose descriptor the steps take. The guest is paused when everything is
 /// written.
 pub fn save_memory(misses_writes: bool) -> Vec<Step> {
-    begin_migration(false, if misses_writes { Duration::ZERO } else { PAUSE_USUAL })
+    let mut steps = prepare(None, if misses_writes { Duration::ZERO } else { PAUSE_USUAL });
+    let name = json!({ "fdname": "memory" });
+    steps.push(Step { takes_fd: true, ..undone("getfd", name.clone(), "closefd", name) });
+    steps.push(plain("migrate", json!({ "uri": "fd:memory" })));
+    steps
 }
 
-/// Starts a migration. With `waits`, QEMU pauses before the last part until it is told to continue. Every parameter is
-/// set each time, because QEMU keeps the previous values.
-fn begin_migration(waits: bool, pause: Duration) -> Vec<Step> {
-    let capability = |name: &str, state: bool| json!({ "capability": name, "state": state });
-    let capabilities =
-        [capability("pause-before-switchover", waits), capability("auto-converge", true), capability("events", true)];
+/// With `channels`, the memory goes to another QEMU, and this one pauses before the last part until it is told to continue. Every
+/// parameter is set each time, because QEMU keeps the previous values.
+fn prepare(channels: Option<u8>, pause: Duration) -> Vec<Step> {
     let parameters = json!({
         "max-bandwidth": RATE_MAX, "downtime-limit": pause.as_millis(), "max-cpu-throttle": SLOWED_PERCENT_MAX,
-        "cpu-throttle-initial": SLOWED_PERCENT_FIRST,
+        "cpu-throttle-initial": SLOWED_PERCENT_FIRST, "multifd-channels": channels.unwrap_or(1),
     });
-    let name = json!({ "fdname": "memory" });
+    let is_live = channels.is_some();
     vec![
-        plain("migrate-set-capabilities", json!({ "capabilities": capabilities })),
+        capabilities(&[
+            ("pause-before-switchover", is_live),
+            ("multifd", is_live),
+            ("auto-converge", true),
+            ("events", true),
+        ]),
         plain("migrate-set-parameters", parameters),
-        Step { takes_fd: true, ..undone("getfd", name.clone(), "closefd", name) },
-        plain("migrate", json!({ "uri": "fd:memory" })),
     ]
 }
 
-/// Starts to receive a guest's memory. Takes the connection. QEMU activates the disks only when the processors start.
-pub fn receive_memory() -> Vec<Step> {
-    let capabilities = ["late-block-activate", "events"].map(|name| json!({ "capability": name, "state": true }));
+fn capabilities(states: &[(&str, bool)]) -> Step {
+    let all: Vec<_> = states.iter().map(|(name, state)| json!({ "capability": name, "state": state })).collect();
+    plain("migrate-set-capabilities", json!({ "capabilities": all }))
+}
+
+/// Prepares to receive a guest's memory from another QEMU. It activates the disks only when the processors start.
+pub fn prepare_receiving(channels: u8) -> Vec<Step> {
     vec![
-        plain("migrate-set-capabilities", json!({ "capabilities": capabilities })),
+        capabilities(&[("late-block-activate", true), ("events", true), ("multifd", true)]),
+        plain("migrate-set-parameters", json!({ "multifd-channels": channels })),
+    ]
+}
+
+/// Starts to load a guest's memory in the same way from a file, whose descriptor the steps take.
+pub fn load_memory() -> Vec<Step> {
+    vec![
+        capabilities(&[("late-block-activate", true), ("events", true)]),
         Step { takes_fd: true, ..plain("getfd", json!({ "fdname": "memory" })) },
         plain("migrate-incoming", json!({ "uri": "fd:memory" })),
     ]
@@ -231,6 +260,13 @@ mod tests {
     }
 
     #[test]
+    fn channels_follow_the_guest_and_leave_half_of_the_host() {
+        let counts = [(1, 64), (4, 64), (512, 64), (512, 6), (512, 1)]
+            .map(|(gib, processors)| channels(ByteSize::gib(gib), processors));
+        assert_eq!(counts, [2, 4, 8, 3, 2]);
+    }
+
+    #[test]
     fn old_emulators_miss_writes() {
         let misses =
             [("tcg", "7.2.22"), ("tcg", "10.0.2"), ("kvm", "7.2.22")].map(|(how, qemu)| misses_writes(how, qemu));
@@ -242,11 +278,12 @@ mod tests {
         let all = [
             open_disks(&[1]),
             close_disks(),
-            send_memory(Duration::ZERO),
+            prepare_sending(Duration::ZERO, 2),
             save_memory(false),
             finish(&[], true),
             loaded(),
-            receive_memory(),
+            prepare_receiving(2),
+            load_memory(),
             announce(),
             give_up(&[]),
         ];

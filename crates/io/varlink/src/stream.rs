@@ -52,6 +52,10 @@ impl Stream {
         Self::new(socket)
     }
 
+    pub(crate) fn into_socket(self) -> OwnedFd {
+        self.socket.into_inner()
+    }
+
     /// Returns when data may be available. Cancel-safe.
     pub(crate) async fn readable(&self) -> io::Result<()> {
         self.socket.readable().await.map(|mut guard| guard.retain_ready())

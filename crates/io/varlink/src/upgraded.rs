@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    os::fd::OwnedFd,
     pin::Pin,
     task::{Context, Poll},
 };
@@ -21,6 +22,20 @@ pub struct UpgradedStream {
 impl UpgradedStream {
     pub(crate) fn new(early: Vec<u8>, stream: Stream) -> Self {
         Self { early, taken: 0, stream }
+    }
+
+    /// Returns the bytes that were received but not read yet, and the socket, which is non-blocking.
+    pub fn into_parts(mut self) -> (Vec<u8>, OwnedFd) {
+        (self.early.split_off(self.taken), self.stream.into_socket())
+    }
+
+    /// Registers the socket with the runtime of the current thread.
+    ///
+    /// # Errors
+    /// The runtime has no resources for it.
+    pub fn register_here(self) -> io::Result<Self> {
+        let (early, socket) = self.into_parts();
+        Ok(Self::new(early, Stream::new(socket)?))
     }
 }
 

@@ -445,6 +445,9 @@ pub struct TransferPartRequest {
     pub system: Uid,
     /// The part that is sent.
     pub part: Part,
+    /// For the guest's memory: the number of channels that follow, 2 to 8.
+    #[serde(default)]
+    pub channels: u8,
 }
 
 /// Part of a migrated system. For disks, the data itself identifies the disk.
@@ -456,8 +459,10 @@ pub enum Part {
     Frozen,
     /// A disk, including the changes that the guest makes meanwhile.
     Disk,
-    /// The guest's memory.
+    /// The guest's memory: the main connection.
     Memory,
+    /// One of the channels for its pages.
+    MemoryChannel,
 }
 
 /// See [`TransferFirmware`].

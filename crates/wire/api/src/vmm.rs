@@ -27,6 +27,8 @@ interface! {
     Once Inspect(Empty) -> Hardware, Internal, ["hypervisor"];
     /// Executes steps in order. If one fails, the rest is skipped and the previous ones are undone.
     Once Apply(ApplyRequest) -> Empty, Internal, ["hypervisor"];
+    /// Lets QEMU begin to send or to receive the guest's memory. Returns its connections as descriptors, the main one first.
+    Once Migrate(MigrateRequest) -> Empty, Internal, ["hypervisor"];
     /// Live snapshot: makes a running guest write to new layers, for all disks at the same moment. Before that, its
     /// memory is written, or the guest agent freezes the file systems if there is one. The guest continues in any case,
     /// even if a step, the caller or this service fails.
@@ -238,6 +240,16 @@ pub struct BlockJob {
 pub struct ApplyRequest {
     /// At most 256, in order. They receive the file descriptors of the call in the same order.
     pub steps: Vec<Step>,
+}
+
+/// See [`Migrate`].
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct MigrateRequest {
+    /// Whether QEMU receives the memory.
+    pub is_incoming: bool,
+    /// Number of channels for pages that QEMU was given. It has one more connection.
+    pub channels: u8,
 }
 
 /// See [`SwitchDisks`].

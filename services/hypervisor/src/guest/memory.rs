@@ -278,7 +278,7 @@ pub(crate) async fn load(client: &Client, system: &Subject) -> Result<(), Failur
         let file = memory.open(client, (system.uid, &system.name), &now).await?;
         let (file, _additions) =
             file.ok_or_else(|| Failure::unavailable("the snapshot with the memory was deleted"))?;
-        vmm.call_fds::<Apply>(ApplyRequest { steps: migrate::receive_memory() }, vec![file]).await?;
+        vmm.call_fds::<Apply>(ApplyRequest { steps: migrate::load_memory() }, vec![file]).await?;
     }
     let (begun, limit) = (Instant::now(), acp_core_system::convergence::load_max(system.spec.memory_bytes));
     loop {

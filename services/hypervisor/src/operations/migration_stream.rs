@@ -1,7 +1,13 @@
 //! Parts that source and target of a migration share: the connections between their QEMU processes, the progress, and the
 //! location of the system in the log.
 
-use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
+use std::{
+    io::{self, Write as _},
+    net::Shutdown,
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    sync::Arc,
+    time::Duration,
+};
 
 use acp_base::{ByteSize, Code, Failure, Mutex};
 use acp_core_system::{
@@ -9,16 +15,18 @@ use acp_core_system::{
     migration_source::Location,
     work::Work,
 };
-use acp_io_daemon::Context;
-use acp_io_rpc::{UpgradedStream, socket_pair};
+use acp_io_rpc::UpgradedStream;
 use acp_io_sparse_transfer::Pacer;
 use acp_wire_api::cluster::GetReply;
+use rustix::{
+    io::retry_on_intr,
+    pipe::{SpliceFlags, fcntl_setpipe_size, splice},
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader},
-    net::UnixStream,
+    sync::oneshot,
     time::{Instant, sleep_until, timeout},
 };
-use tokio_util::sync::CancellationToken;
 
 /// Size of the buffers. Disks and memory are sent in large blocks.
 const PIECE_BYTES: usize = 256 << 10;
@@ -30,18 +38,9 @@ const TEST_MAX: Duration = Duration::from_secs(15);
 /// Keeps all migrations from this node within its rate.
 pub(crate) static SENT: Pacer = Pacer::new();
 
-/// Returns a socket for QEMU that is connected to this stream until `end` is cancelled.
-pub(crate) fn to_descriptor(
-    context: &Context,
-    stream: UpgradedStream,
-    end: CancellationToken,
-    traffic: Traffic,
-) -> Result<OwnedFd, Failure> {
-    let (near, far) = socket_pair()?;
-    context.tasks.spawn("way of a system", async move {
-        let _ended = end.run_until_cancelled(join(stream, near, traffic)).await;
-    });
-    Ok(far)
+/// Takes a socket out of the runtime, for [`join`].
+pub(crate) fn descriptor(socket: tokio::net::UnixStream) -> Result<OwnedFd, Failure> {
+    socket.into_std().map(OwnedFd::from).map_err(|error| Failure::internal(format!("cannot use a socket: {error}")))
 }
 
 /// Time at which the connections of a migration last carried data. Cheap to clone.
@@ -90,13 +89,53 @@ impl Traffic {
     }
 }
 
-/// Forwards data in both directions until both sides have finished or one has failed.
-pub(crate) async fn join(stream: UpgradedStream, socket: UnixStream, traffic: Traffic) {
-    let ((from_node, to_node), (from_qemu, to_qemu)) = (tokio::io::split(stream), socket.into_split());
+/// Forwards data in both directions until both sides have finished or one has failed. Each direction has a thread.
+pub(crate) async fn join(stream: UpgradedStream, qemu: OwnedFd, traffic: Traffic) {
+    let (early, node) = stream.into_parts();
+    let sockets = Sockets([node, qemu].map(|socket| Arc::new(UnixStream::from(socket))));
+    let direction = async |from: usize, early: Vec<u8>, traffic: Traffic| {
+        let (from, to) = (Arc::clone(&sockets.0[from]), Arc::clone(&sockets.0[1 - from]));
+        let (ended, has_ended) = oneshot::channel();
+        std::thread::Builder::new()
+            .name("migration".to_owned())
+            .spawn(move || drop(ended.send(splice_all(&from, &to, &early, &traffic))))?;
+        has_ended.await.map_err(io::Error::other)?
+    };
     let received = Traffic { is_limited: false, ..traffic.clone() };
-    if let Err(error) = tokio::try_join!(forward(from_node, to_qemu, &received), forward(from_qemu, to_node, &traffic))
-    {
+    if let Err(error) = tokio::try_join!(direction(0, early, received), direction(1, Vec::new(), traffic)) {
         tracing::debug!(%error, "the connection between two QEMU processes was interrupted");
+    }
+}
+
+/// The two sockets of a connection. Dropping them ends the threads that use them.
+struct Sockets([Arc<UnixStream>; 2]);
+
+impl Drop for Sockets {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|socket| drop(socket.shutdown(Shutdown::Both)));
+    }
+}
+
+/// Sends `early`, and then all data of `from`, which the kernel passes on without a copy. Blocks the thread.
+fn splice_all(from: &UnixStream, mut to: &UnixStream, early: &[u8], traffic: &Traffic) -> io::Result<()> {
+    from.set_nonblocking(false)?;
+    to.set_nonblocking(false)?;
+    to.write_all(early)?;
+    let (reader, writer) = io::pipe()?;
+    // A smaller pipe is only slower.
+    let _size = fcntl_setpipe_size(&writer, PIECE_BYTES);
+    loop {
+        let mut count = retry_on_intr(|| splice(from, None, &writer, None, PIECE_BYTES, SpliceFlags::empty()))?;
+        if count == 0 {
+            return to.shutdown(Shutdown::Write);
+        }
+        if traffic.is_limited {
+            SENT.wait(count);
+        }
+        while count > 0 {
+            count -= retry_on_intr(|| splice(&reader, None, to, None, count, SpliceFlags::empty()))?;
+        }
+        traffic.note();
     }
 }
 

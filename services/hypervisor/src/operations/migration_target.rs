@@ -163,7 +163,7 @@ impl IncomingMigrations {
         self,
         call: Call<TransferPart>,
     ) -> Result<(Empty, impl FnOnce(UpgradedStream) -> BoxFuture<'static, ()> + Send), Failure> {
-        let TransferPartRequest { system, part } = call.request;
+        let TransferPartRequest { system, part, channels } = call.request;
         let arrival = self.find(system, &call.caller)?;
         let way = match part {
             Part::Frozen => self.disk_stream(&arrival).await?,
@@ -171,10 +171,17 @@ impl IncomingMigrations {
                 self.clone().expect_guest(&arrival).await?;
                 self.disk_stream(&arrival).await?
             }
-            Part::Memory => self.memory_stream(&arrival).await?,
+            Part::Memory => self.memory_stream(&arrival, channels).await?,
+            Part::MemoryChannel => {
+                arrival.channels.lock().pop().ok_or_else(|| Failure::invalid("part: all channels are connected"))?
+            }
         };
         Ok((Empty {}, move |stream: UpgradedStream| -> BoxFuture<'static, ()> {
-            Box::pin(crate::operations::migration_stream::join(stream, way, Traffic::new()))
+            // A QEMU that waits for a channel does not even end on request.
+            Box::pin(async move {
+                let joined = crate::operations::migration_stream::join(stream, way, Traffic::new());
+                let _ended = arrival.closing.run_until_cancelled(joined).await;
+            })
         }))
     }
 

@@ -336,6 +336,8 @@ impl Devices {
             tool(&format!("losetup {device} /proc/{}/fd/{}", std::process::id(), file.as_raw_fd())).await?;
             // Not every file system supports it with sectors of 512 bytes.
             drop(tool(&format!("losetup --direct-io=on {device}")).await);
+            // The disk of the pool already throttles writeback. Not every kernel has this setting.
+            drop(fs::write(format!("{}/queue/wbt_lat_usec", device.replace("/dev/", "/sys/block/")), "0"));
         }
         let mut start = [0; 4_096];
         File::open(&meta).and_then(|mut file| file.read_exact(&mut start)).map_err(failed("read its metadata"))?;
@@ -414,8 +416,9 @@ impl Devices {
     }
 
     async fn mount(self, user: u32) -> Result<(), String> {
-        let (top, flags) =
-            (self.mount_point(), MountFlags::NODEV | MountFlags::NOSUID | MountFlags::NOEXEC | MountFlags::NOATIME);
+        // Without `LAZYTIME`, most writes to a disk would start a transaction for the time of its file.
+        let times = MountFlags::NOATIME | MountFlags::LAZYTIME;
+        let (top, flags) = (self.mount_point(), MountFlags::NODEV | MountFlags::NOSUID | MountFlags::NOEXEC | times);
         if !self.is_mounted() {
             fs::create_dir_all(&top).map_err(failed("create its mount point"))?;
             let mounted = rustix::mount::mount(self.device(), &top, "xfs", flags, None);

@@ -24,9 +24,10 @@ const NAME: &str = "wanderer";
 const DATA: &str = "wanderer-data";
 
 /// Failpoints of the source's hypervisor.
-const LEAVING: [&str; 7] = [
+const LEAVING: [&str; 8] = [
     "hypervisor.move.begun",
     "hypervisor.move.copied",
+    "hypervisor.move.channel",
     "hypervisor.move.standing",
     "hypervisor.move.carried",
     "hypervisor.move.offered",

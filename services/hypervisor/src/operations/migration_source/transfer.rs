@@ -10,7 +10,7 @@ use acp_core_system::{
     passthrough::take_all_usb,
 };
 use acp_io_failpoint::point;
-use acp_io_rpc::while_passing;
+use acp_io_rpc::{UpgradedStream, socket_pair, while_passing};
 use acp_wire_api::{
     Empty, Method,
     hypervisor::{
@@ -21,7 +21,10 @@ use acp_wire_api::{
         CompleteReplica, CompleteReplicaRequest, FirmwareContent, ListLayers, ListLayersRequest, ReadFirmware,
         ReadFirmwareRequest,
     },
-    vmm::{Apply, ApplyRequest, GetProgress, Hardware, Inspect, MachineState, Pause, Progress, Step, Watch},
+    vmm::{
+        Apply, ApplyRequest, GetProgress, Hardware, Inspect, MachineState, Migrate, MigrateRequest, Pause, Progress,
+        Step, Watch,
+    },
 };
 use acp_wire_model::{
     resource::Named,
@@ -344,7 +347,7 @@ impl OutgoingMigration {
             pending().await
         });
         let mut convergence = Convergence::new(self.journey.pause_max, self.journey.misses_writes().await?)?;
-        self.apply_with(migrate::send_memory(convergence.allowed()), self.open_stream(Part::Memory).await?).await?;
+        self.begin_memory(convergence.allowed()).await?;
         self.traffic.note();
         let (begun, mut runs) = (Instant::now(), true);
         loop {
@@ -413,11 +416,39 @@ impl OutgoingMigration {
         if error.is_empty() { Ok(()) } else { Err(broken(error)) }
     }
 
+    /// Opens all connections for the memory. Only then does QEMU begin to send, so a missing one costs the guest nothing.
+    async fn begin_memory(&self, pause: Duration) -> Result<(), Failure> {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        let channels = migrate::channels(self.journey.system.spec.memory_bytes, processors);
+        let mut streams = vec![self.connect(Part::Memory, channels).await?];
+        point("hypervisor.move.channel")?;
+        for _ in 0..channels {
+            streams.push(self.connect(Part::MemoryChannel, 0).await?);
+        }
+        self.apply(migrate::prepare_sending(pause, channels)).await?;
+        let request = MigrateRequest { is_incoming: false, channels };
+        let (_empty, sockets) = self.vmm().call_fds::<Migrate>(request, Vec::new()).await?;
+        streams.into_iter().zip(sockets).for_each(|(stream, socket)| self.join(stream, socket));
+        Ok(())
+    }
+
     /// Opens a connection to the QEMU on the target, as a descriptor for the local QEMU.
     async fn open_stream(&self, part: Part) -> Result<OwnedFd, Failure> {
-        let request = TransferPartRequest { system: self.journey.system.uid, part };
-        let (_empty, stream) = self.journey.there().bulk().upgrade::<TransferPart>(request).await?;
-        migration_stream::to_descriptor(&self.journey.context, stream, self.ways.clone(), self.traffic.clone())
+        let (near, far) = socket_pair()?;
+        self.join(self.connect(part, 0).await?, migration_stream::descriptor(near)?);
+        Ok(far)
+    }
+
+    async fn connect(&self, part: Part, channels: u8) -> Result<UpgradedStream, Failure> {
+        let request = TransferPartRequest { system: self.journey.system.uid, part, channels };
+        Ok(self.journey.there().bulk().upgrade::<TransferPart>(request).await?.1)
+    }
+
+    fn join(&self, stream: UpgradedStream, qemu: OwnedFd) {
+        let (end, joined) = (self.ways.clone(), migration_stream::join(stream, qemu, self.traffic.clone()));
+        self.journey.context.tasks.spawn("connection of a migration", async move {
+            let _ended = end.run_until_cancelled(joined).await;
+        });
     }
 
     async fn apply_with(&self, steps: Vec<Step>, fd: OwnedFd) -> Result<(), Failure> {

@@ -341,6 +341,7 @@ impl IncomingMigrations {
 
     async fn remove(&self, arrival: &IncomingMigration, step: Step) -> Result<(), Failure> {
         arrival.closing.cancel();
+        arrival.channels.lock().clear();
         // With the lock, no QEMU is being started, and no new one will be.
         let _alone = arrival.takes_frozen.lock().await;
         let subject = self.aside(&arrival.record());

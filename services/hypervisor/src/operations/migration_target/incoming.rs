@@ -1,6 +1,6 @@
 //! A system that is being migrated to this node: its record, and its state in memory.
 
-use std::sync::MutexGuard;
+use std::{os::fd::OwnedFd, sync::MutexGuard};
 
 use acp_base::{ByteSize, Failure, Mutex, Name, Uid};
 use acp_core_system::additions::Additions;
@@ -100,6 +100,8 @@ pub(super) struct IncomingMigration {
     pub(super) closing: CancellationToken,
     /// Cancelled at the end of the migration: the guest runs here, or all received data is deleted.
     pub(super) over: CancellationToken,
+    /// Connections to QEMU for the channels that the source has not opened yet, the next one last.
+    pub(super) channels: Mutex<Vec<OwnedFd>>,
     /// Notified when the log has news about the system.
     pub(super) told: Notify,
     /// Whether the current QEMU only receives the layers below the disks of a running guest. Another QEMU then receives
@@ -129,6 +131,7 @@ impl IncomingMigration {
             keep,
             closing: CancellationToken::new(),
             over: CancellationToken::new(),
+            channels: Mutex::default(),
             told: Notify::new(),
         };
         (arrival, Calls { keep: calls, released })

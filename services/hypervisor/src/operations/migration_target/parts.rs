@@ -1,17 +1,16 @@
 //! Parts of a system that are received apart from its disks: the layers below them, the guest's memory, and the firmware
 //! state.
 
-use std::sync::Arc;
+use std::{os::fd::OwnedFd, sync::Arc};
 
 use acp_base::{Failure, Name};
 use acp_core_system::{Step, migrate, placeholder};
 use acp_io_daemon::Call;
-use acp_io_rpc::socket_pair;
 use acp_wire_api::{
     Empty,
     hypervisor::{TransferFirmware, TransferFirmwareRequest},
     storage::{WriteFirmware, WriteFirmwareRequest},
-    vmm::{Apply, ApplyRequest, Inspect},
+    vmm::{Apply, ApplyRequest, Inspect, Migrate, MigrateRequest},
 };
 use acp_wire_model::snapshot::Label;
 use tokio::{net::UnixStream, sync::oneshot};
@@ -24,7 +23,7 @@ use crate::{
         firmware,
         opening::open_disk,
     },
-    operations::snapshots::DiskChains,
+    operations::{migration_stream::descriptor, snapshots::DiskChains},
 };
 
 impl IncomingMigrations {
@@ -109,17 +108,24 @@ impl IncomingMigrations {
     }
 
     /// Connects to the disks of the system's QEMU.
-    pub(super) async fn disk_stream(&self, arrival: &IncomingMigration) -> Result<UnixStream, Failure> {
+    pub(super) async fn disk_stream(&self, arrival: &IncomingMigration) -> Result<OwnedFd, Failure> {
         let failed = |error| Failure::unavailable(format!("cannot open its disks on this node: {error}"));
-        UnixStream::connect(self.socket(arrival.uid)).await.map_err(failed)
+        descriptor(UnixStream::connect(self.socket(arrival.uid)).await.map_err(failed)?)
     }
 
-    /// Passes a new connection to QEMU, from which it loads the guest's memory. Returns the other end.
-    pub(super) async fn memory_stream(&self, arrival: &IncomingMigration) -> Result<UnixStream, Failure> {
-        let (near, far) = socket_pair()?;
-        let request = ApplyRequest { steps: migrate::receive_memory() };
-        self.vmm(arrival).call_fds::<Apply>(request, vec![far]).await?;
-        Ok(near)
+    /// Lets QEMU load the guest's memory. Returns its main connection, and keeps those of the channels for the next calls.
+    pub(super) async fn memory_stream(&self, arrival: &IncomingMigration, channels: u8) -> Result<OwnedFd, Failure> {
+        if !migrate::CHANNELS.contains(&channels) {
+            return Err(Failure::invalid(format!("channels: {channels} is not within {:?}", migrate::CHANNELS)));
+        }
+        let vmm = self.vmm(arrival);
+        vmm.call::<Apply>(ApplyRequest { steps: migrate::prepare_receiving(channels) }).await?;
+        let (_empty, mut sockets) =
+            vmm.call_fds::<Migrate>(MigrateRequest { is_incoming: true, channels }, Vec::new()).await?;
+        sockets.reverse();
+        let main = sockets.pop().ok_or_else(|| Failure::internal("its QEMU has no connection"))?;
+        *arrival.channels.lock() = sockets;
+        Ok(main)
     }
 
     /// Stores the firmware state of a disk. That is only possible before a QEMU has opened it.

@@ -8,8 +8,8 @@ use acp_io_daemon::{Context, Router, Sink};
 use acp_wire_api::{
     Empty,
     vmm::{
-        Apply, ExtendLease, GetProgress, Inspect, MachineState, MachineStatus, Pause, Powerdown, Quit, Reset, Resume,
-        SwitchDisks, SwitchDisksReply, Watch,
+        Apply, ExtendLease, GetProgress, Inspect, MachineState, MachineStatus, Migrate, Pause, Powerdown, Quit, Reset,
+        Resume, SwitchDisks, SwitchDisksReply, Watch,
     },
 };
 use acp_wire_model::snapshot::Consistency;
@@ -115,6 +115,13 @@ fn router(world: &World, instance: &str) -> Router {
             world.lock().hardware.get_mut(&instance).expect("it was spawned").carry_out(&step.command);
         }
         Ok(Empty {})
+    });
+    routes.once_fds::<Migrate, _>(|(world, instance), call| async move {
+        world.called::<Migrate>("").await?;
+        "pre-switchover"
+            .clone_into(&mut world.lock().hardware.get_mut(&instance).expect("it was spawned").progress.migration);
+        let socket = |_channel| std::os::unix::net::UnixStream::pair().expect("a pair").0.into();
+        Ok((Empty {}, (0..=call.request.channels).map(socket).collect()))
     });
     routes.once::<SwitchDisks, _>(|(world, instance), call| async move {
         world.called::<SwitchDisks>("").await?;

@@ -1,0 +1,46 @@
+//! Opens the connections of a live migration.
+//!
+//! For several channels, QEMU needs an address, and takes no descriptors. So it gets a socket in a directory that only the user of this
+//! system can enter, and the hypervisor gets the other ends.
+
+use std::{io, os::fd::OwnedFd, path::PathBuf, time::Duration};
+
+use acp_base::Failure;
+use acp_wire_api::{Empty, vmm::MigrateRequest};
+use serde_json::json;
+use tokio::{
+    net::{UnixListener, UnixStream},
+    time::timeout,
+};
+
+use crate::service::Machine;
+
+/// Time limit for QEMU to open all connections.
+const CONNECT_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) async fn begin(
+    machine: Machine,
+    socket: PathBuf,
+    request: MigrateRequest,
+) -> Result<(Empty, Vec<OwnedFd>), Failure> {
+    let failed =
+        |error: io::Error| Failure::unavailable(format!("cannot connect with QEMU at {}: {error}", socket.display()));
+    // An earlier migration leaves it behind. If it stays, the next step fails.
+    drop(std::fs::remove_file(&socket));
+    let listener = (!request.is_incoming).then(|| UnixListener::bind(&socket)).transpose().map_err(failed)?;
+    let command = if request.is_incoming { "migrate-incoming" } else { "migrate" };
+    machine.run(command, json!({ "uri": format!("unix:{}", socket.display()) }), None).await?;
+    let open_all = async {
+        let mut connections = Vec::new();
+        for _ in 0..=request.channels {
+            let stream = match &listener {
+                Some(listener) => listener.accept().await?.0,
+                None => UnixStream::connect(&socket).await?,
+            };
+            connections.push(stream.into_std()?.into());
+        }
+        Ok(connections)
+    };
+    let connections = timeout(CONNECT_MAX, open_all).await.unwrap_or_else(|late| Err(late.into()));
+    Ok((Empty {}, connections.map_err(failed)?))
+}
