@@ -224,7 +224,12 @@ impl<'a> Objects<'a> {
     /// Watches objects of these kinds: reports the current ones first, then each change. With the `cursor` of an
     /// earlier watch, reports only changes after it.
     pub fn watch(self, kinds: Vec<Kind>, cursor: Option<String>) -> ObjectsWatch {
-        ObjectsWatch { connection: self.connection.clone(), kinds, cursor, replies: None, is_lost: false }
+        ObjectsWatch { connection: self.connection.clone(), kinds, object: None, cursor, replies: None, is_lost: false }
+    }
+
+    /// Does the same for one object, at a cost that does not depend on the number of others.
+    pub fn watch_one(self, kind: Kind, uid: Uid) -> ObjectsWatch {
+        ObjectsWatch { object: Some(uid), ..self.watch(vec![kind], None) }
     }
 }
 
@@ -242,6 +247,7 @@ pub enum ObjectNews {
 pub struct ObjectsWatch {
     connection: Connection,
     kinds: Vec<Kind>,
+    object: Option<Uid>,
     cursor: Option<String>,
     replies: Option<Replies<Watch>>,
     is_lost: bool,
@@ -275,8 +281,15 @@ impl ObjectsWatch {
             Some(replies) => replies,
             None => {
                 let (kinds, cursor) = (self.kinds.clone(), self.cursor.clone());
-                let request =
-                    WatchRequest { kinds, cursor, without_stats: false, local: None, on_node: false, uids: false };
+                let request = WatchRequest {
+                    kinds,
+                    object: self.object,
+                    cursor,
+                    without_stats: false,
+                    local: None,
+                    on_node: false,
+                    uids: false,
+                };
                 let replies = self.connection.service(CLUSTER)?.stream::<Watch>(request).await?;
                 self.replies.insert(replies)
             }

@@ -95,7 +95,7 @@ impl Objects<'_> {
             | Kind::Certificate => BTreeMap::new(),
             _ => self.online(owner).await?,
         };
-        let mut watch = self.watch(vec![kind], None);
+        let mut watch = self.watch_one(kind, uid);
         let mut newest = None;
         loop {
             if let Some(object) = newest.take() {

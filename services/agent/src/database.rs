@@ -56,6 +56,7 @@ pub(crate) async fn follow_name(node: Arc<Node>) {
 /// Follows the name until the cluster service ends the stream.
 async fn watch_name_once(node: &Node) {
     let request = WatchRequest {
+        object: None,
         kinds: vec![Kind::Node],
         cursor: None,
         without_stats: true,

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use acp_io_daemon::wall_now;
+use acp_io_daemon::{every, wall_now};
 use acp_wire_model::unit::EXPIRED;
 
 use crate::{
@@ -16,8 +16,7 @@ const LIFE_SHORT: Duration = Duration::from_secs(6 * 3600);
 
 /// Runs until the membership ends.
 pub(crate) async fn run(node: Arc<Node>, member: Arc<Member>) {
-    let mut periods = tokio::time::interval(TIDY_PERIOD);
-    periods.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut periods = every(TIDY_PERIOD);
     // A new membership has not had a contact with the control plane yet.
     let begun = tokio::time::Instant::now();
     loop {

@@ -6,11 +6,12 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
+use acp_io_daemon::every;
 use acp_wire_api::{
     Empty,
     hub::{self, KeepAlive},
 };
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 
 use crate::{dial, hub_session::connect_hub_at, limits::PAUSE_MIN, member::Member, node::Node};
 
@@ -38,8 +39,7 @@ pub(crate) async fn run(node: &Node, member: &Arc<Member>, with: hub::Member) ->
 async fn on_one_conversation(node: &Node, member: &Arc<Member>, with: &hub::Member) -> Result<Infallible, Failure> {
     let late = |_late| Failure::unavailable(format!("the hub on {} did not answer in time", with.name));
     let mut local_call = timeout(LIMIT, connect_hub_at(node, member, with)).await.map_err(late)??;
-    let mut period = interval(PERIOD);
-    period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut period = every(PERIOD);
     loop {
         period.tick().await;
         local_call.call::<KeepAlive>(&Empty {}, "", LIMIT).await?;

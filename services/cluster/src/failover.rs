@@ -13,7 +13,7 @@ use acp_base::{Change, Code, Failure, Name, Uid, WallTime};
 use acp_core_cdb::{FailoverState, Hash, Record, Spec, State};
 use acp_core_lease::{Failover, UnleasedSystem};
 use acp_core_placement::{View, refusals, turn};
-use acp_io_daemon::{boot_now, wall_now};
+use acp_io_daemon::{boot_now, every, wall_now};
 use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
@@ -26,7 +26,7 @@ use acp_wire_model::{
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::{Instant, MissedTickBehavior, interval},
+    time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -81,17 +81,16 @@ struct Order {
 impl FailoverTask {
     /// Runs until the daemon is drained.
     pub(crate) async fn run(self, drain: CancellationToken) {
-        let (mut failover, mut period) = (Failover::default(), interval(PERIOD));
+        let (mut failover, mut period) = (Failover::default(), every(PERIOD));
+        let mut peers = self.peers.clone();
         // The idle systems depend on the log only, so they are computed again only if it has changed.
         let mut known = (Hash::ZERO, FailoverState::default(), Vec::new());
-        period.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            tokio::select! {
-                () = drain.cancelled() => return,
-                _tick = period.tick() => {}
-            }
-            if self.peers.borrow().is_alone() || !self.peers.borrow().is_controller {
-                continue;
+            let has_work = async { peers.wait_for(|peers| !peers.is_alone() && peers.is_controller).await.is_ok() };
+            if drain.run_until_cancelled(has_work).await != Some(true)
+                || drain.run_until_cancelled(period.tick()).await.is_none()
+            {
+                return;
             }
             let at = known.0;
             let news = |state: &State| (state.hash(), state.arming(), idle(state));

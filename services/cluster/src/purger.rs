@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use acp_base::{Failure, Name, WallTime};
 use acp_core_cdb::{LowPool, Spec, next_purge};
-use acp_io_daemon::wall_now;
+use acp_io_daemon::{every, wall_now};
 use acp_wire_model::{Kind, object::Facet, pool::PoolStatus};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{failover::order, service::Handle, upgrade::Upgrader};
@@ -71,8 +71,7 @@ impl ClockWatch {
 
 /// Runs until the daemon is drained.
 pub(crate) async fn run(leader: Upgrader, drain: CancellationToken) {
-    let mut period = interval(PERIOD);
-    period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut period = every(PERIOD);
     let (mut clock, mut last_purge, mut tick) = (ClockWatch::default(), None, Instant::now());
     let rounds = async {
         loop {

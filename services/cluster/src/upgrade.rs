@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use acp_base::{Failure, Name, Uid};
 use acp_core_cdb::{Spec, State};
 use acp_core_maintenance::upgrade::{Coordinator, Decision, Facts, HealthError, NodePackages, Options, Plan, plan};
-use acp_io_daemon::{boot_now, new_uid, wall_now};
+use acp_io_daemon::{boot_now, every, new_uid, wall_now};
 use acp_wire_api::{
     Empty,
     cluster::{PrepareUpgrade, PrepareUpgradeRequest, UpgradeRequest},
@@ -23,7 +23,6 @@ use acp_wire_model::{
 };
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
-use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -70,8 +69,7 @@ pub(crate) struct Upgrader {
 impl Upgrader {
     /// Runs until the daemon is drained.
     pub(crate) async fn run(self, drain: CancellationToken) {
-        let (mut coordinator, mut period) = (Coordinator::default(), interval(PERIOD));
-        period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut coordinator, mut period) = (Coordinator::default(), every(PERIOD));
         let rounds = async {
             loop {
                 period.tick().await;
@@ -180,7 +178,7 @@ impl Upgrader {
         };
         // A call to a node that has lost power would end only at its deadline.
         let offline = async {
-            let mut period = interval(PERIOD);
+            let mut period = every(PERIOD);
             while self.node.specs.find(&name).await.is_ok_and(|node| node.is_online) {
                 period.tick().await;
             }

@@ -7,13 +7,13 @@ use std::{collections::BTreeMap, time::Duration};
 use acp_base::{Failure, Name};
 use acp_core_cdb::{Spec, State};
 use acp_core_maintenance::{OpenWindows, automatic_upgrade, upgrade::may_start};
-use acp_io_daemon::wall_now;
+use acp_io_daemon::{every, wall_now};
 use acp_wire_api::{
     cluster::{BalanceSystem, FindMigrations, FindMigrationsRequest, UpgradeRequest},
     hypervisor::MoveSystemRequest,
 };
 use acp_wire_model::{Kind, entry::NodeVerdict, upgrade::RebootPolicy, window::WindowTask};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::upgrade::{Upgrader, read};
@@ -63,8 +63,7 @@ impl WindowRunner {
 
     /// Runs until the daemon is drained.
     pub(crate) async fn run(mut self, drain: CancellationToken) {
-        let mut period = interval(PERIOD);
-        period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut period = every(PERIOD);
         let rounds = async {
             // A change of the open windows ends a pause.
             let mut paused = (OpenWindows::default(), Instant::now());

@@ -3,6 +3,7 @@
 use std::{os::fd::AsFd as _, path::PathBuf, sync::Arc, time::Duration};
 
 use acp_base::sentence;
+use acp_io_daemon::every;
 use acp_io_failpoint::point;
 use acp_io_linux::cgroup::{Group, Limits};
 use acp_io_supervised_process::{
@@ -11,10 +12,7 @@ use acp_io_supervised_process::{
     spawn, wait_for_end, wait_for_record,
 };
 use acp_wire_model::unit::UnitExit;
-use tokio::{
-    sync::mpsc,
-    time::{Instant, interval},
-};
+use tokio::{sync::mpsc, time::Instant};
 
 use crate::{catalog::UnitName, error::StartError, prepare::PreparedProcess};
 
@@ -201,7 +199,7 @@ const REACHABLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Forwards the notifications of units until the receiver is dropped. If the socket was deleted, it is created again.
 /// Otherwise all units would count as silent and be killed.
 pub(crate) async fn listen(mut socket: NotifySocket, path: PathBuf, said: mpsc::Sender<Notification>) {
-    let mut look = interval(REACHABLE_INTERVAL);
+    let mut look = every(REACHABLE_INTERVAL);
     loop {
         let received = tokio::select! {
             received = socket.receive() => received,

@@ -2,14 +2,11 @@
 
 use std::{fs, path::Path, time::Duration};
 
+use acp_io_daemon::every;
 use acp_io_rpc::Reporter;
 use acp_wire_model::{Kind, object::Facet};
 use serde_json::{Value, json};
-use tokio::{
-    sync::watch,
-    task::spawn_blocking,
-    time::{MissedTickBehavior, interval},
-};
+use tokio::{sync::watch, task::spawn_blocking};
 
 use crate::node_assignment::NodeAssignment;
 
@@ -25,8 +22,7 @@ const CELSIUS_MAX: u32 = 150;
 
 /// Reports the host as soon as the ID of the node is known. Never returns.
 pub(crate) async fn report(reporter: Reporter, mut assignment: watch::Receiver<Option<NodeAssignment>>) {
-    let (mut rounds, mut reported) = (interval(INTERVAL), None);
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut rounds, mut reported) = (every(INTERVAL), None);
     loop {
         tokio::select! {
             _instant = rounds.tick() => {}

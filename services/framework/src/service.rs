@@ -13,7 +13,7 @@ use std::{
 
 use acp_base::{BootInstant, Uid, sentence};
 use acp_core_supervisor::{Input, Output};
-use acp_io_daemon::{Context, Fatal, Health, Tasks, boot_now};
+use acp_io_daemon::{Context, Fatal, Health, Tasks, boot_now, every};
 use acp_io_rpc::Reporter;
 use acp_io_supervised_process::{Notification, NotifySocket};
 use acp_wire_api::framework;
@@ -21,7 +21,7 @@ use acp_wire_model::{Kind, object::Facet};
 use rustix::process::Signal;
 use tokio::{
     sync::{mpsc, watch},
-    time::{Instant, MissedTickBehavior, interval, sleep_until},
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -47,6 +47,10 @@ const EVENTS_MAX: usize = 1024;
 const EARLY_MAX: usize = 64;
 /// Interval at which units are measured and their sockets are checked.
 const STATS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A unit that has used less processor time since its last measurement is measured only in each sixth round.
+const IDLE_CPU_MS: u128 = 10;
+const IDLE_ROUNDS: u64 = 6;
 /// Time limit for stopping all units. After that, the framework ignores processes that cannot be ended. It allows for
 /// several stages, each with 10 s to stop and 10 s after the kill.
 const STOP_LIMIT: Duration = Duration::from_secs(120);
@@ -65,6 +69,8 @@ pub(crate) struct Service {
     pub(crate) reporter: Reporter,
     pub(crate) tasks: Tasks,
     pub(crate) is_stopping: bool,
+    /// Number of rounds in which units were measured.
+    measurements: u64,
     /// Increases with every started process, so that each has a unique number.
     pub(crate) generations: u64,
     pub(crate) events: mpsc::Sender<Event>,
@@ -136,6 +142,7 @@ impl Service {
             reporter,
             tasks: context.tasks.clone(),
             is_stopping: false,
+            measurements: 0,
             generations: 0,
             events,
             happened,
@@ -164,8 +171,7 @@ impl Service {
     /// Runs until all units have stopped. Also ends if the framework's own socket was deleted, so that the next process
     /// adopts the units.
     pub(crate) async fn run(mut self) -> Result<(), Fatal> {
-        let mut measure = interval(STATS_INTERVAL);
-        measure.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut measure = every(STATS_INTERVAL);
         let drain = self.drain.clone();
         let mut give_up = None;
         while !(self.is_stopping && self.units.values().all(Unit::is_gone)) {
@@ -400,7 +406,12 @@ impl Service {
     }
 
     fn measure(&mut self) {
-        let names: Vec<UnitName> = self.units.keys().cloned().collect();
+        self.measurements += 1;
+        let is_idle = |unit: &Unit| {
+            unit.group.cpu().is_some_and(|cpu| cpu.as_millis().abs_diff(unit.stats.cpu_ms.into()) < IDLE_CPU_MS)
+        };
+        let is_due = |unit: &&Unit| self.measurements % IDLE_ROUNDS == 1 || unit.stats.cpu_ms == 0 || !is_idle(unit);
+        let names: Vec<UnitName> = self.units.values().filter(is_due).map(|unit| unit.name.clone()).collect();
         names.iter().for_each(|name| self.measure_unit(name));
         self.snapshot.send_replace(Arc::new(self.list()));
     }

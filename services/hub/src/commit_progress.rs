@@ -14,14 +14,14 @@ use std::{
 
 use acp_base::{Mutex, Uid, WallTime, to_hex};
 use acp_core_cdb::{Hash, checkpoint_message};
-use acp_io_daemon::wall_now;
+use acp_io_daemon::{every, wall_now};
 use acp_io_pki::CheckpointKey;
 use acp_io_raft::{Role, Status};
 use acp_wire_api::cluster::Checkpoint;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::watch,
-    time::{Instant, MissedTickBehavior, interval, sleep_until},
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -188,8 +188,7 @@ impl CommitProgress {
     pub(crate) async fn run(self, drain: CancellationToken) {
         let (mut position, mut reported) = (self.shared.replica.position(), self.shared.reported.subscribe());
         let mut status = self.shared.local_voter.status();
-        let mut period = interval(REPORT_PERIOD);
-        period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut period = every(REPORT_PERIOD);
         let (mut is_due, mut said, mut quorum) = (true, Instant::now(), Quorum::default());
         loop {
             if self.step(&quorum, is_due) {

@@ -3,11 +3,11 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use acp_base::{Failure, Party, Uid};
-use acp_io_daemon::{Health, wall_now};
+use acp_io_daemon::{Health, every, wall_now};
 use acp_io_raft::{Role, Status};
 use tokio::{
     sync::watch,
-    time::{Instant, MissedTickBehavior, interval, sleep_until},
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -78,8 +78,7 @@ impl DegradationMonitor {
         health: Health,
         drain: CancellationToken,
     ) {
-        let mut period = interval(PERIOD);
-        period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut period = every(PERIOD);
         let mut well = Instant::now();
         let (mut seen, mut status) = (local_voter.status(), Status::default());
         loop {

@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::Uid;
 use acp_core_membership::Command;
-use acp_io_daemon::wall_now;
+use acp_io_daemon::{every, wall_now};
 use acp_io_raft::Role;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::handlers::{App, membership};
 
@@ -38,8 +38,7 @@ const END_LIMIT: Duration = Duration::from_secs(2);
 
 /// Runs until the daemon is drained.
 pub(crate) async fn run(app: Arc<App>) {
-    let mut period = interval(PERIOD);
-    period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut period = every(PERIOD);
     let mut pruned: Option<Instant> = None;
     let mut dismissed: Option<Instant> = None;
     let mut newest = app.local_voter.peers().newest_epoch();

@@ -160,6 +160,9 @@ impl Service {
     async fn check_certificates(&mut self, mirror: &Mirror) {
         if self.read.is_none() {
             return;
+        } else if !mirror.objects().any(|object| object.kind == Kind::Ingress) {
+            self.looked_at = None;
+            return self.expiring.clear();
         }
         let ways = local_ingresses(&self.node, &DeclaredObject::all(mirror), &self.scout.peers);
         let served = ways.values().filter(|(spec, way)| spec.tls.is_some() && !spec.uses_acme() && way.is_entrance());

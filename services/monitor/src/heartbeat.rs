@@ -8,6 +8,7 @@ use std::{
 };
 
 use acp_base::Name;
+use acp_io_daemon::every;
 use acp_io_rpc::Client;
 use acp_wire_api::monitor::Score;
 use acp_wire_model::message::{ALARM, ALIVE, Message};
@@ -15,7 +16,6 @@ use serde_json::json;
 use tokio::{
     sync::watch,
     task::{AbortHandle, JoinSet},
-    time::MissedTickBehavior,
 };
 
 use crate::{notifications::hand_over, primary_task::PrimaryState};
@@ -33,8 +33,7 @@ pub(crate) async fn send_heartbeats(
     // Each heartbeat has its own task, so a slow receiver does not delay the others.
     let mut signs: JoinSet<()> = JoinSet::new();
     let mut under_way: BTreeMap<Name, AbortHandle> = BTreeMap::new();
-    let mut period = tokio::time::interval(PERIOD);
-    period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut period = every(PERIOD);
     loop {
         period.tick().await;
         let (cluster, receivers) = {

@@ -1,6 +1,6 @@
 //! Central task of the daemon. It owns the state of pools and images, and publishes it.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use acp_base::{Name, Uid};
 use acp_io_daemon::{Context, wall_settled};
@@ -136,7 +136,8 @@ impl Service {
                 let restoring =
                     disks.into_values().filter(DiskSpec::is_restoring).filter_map(|disk| disk.pool.zip(disk.volume));
                 self.state.restoring.extend(restoring.map(|volume| (volume, object.uid)));
-                if self.state.systems.insert(object.uid, name).is_none() {
+                let is_changed = self.state.systems.get(&object.uid) != Some(&name);
+                if is_changed && Arc::make_mut(&mut self.state.systems).insert(object.uid, name).is_none() {
                     self.adopt_replicas();
                 }
                 self.publish_snapshots();
@@ -152,7 +153,8 @@ impl Service {
     fn set_reserved<'a>(&mut self, system: Uid, disks: impl Iterator<Item = &'a DiskSpec>) {
         let now: Vec<_> =
             disks.filter(|disk| disk.reserve).filter_map(|disk| disk.pool.clone().zip(disk.volume.clone())).collect();
-        let before = self.state.reserved.insert(system, now.clone()).unwrap_or_default();
+        let before = self.state.reserved.remove(&system).unwrap_or_default();
+        self.state.reserved.extend((!now.is_empty()).then(|| (system, now.clone())));
         if before != now {
             self.view.send_replace(self.state.clone());
             let pools = before.iter().chain(&now).filter_map(|(pool, _volume)| self.state.pools.get(pool));
@@ -293,7 +295,7 @@ impl Service {
     }
 
     fn delete(&mut self, uid: Uid) {
-        self.state.systems.remove(&uid);
+        Arc::make_mut(&mut self.state.systems).remove(&uid);
         self.state.reserved.remove(&uid);
         self.state.restoring.retain(|_volume, system| *system != uid);
         if self.state.schedules.remove(&uid) {
@@ -436,7 +438,7 @@ impl Service {
 }
 
 /// Updates the status of a pool with the result of a scan, and logs changes.
-fn note(name: &Name, status: &mut Status, result: Result<std::sync::Arc<acp_wire_api::worker::ScanReply>, String>) {
+fn note(name: &Name, status: &mut Status, result: Result<Arc<acp_wire_api::worker::ScanReply>, String>) {
     let next = match result {
         Ok(scan) => Status::Ready(scan),
         Err(reason) => {

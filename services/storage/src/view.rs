@@ -29,8 +29,8 @@ pub(crate) struct View {
     pub(crate) here: Option<Name>,
     pub(crate) pools: Pools,
     pub(crate) images: BTreeMap<Uid, ImageView>,
-    /// Names of the systems of this node.
-    pub(crate) systems: BTreeMap<Uid, Name>,
+    /// Names of the systems of this node. They are shared, because each change of any system copies the view.
+    pub(crate) systems: Arc<BTreeMap<Uid, Name>>,
     /// Systems by the pools and names of their volumes that are still being restored from a backup.
     pub(crate) restoring: BTreeMap<(Name, Name), Uid>,
     /// Pools and names of the volumes with reserved space, by system.

@@ -70,6 +70,7 @@ pub(crate) async fn inspect(machine: Machine) -> Result<Hardware, Failure> {
     let direct = list(&nodes).iter().filter(|node| node["cache"]["direct"] == true);
     let on_devices = list(&nodes).iter().filter(|node| node["drv"] == "host_device");
     Ok(Hardware {
+        has_io_thread: !list(&machine.run("query-iothreads", Value::Null, None).await?).is_empty(),
         has_read_probe: has_read_probe(&machine, &devices).await?,
         guest_memory_bytes: if has_modules { guest_memory(&machine).await? } else { None },
         qemu: format!("{}.{}.{}", number("major"), number("minor"), number("micro")),

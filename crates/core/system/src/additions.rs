@@ -47,6 +47,8 @@ pub struct Additions {
     /// Whether one thread emulates all processors. With several threads, an old QEMU can miss that one processor changes the code
     /// that another one is about to run, and Linux then hangs in its boot.
     pub has_one_thread: bool,
+    /// See [`crate::data_path::has_io_thread`].
+    pub has_io_thread: bool,
 }
 
 impl Additions {

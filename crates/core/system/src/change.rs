@@ -169,8 +169,8 @@ pub fn take_disk(slot: u32, has: &Hardware) -> Vec<Step> {
 }
 
 /// Adds a disk. Takes a descriptor for each of its layers, the lowest first.
-pub fn plug_disk(disk: &Disk, spec: &SystemSpec) -> Vec<Step> {
-    let (slot, (driver, properties)) = (disk.slot, disk_device(spec, disk));
+pub fn plug_disk(disk: &Disk, spec: &SystemSpec, has: &Hardware) -> Vec<Step> {
+    let (slot, (driver, properties)) = (disk.slot, disk_device(spec, disk, has.has_io_thread));
     let mut device = json!({
         "driver": driver, "id": disk_id(slot), "drive": disk_fd(slot, 0), "serial": disk.serial(), "werror": ON_ERROR, "rerror": ON_ERROR,
     });

@@ -79,6 +79,7 @@ async fn events(cluster: &Cluster, first: u64) -> Result<Vec<f64>> {
     let (here, there) = (client(cluster, 1)?, client(cluster, LAST)?);
     let mut publisher = Publisher::new(here)?;
     let request = WatchRequest {
+        object: None,
         kinds: vec![Kind::Job],
         cursor: None,
         without_stats: false,

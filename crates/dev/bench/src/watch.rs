@@ -106,6 +106,7 @@ async fn list(client: &Client) -> Result<f64> {
 /// Returns the delays from calling `Publish` to receiving the event, in milliseconds.
 async fn watch(client: &Client, publisher: &mut Publisher) -> Result<Vec<f64>> {
     let request = WatchRequest {
+        object: None,
         kinds: vec![Kind::Job],
         cursor: None,
         without_stats: false,

@@ -1,9 +1,13 @@
 //! Clocks and IDs. The core crates have no access to them and receive them as parameters.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    sync::LazyLock,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use acp_base::{BootInstant, Uid, WallTime};
 use rustix::time::{ClockId, clock_gettime};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 /// Uptime of the host from which the wall clock is assumed to be set. Before that, it may be wrong by years.
 const CLOCK_SET_AFTER: Duration = Duration::from_secs(300);
@@ -31,4 +35,20 @@ pub fn wall_settled() -> Option<WallTime> {
 /// Generates a new unique ID.
 pub fn new_uid() -> Uid {
     Uid::from(uuid::Uuid::now_v7())
+}
+
+/// Returns the processor time that the current thread has used.
+pub(crate) fn thread_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
+/// Returns a timer that is due now, and then at each multiple of the period since the first such timer. So the periodic tasks of a daemon
+/// share their wake-ups, which are most of the processor time of an idle node. Missed ticks are skipped.
+pub fn every(period: Duration) -> Interval {
+    static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let (first, now) = (*FIRST, Instant::now());
+    let late = now.saturating_duration_since(first).as_nanos() % period.as_nanos().max(1);
+    let mut ticks = interval_at(now - Duration::from_nanos_u128(late), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
 }

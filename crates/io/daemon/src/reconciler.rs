@@ -27,11 +27,19 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{Context, wall_now};
+use crate::{Context, clock::thread_time, wall_now};
 
 /// Default time after which a desired state that is not reached becomes part of the daemon's health. Other services
 /// have restarted by then, and an election is over.
 const PATIENCE: Duration = Duration::from_secs(300);
+
+/// Multiple of its processor time for which a reconciler ignores triggers after a run, and the longest such time. A run looks at all
+/// objects, so without this a series of changes would cost the square of their number.
+const REST_FACTOR: u32 = 20;
+const REST_MAX: Duration = Duration::from_secs(5);
+
+/// Processor time of a run that causes no rest.
+const QUICK_RUN: Duration = Duration::from_millis(10);
 
 /// Times of a reconciler.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +83,11 @@ pub struct Reconciler {
     drain: CancellationToken,
     runs: Runs,
     began: Instant,
+    /// Processor time of the thread at that moment.
+    began_busy: Duration,
     next: Instant,
+    /// End of the time in which triggers only wait.
+    rested: Instant,
     /// Pause after the next failure.
     pause: Duration,
 }
@@ -86,14 +98,24 @@ impl Context {
     pub fn reconciler(&self, name: impl Into<String>, pace: Pace) -> Reconciler {
         let (name, runs, now) = (name.into(), self.health.runs.clone(), Instant::now());
         runs.0.lock().insert(name.clone(), Run::new(pace));
-        Reconciler { name, pace, drain: self.drain.clone(), runs, began: now, next: now, pause: pace.retry[0] }
+        Reconciler {
+            name,
+            pace,
+            drain: self.drain.clone(),
+            runs,
+            began: now,
+            began_busy: Duration::ZERO,
+            next: now,
+            rested: now,
+            pause: pace.retry[0],
+        }
     }
 }
 
 impl Reconciler {
     /// Requests a run, because something has changed.
     pub fn trigger(&mut self) {
-        self.within(self.pace.gather);
+        self.within(self.pace.gather.max(self.rested.saturating_duration_since(Instant::now())));
     }
 
     /// Requests a run within this time.
@@ -108,7 +130,7 @@ impl Reconciler {
             () = self.drain.cancelled() => return false,
             () = sleep_until(self.next) => {}
         }
-        self.began = Instant::now();
+        (self.began, self.began_busy) = (Instant::now(), thread_time());
         self.next = self.began + self.pace.interval;
         self.record(|run| (run.began, run.last_ms, run.took) = (Some(self.began), Some(wall_now().0), None));
         true
@@ -145,6 +167,8 @@ impl Reconciler {
 
     fn finish(&mut self, reason: String) {
         let (now, began) = (Instant::now(), self.began);
+        let busy = thread_time().saturating_sub(self.began_busy);
+        self.rested = now + REST_MAX.min(busy.saturating_sub(QUICK_RUN) * REST_FACTOR);
         if reason.is_empty() {
             self.pause = self.pace.retry[0];
             self.next = (began + self.pace.interval).max(now + self.pace.gather);
@@ -270,6 +294,18 @@ mod tests {
         assert!(names.next <= Instant::now() + s(2));
         context.drain.cancel();
         assert!(!names.due().await);
+    }
+
+    #[tokio::test]
+    async fn an_expensive_run_delays_the_next_one() {
+        let mut names = context().reconciler("names", Pace::every(s(60)));
+        for (busy, rests) in [(Duration::ZERO, false), (QUICK_RUN * 6, true)] {
+            assert!(names.due().await);
+            while thread_time() < names.began_busy + busy {}
+            names.done(Ok::<(), &str>(()));
+            names.trigger();
+            assert_eq!(names.next >= names.began + s(1), rests, "after {busy:?}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

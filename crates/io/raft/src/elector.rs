@@ -85,7 +85,11 @@ impl Elector {
                 // The core has stopped. The caller notices this too.
                 return;
             }
-            sleep(self.heartbeat / 4).await;
+            // The only voter has nobody to watch, and only its heartbeats are due.
+            let until_beat = self.beat.saturating_duration_since(Instant::now());
+            let rests = self.leads_since.is_some()
+                && self.links().lock().configs.iter().flatten().all(|voter| *voter == self.me);
+            sleep(if rests { until_beat } else { self.heartbeat / 4 }).await;
         }
     }
 

@@ -61,8 +61,15 @@ pub struct Mirror {
 impl Mirror {
     /// Watches all objects of these kinds, without their stats.
     pub fn new(client: Client, kinds: Vec<Kind>) -> Self {
-        let request =
-            WatchRequest { kinds, cursor: None, without_stats: true, local: Some(true), on_node: false, uids: false };
+        let request = WatchRequest {
+            object: None,
+            kinds,
+            cursor: None,
+            without_stats: true,
+            local: Some(true),
+            on_node: false,
+            uids: false,
+        };
         Self {
             client,
             request,

@@ -136,6 +136,9 @@ pub struct Hardware {
     /// Names of the nodes that are block devices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub device_nodes: Vec<String>,
+    /// Whether QEMU has an I/O thread for the virtio disks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_io_thread: bool,
     /// Whether the guest has read the disk that tests its virtio driver.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_read_probe: bool,

@@ -24,6 +24,7 @@ pub(super) fn operations() -> Vec<Operation> {
 async fn watch(call: Call) -> Result<Events, Failure> {
     let permit = call.app.watches.open(call.identity.as_deref())?;
     let request = WatchRequest {
+        object: None,
         kinds: call.kinds()?,
         cursor: call.last_event_id.clone(),
         without_stats: !call.query("stats")?.unwrap_or(false),

@@ -48,10 +48,17 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
         Some(text) => Some(text.parse().map_err(|error: CursorError| Failure::invalid(error.to_string()))?),
     };
     let on_node = request.on_node.then(|| app.peers.borrow().node);
-    let WatchRequest { kinds, without_stats, local: here, uids, .. } = request;
+    let WatchRequest { kinds, object, without_stats, local: here, uids, .. } = request;
     let viewer = Viewer::new(&call.caller);
-    let filter =
-        Arc::new(WatchFilter { kinds, without_stats, here, on_node, uids, with_deleted: viewer.watches_deleted() });
+    let filter = Arc::new(WatchFilter {
+        kinds,
+        object,
+        without_stats,
+        here,
+        on_node,
+        uids,
+        with_deleted: viewer.watches_deleted(),
+    });
     let mut watcher = Watcher { app: Arc::clone(&app), filter, sink, open, viewer, shown: BTreeMap::new() };
     let mut position = watcher.start(cursor).await?;
     loop {

@@ -106,6 +106,7 @@ struct ObjectWatch {
 impl ObjectWatch {
     async fn open(node: &Node) -> Self {
         let request = WatchRequest {
+            object: None,
             kinds: vec![Kind::System],
             cursor: None,
             without_stats: true,

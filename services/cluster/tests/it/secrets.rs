@@ -62,6 +62,7 @@ async fn only_admins_can_read_secrets_and_declare_programs() {
         };
         let list_at = api::ListAtRequest { kind: Some(Kind::Pipeline), selectors: Vec::new(), index: written.index };
         let watch = api::WatchRequest {
+            object: None,
             kinds: vec![Kind::Pipeline],
             cursor: None,
             without_stats: false,

@@ -22,7 +22,15 @@ struct Watcher {
 
 impl Watcher {
     async fn open(node: &Node, kinds: Vec<Kind>, cursor: Option<String>) -> Self {
-        let request = WatchRequest { kinds, cursor, without_stats: false, local: None, on_node: false, uids: false };
+        let request = WatchRequest {
+            object: None,
+            kinds,
+            cursor,
+            without_stats: false,
+            local: None,
+            on_node: false,
+            uids: false,
+        };
         let replies = node.service().stream::<Watch>(request).await.expect("open");
         Self { replies, events: std::collections::VecDeque::new(), cursor: String::new() }
     }
@@ -98,6 +106,7 @@ async fn a_cursor_is_valid_until_the_service_restarts() {
     assert_eq!(elsewhere.change().await, said(WatchChange::Put, "meanwhile"));
     assert_eq!(elsewhere.change().await, said(WatchChange::Synced, ""));
     let nonsense = WatchRequest {
+        object: None,
         kinds: vec![],
         cursor: Some("yesterday".into()),
         without_stats: false,

@@ -6,9 +6,9 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::Failure;
 use acp_core_membership::Filter;
-use acp_io_daemon::{Call, Sink};
+use acp_io_daemon::{Call, Sink, every};
 use acp_wire_api::hub as api;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use super::App;
 use crate::{
@@ -51,8 +51,7 @@ pub(super) async fn watch(
     let mut snapshots = app.replica.snapshots();
     let filter = checked(call.request, snapshots.borrow().directory()?)?;
     let mut told = NodeSnapshot::new(filter);
-    let mut period = interval(PERIOD);
-    period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut period = every(PERIOD);
     let mut said = Instant::now();
     loop {
         let snapshot = Arc::clone(&snapshots.borrow_and_update());

@@ -5,13 +5,13 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use acp_base::{Code, Failure, Uid};
 use acp_core_cdb::{FailoverState, LeaseRecord, State};
 use acp_core_lease::{Fact, FailoverPause, Sessions, Timing};
-use acp_io_daemon::{Call, boot_now};
+use acp_io_daemon::{Call, boot_now, every};
 use acp_wire_api::hub as api;
 use acp_wire_model::entry::{Action, LeaseAct};
 use futures_util::future::{Either, select, select_ok};
 use tokio::{
     sync::Mutex,
-    time::{Instant, MissedTickBehavior, interval, timeout_at},
+    time::{Instant, timeout_at},
 };
 
 use super::App;
@@ -24,6 +24,9 @@ use crate::{
 
 /// Interval at which the leader looks for expired leases, a small part of a session.
 const PERIOD: Duration = Duration::from_millis(200);
+
+/// The same while there is no lease. A new one lasts longer than this.
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Time without an answer of the leader after which a renewal is also sent through the other voters. That leaves them a second
 /// before the next renewal fails.
@@ -158,12 +161,13 @@ impl Leases {
 
 /// Revokes expired leases while this hub leads, until the daemon is drained.
 pub(crate) async fn expire(app: Arc<App>) {
-    let (mut period, mut problem) = (interval(PERIOD), String::new());
-    period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut period, mut problem) = (every(PERIOD), String::new());
+    let mut idle_period = every(IDLE_PERIOD);
     loop {
+        let ticks = if app.replica.read(|state| state.leases().is_empty()) { &mut idle_period } else { &mut period };
         tokio::select! {
             () = app.drain.cancelled() => return,
-            _tick = period.tick() => {}
+            _tick = ticks.tick() => {}
         }
         let acts = {
             let mut table = app.leases.table.lock().await;

@@ -79,6 +79,7 @@ pub(crate) async fn prepare(
         )));
     }
     additions.has_one_thread = acp_core_system::migrate::misses_writes(&node.accelerator, &node.qemu);
+    additions.has_io_thread = acp_core_system::data_path::has_io_thread(&node.qemu);
     let is_plain = model == CpuModel::Host && !continues;
     additions.cpu_flags =
         if is_plain { Vec::new() } else { cpu::exact_flags(model, &cpu_features, &node.cpu_features) };

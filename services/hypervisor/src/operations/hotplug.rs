@@ -235,7 +235,7 @@ impl Plug {
                     open_disk(&self.client, self.uid, (name, self.disk(name)?), false).await?;
                 // The layers are listed from the top down, and QEMU adds them from the bottom up.
                 fds.reverse();
-                self.apply(change::plug_disk(&disk, &self.spec), fds).await?;
+                self.apply(change::plug_disk(&disk, &self.spec, has), fds).await?;
             }
             Change::PlugNic(name) => {
                 let spec = self.spec.nics.0.get(name).ok_or_else(|| gone(name))?;

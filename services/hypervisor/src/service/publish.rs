@@ -1,7 +1,7 @@
 //! Publishes the status and measurements of the systems and the node.
 
 use acp_base::{ByteSize, Uid};
-use acp_core_system::{Report, phase};
+use acp_core_system::{Report, data_path, phase};
 use acp_io_daemon::{boot_now, wall_now};
 use acp_wire_api::{framework::Unit, hypervisor::GetNodeReply};
 use acp_wire_model::{
@@ -124,7 +124,19 @@ impl Owner {
         // Until the verdict is known, the accelerator of a running virtual machine is only assumed.
         let accelerator =
             entry.accelerator.filter(|_| runs && (spec.is_container() || self.verdict.borrow().is_some()));
+        // It does not change while QEMU runs.
+        let known =
+            entry.published.as_ref().filter(|status| status.pid == pid).and_then(|status| status.data_path.clone());
+        let data_path = accelerator.filter(|_| !spec.is_container()).and_then(|accelerator| {
+            known.or_else(|| {
+                Some(data_path::describe(
+                    &self.verdict.borrow().as_ref()?.qemu,
+                    crate::host::has_vhost_net(accelerator),
+                ))
+            })
+        });
         let status = SystemStatus {
+            data_path,
             state: if is_new { SystemState::Creating } else { report.state },
             phase: phase_of(entry, report),
             intent: report.intent,

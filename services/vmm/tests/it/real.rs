@@ -128,8 +128,11 @@ async fn disk_is_hot_plugged_and_a_failed_hot_plug_is_rolled_back() {
             volume: format!("default/{slot}"),
             layers,
         };
-        let mut steps =
-            change::plug_disk(&disk, &acp_wire_model::system::SystemSpec::on("n1".parse().expect("a name")));
+        let mut steps = change::plug_disk(
+            &disk,
+            &acp_wire_model::system::SystemSpec::on("n1".parse().expect("a name")),
+            &Default::default(),
+        );
         steps.last_mut().expect("a device").command.arguments["bus"] = bus.into();
         let file: OwnedFd = File::options().read(true).write(true).open(&path).expect("there").into();
         vmm.service().call_fds::<Apply>(ApplyRequest { steps }, vec![file]).await

@@ -100,7 +100,7 @@ fn disks_are_detached_from_the_top_and_attached_from_the_bottom() {
         volume: "default/data".into(),
         layers: vec![layer(true), layer(false)],
     };
-    let steps = plug_disk(&disk, &spec(&[]));
+    let steps = plug_disk(&disk, &spec(&[]), &Hardware::default());
     assert_eq!(
         commands(&steps),
         [

@@ -14,6 +14,9 @@ pub(crate) const SATA_DISK: &str = "ide-hd";
 /// QEMU's device for a SCSI disk.
 const SCSI_DISK: &str = "scsi-hd";
 
+/// The thread that serves the virtio disks, so that they wait neither for the display nor for a migration.
+const IO_THREAD: &str = "disks-thread";
+
 /// Default boot index of the first drive. It comes after every disk, so an installer's disc only starts while nothing is installed.
 const BOOT_CD: usize = 17;
 
@@ -49,13 +52,21 @@ pub(crate) fn disk_driver(disk: &DiskSpec) -> &'static str {
 }
 
 /// Returns QEMU's device for a disk, and the properties that depend on its bus.
-pub(crate) fn disk_device(spec: &SystemSpec, disk: &Disk) -> (&'static str, Vec<(&'static str, Value)>) {
+pub(crate) fn disk_device(
+    spec: &SystemSpec,
+    disk: &Disk,
+    has_io_thread: bool,
+) -> (&'static str, Vec<(&'static str, Value)>) {
     let declared =
         spec.disks.0.values().find(|declared| declared.slot == SlotNumber::new(disk.slot)).cloned().unwrap_or_default();
     let ssd = declared.ssd.unwrap_or(true).then(|| ("rotation_rate", json!(1)));
+    let thread = has_io_thread.then(|| ("iothread", json!(IO_THREAD)));
     let (controller, port) = sata_port(disk);
     let properties = match declared.bus.unwrap_or_default() {
-        DiskBus::Virtio => vec![("bus", json!("disks")), ("addr", json!(format!("{:#04x}", disk.slot)))],
+        DiskBus::Virtio => [("bus", json!("disks")), ("addr", json!(format!("{:#04x}", disk.slot)))]
+            .into_iter()
+            .chain(thread)
+            .collect(),
         DiskBus::Sata => [("bus", json!(format!("sata{controller}.{port}")))].into_iter().chain(ssd).collect(),
         DiskBus::Scsi => [("bus", json!("scsi0.0")), ("scsi-id", json!(disk.slot))].into_iter().chain(ssd).collect(),
     };
@@ -91,6 +102,9 @@ fn sata_port(disk: &Disk) -> (u32, u32) {
 impl Line {
     /// Adds the disks in boot order, and the SATA controllers that they need.
     pub(super) fn disks(&mut self, machine: &Machine<'_>, fdset: &mut usize) {
+        if machine.additions.has_io_thread {
+            self.option("-object", format!("iothread,id={IO_THREAD}"));
+        }
         // It always exists, so that the first SCSI disk can be hot-plugged. Its queues must not depend on the number of processors.
         self.option("-device", format!("virtio-scsi-pci,id=scsi0,num_queues=1,addr={SLOT_SCSI:#04x}"));
         let on_sata = machine.disks.iter().filter(|disk| is_sata(machine.spec, disk.slot));
@@ -100,7 +114,7 @@ impl Line {
         for (boot, disk) in (1..).zip(machine.disks) {
             self.layers(disk, fdset);
             let slot = disk.slot;
-            let (driver, properties) = disk_device(machine.spec, disk);
+            let (driver, properties) = disk_device(machine.spec, disk, machine.additions.has_io_thread);
             let text = |(key, value): &(&str, Value)| {
                 format!("{key}={}", value.as_str().map_or_else(|| value.to_string(), str::to_owned))
             };

@@ -176,8 +176,9 @@ impl ClusterStandIn {
     /// Sends the state, then each change.
     async fn watch(self, request: WatchRequest, sink: Sink<Watch>) -> Result<WatchReply, Failure> {
         let mut changed = self.changes();
-        let WatchRequest { kinds, without_stats, local: here, on_node, uids, .. } = request;
+        let WatchRequest { kinds, object, without_stats, local: here, on_node, uids, .. } = request;
         let filter = WatchFilter {
+            object,
             with_deleted: true,
             kinds,
             without_stats,

@@ -219,6 +219,7 @@ async fn a_stream_ends_after_its_last_reply_and_disconnect_cancels_its_handler()
     let daemon = start();
     let client = daemon.context.client.service("sample");
     let request = |cursor: &str, forever| WatchRequest {
+        object: None,
         kinds: vec![],
         cursor: Some(cursor.into()),
         without_stats: forever,
@@ -331,8 +332,15 @@ async fn idle_and_non_reading_clients_do_not_block_others() {
 #[tokio::test]
 async fn drain_ends_all_streams_and_tasks() {
     let daemon = start();
-    let request =
-        WatchRequest { kinds: vec![], cursor: None, without_stats: true, local: None, on_node: false, uids: false };
+    let request = WatchRequest {
+        object: None,
+        kinds: vec![],
+        cursor: None,
+        without_stats: true,
+        local: None,
+        on_node: false,
+        uids: false,
+    };
     let mut replies = daemon.context.client.service("sample").stream::<Watch>(request).await.expect("a stream");
     daemon.wait_watches(1).await;
     daemon.context.drain.cancel();

@@ -212,7 +212,8 @@ impl Group {
         Usage { cpu: self.cpu().unwrap_or_default(), memory_bytes: self.memory().unwrap_or_default() }
     }
 
-    fn cpu(&self) -> Option<Duration> {
+    /// Returns only the processor time, which is much cheaper.
+    pub fn cpu(&self) -> Option<Duration> {
         // In v2, CPU time is counted in every group, even if the controller is used in v1.
         let unified = self.places.iter().find(|place| place.unified);
         let counted =

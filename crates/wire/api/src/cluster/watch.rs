@@ -1,6 +1,6 @@
 //! Watches of objects.
 
-use acp_base::Name;
+use acp_base::{Name, Uid};
 use acp_wire_model::{Kind, Object};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -12,6 +12,9 @@ pub struct WatchRequest {
     /// The kinds; empty: all kinds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kinds: Vec<Kind>,
+    /// Reports only the object with this ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<Uid>,
     /// Continues after this cursor if possible. Otherwise `resync` and the complete state come first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,

@@ -164,6 +164,9 @@ pub struct SystemStatus {
     /// `kvm` or `tcg` while it runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accelerator: Option<String>,
+    /// For a running virtual machine: how its disks and packets are served, and what a faster path needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_path: Option<String>,
     /// For a running container: whether its health check passes. Without a check: whether its program has run for 2 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy: Option<bool>,
