@@ -1,19 +1,22 @@
 //! `acp.hypervisor`: virtual machines and containers of a node.
 
 mod output;
+mod transfer;
 
 use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{
     cpu_model::CpuModel,
     node::{NodeStats, NodeStatus},
     resource::Named,
-    snapshot::Label,
     system::{PauseLimit, SystemSpec},
 };
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-pub use self::output::{ReadOutputReply, ReadOutputRequest};
+pub use self::{
+    output::{ReadOutputReply, ReadOutputRequest},
+    transfer::{CommitMigrationRequest, FreezePartRequest, Part, TransferFirmwareRequest, TransferPartRequest},
+};
 pub use crate::storage::mirror::KillGuestRequest;
 use crate::{Empty, cluster::Retention, jobs::StartedJob};
 
@@ -435,67 +438,4 @@ pub struct ConnectUsbRequest {
     pub system: Uid,
     /// Name of the device in the spec of the system.
     pub device: Name,
-}
-
-/// See [`TransferPart`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct TransferPartRequest {
-    /// The system.
-    pub system: Uid,
-    /// The part that is sent.
-    pub part: Part,
-    /// For the guest's memory: the number of channels that follow, 2 to 8.
-    #[serde(default)]
-    pub channels: u8,
-}
-
-/// Part of a migrated system. For disks, the data itself identifies the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
-#[serde(rename_all = "snake_case")]
-#[zlink(rename_all = "snake_case")]
-pub enum Part {
-    /// Frozen layers of a disk. All of them are sent before any disk.
-    Frozen,
-    /// A disk, including the changes that the guest makes meanwhile.
-    Disk,
-    /// The guest's memory: the main connection.
-    Memory,
-    /// One of the channels for its pages.
-    MemoryChannel,
-}
-
-/// See [`TransferFirmware`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct TransferFirmwareRequest {
-    /// The system.
-    pub system: Uid,
-    /// The disk, by its name in the spec.
-    pub disk: Name,
-    /// The files. They replace those of an earlier call.
-    pub firmware: Vec<crate::storage::FirmwareContent>,
-}
-
-/// See [`FreezePart`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct FreezePartRequest {
-    /// The system.
-    pub system: Uid,
-    /// The disk, by its name in the spec.
-    pub disk: Name,
-    /// The snapshot.
-    pub label: Label,
-}
-
-/// See [`CommitMigration`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct CommitMigrationRequest {
-    /// The system.
-    pub system: Uid,
-    /// Version of the spec with which the log assigns the system to this node. If the spec has changed meanwhile, the call
-    /// is repeated.
-    pub version: u64,
 }
