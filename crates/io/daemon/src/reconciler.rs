@@ -41,6 +41,9 @@ const REST_MAX: Duration = Duration::from_secs(5);
 /// Processor time of a run that causes no rest.
 const QUICK_RUN: Duration = Duration::from_millis(10);
 
+/// Rest that a reconciler may skip. So only a series of expensive runs delays it, and not a single busy moment such as a failover.
+const REST_SKIPPED: Duration = Duration::from_secs(20);
+
 /// Times of a reconciler.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
@@ -86,7 +89,7 @@ pub struct Reconciler {
     /// Processor time of the thread at that moment.
     began_busy: Duration,
     next: Instant,
-    /// End of the time in which triggers only wait.
+    /// End of the rest that its runs have earned, including the skipped part.
     rested: Instant,
     /// Pause after the next failure.
     pause: Duration,
@@ -115,7 +118,7 @@ impl Context {
 impl Reconciler {
     /// Requests a run, because something has changed.
     pub fn trigger(&mut self) {
-        self.within(self.pace.gather.max(self.rested.saturating_duration_since(Instant::now())));
+        self.within(self.pace.gather.max(self.rested.saturating_duration_since(Instant::now() + REST_SKIPPED)));
     }
 
     /// Requests a run within this time.
@@ -168,7 +171,8 @@ impl Reconciler {
     fn finish(&mut self, reason: String) {
         let (now, began) = (Instant::now(), self.began);
         let busy = thread_time().saturating_sub(self.began_busy);
-        self.rested = now + REST_MAX.min(busy.saturating_sub(QUICK_RUN) * REST_FACTOR);
+        let rested = self.rested.max(now) + REST_MAX.min(busy.saturating_sub(QUICK_RUN) * REST_FACTOR);
+        self.rested = rested.min(now + REST_SKIPPED + REST_MAX);
         if reason.is_empty() {
             self.pause = self.pace.retry[0];
             self.next = (began + self.pace.interval).max(now + self.pace.gather);
@@ -297,14 +301,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_expensive_run_delays_the_next_one() {
+    async fn only_a_series_of_expensive_runs_delays_the_next_one() {
         let mut names = context().reconciler("names", Pace::every(s(60)));
-        for (busy, rests) in [(Duration::ZERO, false), (QUICK_RUN * 6, true)] {
+        for (earlier, rests) in [(Duration::ZERO, false), (REST_SKIPPED + s(1), true)] {
             assert!(names.due().await);
-            while thread_time() < names.began_busy + busy {}
+            while thread_time() < names.began_busy + QUICK_RUN * 7 {}
+            names.rested = Instant::now() + earlier;
             names.done(Ok::<(), &str>(()));
             names.trigger();
-            assert_eq!(names.next >= names.began + s(1), rests, "after {busy:?}");
+            assert_eq!(names.next >= Instant::now() + s(1), rests, "after {earlier:?}");
         }
     }
 
