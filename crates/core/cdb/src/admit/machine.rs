@@ -42,12 +42,7 @@ pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
     }
     let queues = spec.cpus.get().min(QUEUES_DEFAULT_MAX);
     let cards = u32::try_from(spec.nics.0.len()).unwrap_or(QUEUES_MAX);
-    if old.is_none()
-        && !spec.is_container()
-        && !spec.is_windows()
-        && queues > 1
-        && (1..=QUEUES_MAX / queues).contains(&cards)
-    {
+    if old.is_none() && !spec.is_container() && !spec.is_windows() && queues > 1 && cards <= QUEUES_MAX / queues {
         spec.vm.nic_queues = spec.vm.nic_queues.or(QueueCount::new(queues));
     }
     if !spec.is_windows() {
