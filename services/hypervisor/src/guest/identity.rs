@@ -28,6 +28,9 @@ const NODES_LIMIT: std::time::Duration = std::time::Duration::from_secs(2);
 struct Identity {
     cpu_features: Vec<String>,
     disk_generation: u64,
+    /// Whether the last QEMU was started with an I/O thread. The installed one may be newer.
+    #[serde(default)]
+    has_io_thread: bool,
 }
 
 fn path(system: &Subject) -> PathBuf {
@@ -51,9 +54,14 @@ fn write(system: &Subject, identity: &Identity) -> Result<(), Failure> {
         .map_err(|error| unwritable(&path, &error))
 }
 
+/// Returns whether the running QEMU of the system with this directory for saved memory has an I/O thread.
+pub(crate) fn has_io_thread(memory: &std::path::Path) -> Option<bool> {
+    Some(persist::read::<Identity>(&persist::identity_file(memory)).ok()?.unwrap_or_default().has_io_thread)
+}
+
 /// Describes the running guest, for the QEMU that takes it over.
 pub(crate) async fn of_guest(system: &Subject) -> Result<MachineHost, Failure> {
-    let Identity { cpu_features, disk_generation } = read(system)?;
+    let Identity { cpu_features, disk_generation, .. } = read(system)?;
     Ok(MachineHost { cpu_features, disk_generation, ..accelerator::machine_host(&system.verdict, &system.spec).await? })
 }
 
@@ -84,7 +92,8 @@ pub(crate) async fn prepare(
     additions.cpu_flags =
         if is_plain { Vec::new() } else { cpu::exact_flags(model, &cpu_features, &node.cpu_features) };
     additions.disk_generation = additions.disk_generation.max(read(system)?.disk_generation);
-    write(system, &Identity { cpu_features, disk_generation: additions.disk_generation })
+    let Additions { disk_generation, has_io_thread, .. } = *additions;
+    write(system, &Identity { cpu_features, disk_generation, has_io_thread })
 }
 
 /// Returns the optional features of all nodes to which the running guest could migrate.

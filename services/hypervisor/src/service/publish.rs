@@ -13,6 +13,7 @@ use acp_wire_model::{
 
 use super::{Owner, full_pools, pool_servers};
 use crate::{
+    guest::identity,
     host::{CpuUsage, HostSample},
     metrics,
     names::{CONTAINER, QEMU, machine_template, unit_name},
@@ -124,16 +125,9 @@ impl Owner {
         // Until the verdict is known, the accelerator of a running virtual machine is only assumed.
         let accelerator =
             entry.accelerator.filter(|_| runs && (spec.is_container() || self.verdict.borrow().is_some()));
-        // It does not change while QEMU runs.
-        let known =
-            entry.published.as_ref().filter(|status| status.pid == pid).and_then(|status| status.data_path.clone());
         let data_path = accelerator.filter(|_| !spec.is_container()).and_then(|accelerator| {
-            known.or_else(|| {
-                Some(data_path::describe(
-                    &self.verdict.borrow().as_ref()?.qemu,
-                    crate::host::has_vhost_net(accelerator),
-                ))
-            })
+            let has_io_thread = identity::has_io_thread(&self.store.memory(uid))?;
+            Some(data_path::describe(run, has_io_thread, crate::host::has_vhost_net(accelerator)))
         });
         let status = SystemStatus {
             data_path,
