@@ -2,8 +2,16 @@
 //!
 //! For several channels, QEMU needs an address, and takes no descriptors. So it gets a socket in a directory that only the user of this
 //! system can enter, and the hypervisor gets the other ends.
+//!
+//! **Invariant**: no connection of a sending QEMU breaks or stays blocked. If one does, QEMU can wait forever with its guest paused. So when
+//! the hypervisor gives up or dies, this process reads the rest of the data and drops it.
 
-use std::{io, os::fd::OwnedFd, path::PathBuf, time::Duration};
+use std::{
+    io::{self, Read as _},
+    os::{fd::OwnedFd, unix::net},
+    path::PathBuf,
+    time::Duration,
+};
 
 use acp_base::Failure;
 use acp_wire_api::{Empty, vmm::MigrateRequest};
@@ -39,8 +47,25 @@ pub(crate) async fn begin(
             };
             connections.push(stream.into_std()?.into());
         }
+        if !request.is_incoming {
+            connections.push(drain_later(&connections)?);
+        }
         Ok(connections)
     };
     let connections = timeout(CONNECT_MAX, open_all).await.unwrap_or_else(|late| Err(late.into()));
     Ok((Empty {}, connections.map_err(failed)?))
+}
+
+/// Returns a pipe. When that is closed, all data of the connections is dropped until QEMU closes them.
+fn drain_later(connections: &[OwnedFd]) -> io::Result<OwnedFd> {
+    let (closed, guard) = io::pipe()?;
+    for connection in connections {
+        let (mut closed, mut connection) = (closed.try_clone()?, net::UnixStream::from(connection.try_clone()?));
+        std::thread::Builder::new().name("drain".to_owned()).spawn(move || {
+            closed.read_to_end(&mut Vec::new())?;
+            connection.set_nonblocking(false)?;
+            io::copy(&mut connection, &mut io::sink())
+        })?;
+    }
+    Ok(guard.into())
 }

@@ -28,6 +28,7 @@ interface! {
     /// Executes steps in order. If one fails, the rest is skipped and the previous ones are undone.
     Once Apply(ApplyRequest) -> Empty, Internal, ["hypervisor"];
     /// Lets QEMU begin to send or to receive the guest's memory. Returns its connections as descriptors, the main one first.
+    /// A sender also gets a pipe, last. When that is closed, the rest of the memory is dropped.
     Once Migrate(MigrateRequest) -> Empty, Internal, ["hypervisor"];
     /// Live snapshot: makes a running guest write to new layers, for all disks at the same moment. Before that, its
     /// memory is written, or the guest agent freezes the file systems if there is one. The guest continues in any case,

@@ -5,7 +5,10 @@ use std::{
     io::{self, Write as _},
     net::Shutdown,
     os::{fd::OwnedFd, unix::net::UnixStream},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -18,6 +21,7 @@ use acp_core_system::{
 use acp_io_rpc::UpgradedStream;
 use acp_io_sparse_transfer::Pacer;
 use acp_wire_api::cluster::GetReply;
+use futures_util::future::try_join_all;
 use rustix::{
     io::retry_on_intr,
     pipe::{SpliceFlags, fcntl_setpipe_size, splice},
@@ -47,12 +51,21 @@ pub(crate) fn descriptor(socket: tokio::net::UnixStream) -> Result<OwnedFd, Fail
 #[derive(Clone, Debug)]
 pub(crate) struct Traffic {
     last: Arc<Mutex<Instant>>,
+    /// The same for all connections, if these are only some of them.
+    last_of_all: Option<Arc<Mutex<Instant>>>,
+    /// Whether data was lost.
+    is_broken: Arc<AtomicBool>,
     is_limited: bool,
 }
 
 impl Traffic {
     pub(crate) fn new() -> Self {
-        Self { last: Arc::new(Mutex::new(Instant::now())), is_limited: false }
+        Self {
+            last: Arc::new(Mutex::new(Instant::now())),
+            last_of_all: None,
+            is_broken: Arc::default(),
+            is_limited: false,
+        }
     }
 
     /// The same for the source of a migration, which obeys the rate of its node.
@@ -60,13 +73,27 @@ impl Traffic {
         Self { is_limited: true, ..Self::new() }
     }
 
-    /// Notes progress.
-    pub(crate) fn note(&self) {
-        *self.last.lock() = Instant::now();
+    /// Returns the traffic of some of the connections, whose stall the others do not hide.
+    pub(crate) fn part(&self) -> Self {
+        Self { last: Arc::new(Mutex::new(Instant::now())), last_of_all: Some(Arc::clone(&self.last)), ..self.clone() }
     }
 
-    /// Fails if there was no progress for this long.
+    /// Notes progress.
+    pub(crate) fn note(&self) {
+        self.last_of_all.iter().chain([&self.last]).for_each(|last| *last.lock() = Instant::now());
+    }
+
+    /// Fails if data was lost.
+    pub(crate) fn check_intact(&self) -> Result<(), Failure> {
+        match self.is_broken.load(Ordering::Relaxed) {
+            true => Err(Failure::unavailable("the copy failed: the connection to the other node was closed")),
+            false => Ok(()),
+        }
+    }
+
+    /// Also fails if there was no progress for this long.
     pub(crate) fn check(&self, limit: Duration) -> Result<(), Failure> {
+        self.check_intact()?;
         let silent = self.last.lock().elapsed();
         match silent < limit {
             true => Ok(()),
@@ -92,28 +119,53 @@ impl Traffic {
 /// Forwards data in both directions until both sides have finished or one has failed. Each direction has a thread.
 pub(crate) async fn join(stream: UpgradedStream, qemu: OwnedFd, traffic: Traffic) {
     let (early, node) = stream.into_parts();
-    let sockets = Sockets([node, qemu].map(|socket| Arc::new(UnixStream::from(socket))));
-    let direction = async |from: usize, early: Vec<u8>, traffic: Traffic| {
-        let (from, to) = (Arc::clone(&sockets.0[from]), Arc::clone(&sockets.0[1 - from]));
-        let (ended, has_ended) = oneshot::channel();
-        std::thread::Builder::new()
-            .name("migration".to_owned())
-            .spawn(move || drop(ended.send(splice_all(&from, &to, &early, &traffic))))?;
-        has_ended.await.map_err(io::Error::other)?
-    };
-    let received = Traffic { is_limited: false, ..traffic.clone() };
-    if let Err(error) = tokio::try_join!(direction(0, early, received), direction(1, Vec::new(), traffic)) {
+    let [node, qemu] = [node, qemu].map(Socket::new);
+    let received = splice_in_thread(&node.0, &qemu.0, early, Traffic { is_limited: false, ..traffic.clone() });
+    if let Err(error) = tokio::try_join!(received, splice_in_thread(&qemu.0, &node.0, Vec::new(), traffic)) {
         tracing::debug!(%error, "the connection between two QEMU processes was interrupted");
     }
 }
 
-/// The two sockets of a connection. Dropping them ends the threads that use them.
-struct Sockets([Arc<UnixStream>; 2]);
-
-impl Drop for Sockets {
-    fn drop(&mut self) {
-        self.0.iter().for_each(|socket| drop(socket.shutdown(Shutdown::Both)));
+/// Sends the memory of a guest until QEMU has closed all connections, or one has failed. Never breaks a connection of QEMU: dropping `guard`
+/// makes the machine monitor take over.
+pub(crate) async fn send_memory(connections: Vec<(UpgradedStream, OwnedFd)>, guard: OwnedFd, traffic: Traffic) {
+    let send = async |(stream, qemu): (UpgradedStream, OwnedFd)| {
+        let node = Socket::new(stream.into_parts().1);
+        splice_in_thread(&Arc::new(qemu.into()), &node.0, Vec::new(), traffic.clone()).await
+    };
+    if let Err(error) = try_join_all(connections.into_iter().map(send)).await {
+        tracing::info!(%error, "a connection for the memory of a guest was interrupted");
+        traffic.is_broken.store(true, Ordering::Relaxed);
     }
+    drop(guard);
+}
+
+/// A socket that is shut down when this value is dropped, which ends the threads that use it.
+struct Socket(Arc<UnixStream>);
+
+impl Socket {
+    fn new(socket: OwnedFd) -> Self {
+        Self(Arc::new(socket.into()))
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        drop(self.0.shutdown(Shutdown::Both));
+    }
+}
+
+async fn splice_in_thread(
+    from: &Arc<UnixStream>,
+    to: &Arc<UnixStream>,
+    early: Vec<u8>,
+    traffic: Traffic,
+) -> io::Result<()> {
+    let (from, to, (ended, has_ended)) = (Arc::clone(from), Arc::clone(to), oneshot::channel());
+    std::thread::Builder::new()
+        .name("migration".to_owned())
+        .spawn(move || drop(ended.send(splice_all(&from, &to, &early, &traffic))))?;
+    has_ended.await.map_err(io::Error::other)?
 }
 
 /// Sends `early`, and then all data of `from`, which the kernel passes on without a copy. Blocks the thread.

@@ -39,7 +39,7 @@ use crate::{
         effects::{Purpose, StepContext},
         images, replicas,
     },
-    operations::migration_stream::{self, BUSY_RECEIVING, percent},
+    operations::migration_stream::{self, BUSY_RECEIVING, Traffic, percent},
 };
 
 /// Interval between two progress checks while the guest is paused.
@@ -190,7 +190,8 @@ impl OutgoingMigration {
         self.traffic.note();
         let steps = migrate::finish(&self.progress().await?.jobs, self.journey.is_running);
         let sent = self.while_data_flows::<Apply>(ApplyRequest { steps }).await.map(drop);
-        sent.map_err(|failure| self.check(&failure.message).err().unwrap_or(failure))
+        sent.map_err(|failure| self.check(&failure.message).err().unwrap_or(failure))?;
+        self.traffic.check_intact()
     }
 
     /// Refuses to continue without a quorum: the guest would be paused until there is one.
@@ -347,11 +348,11 @@ impl OutgoingMigration {
             pending().await
         });
         let mut convergence = Convergence::new(self.journey.pause_max, self.journey.misses_writes().await?)?;
-        self.begin_memory(convergence.allowed()).await?;
-        self.traffic.note();
+        let memory = self.begin_memory(convergence.allowed()).await?;
         let (begun, mut runs) = (Instant::now(), true);
         loop {
             let progress = self.while_data_flows::<GetProgress>(Empty {}).await?;
+            self.traffic.check_intact()?;
             match progress.migration.as_str() {
                 "pre-switchover" => break,
                 "failed" | "cancelled" => return Err(broken(&progress.migration_error)),
@@ -359,7 +360,7 @@ impl OutgoingMigration {
                 _ => {}
             }
             migrate::copies(&progress.jobs).try_for_each(|job| self.check(&job.error))?;
-            self.traffic.check(STALL_MAX)?;
+            memory.check(STALL_MAX)?;
             tokio::select! {
                 () = &mut stands, if runs => {
                     runs = false;
@@ -417,7 +418,7 @@ impl OutgoingMigration {
     }
 
     /// Opens all connections for the memory. Only then does QEMU begin to send, so a missing one costs the guest nothing.
-    async fn begin_memory(&self, pause: Duration) -> Result<(), Failure> {
+    async fn begin_memory(&self, pause: Duration) -> Result<Traffic, Failure> {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let channels = migrate::channels(self.journey.system.spec.memory_bytes, processors);
         let mut streams = vec![self.connect(Part::Memory, channels).await?];
@@ -427,15 +428,19 @@ impl OutgoingMigration {
         }
         self.apply(migrate::prepare_sending(pause, channels)).await?;
         let request = MigrateRequest { is_incoming: false, channels };
-        let (_empty, sockets) = self.vmm().call_fds::<Migrate>(request, Vec::new()).await?;
-        streams.into_iter().zip(sockets).for_each(|(stream, socket)| self.join(stream, socket));
-        Ok(())
+        let (_empty, mut sockets) = self.vmm().call_fds::<Migrate>(request, Vec::new()).await?;
+        let guard = sockets.pop().ok_or_else(|| Failure::internal("its QEMU has no connection"))?;
+        let traffic = self.traffic.part();
+        traffic.note();
+        self.carry(migration_stream::send_memory(streams.into_iter().zip(sockets).collect(), guard, traffic.clone()));
+        Ok(traffic)
     }
 
     /// Opens a connection to the QEMU on the target, as a descriptor for the local QEMU.
     async fn open_stream(&self, part: Part) -> Result<OwnedFd, Failure> {
         let (near, far) = socket_pair()?;
-        self.join(self.connect(part, 0).await?, migration_stream::descriptor(near)?);
+        let (stream, qemu) = (self.connect(part, 0).await?, migration_stream::descriptor(near)?);
+        self.carry(migration_stream::join(stream, qemu, self.traffic.clone()));
         Ok(far)
     }
 
@@ -444,8 +449,9 @@ impl OutgoingMigration {
         Ok(self.journey.there().bulk().upgrade::<TransferPart>(request).await?.1)
     }
 
-    fn join(&self, stream: UpgradedStream, qemu: OwnedFd) {
-        let (end, joined) = (self.ways.clone(), migration_stream::join(stream, qemu, self.traffic.clone()));
+    /// Forwards data in the background, until the migration is undone.
+    fn carry(&self, joined: impl Future<Output = ()> + Send + 'static) {
+        let end = self.ways.clone();
         self.journey.context.tasks.spawn("connection of a migration", async move {
             let _ended = end.run_until_cancelled(joined).await;
         });

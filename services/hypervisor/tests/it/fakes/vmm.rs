@@ -121,7 +121,7 @@ fn router(world: &World, instance: &str) -> Router {
         "pre-switchover"
             .clone_into(&mut world.lock().hardware.get_mut(&instance).expect("it was spawned").progress.migration);
         let socket = |_channel| std::os::unix::net::UnixStream::pair().expect("a pair").0.into();
-        Ok((Empty {}, (0..=call.request.channels).map(socket).collect()))
+        Ok((Empty {}, (0..=call.request.channels + u8::from(!call.request.is_incoming)).map(socket).collect()))
     });
     routes.once::<SwitchDisks, _>(|(world, instance), call| async move {
         world.called::<SwitchDisks>("").await?;
