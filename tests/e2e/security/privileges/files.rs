@@ -67,6 +67,8 @@ const RULES: &[Rule] = &[
     Rule("run/pipeline/*.sock", 's', ROOT, GROUP, &[0o660]),
     Rule("run/leases", 'd', ROOT, ROOT, &[0o711]),
     Rule("run/leases/*", 'd', System, System, &[0o700]),
+    Rule("run/streams", 'd', ROOT, ROOT, &[0o711]),
+    Rule("run/streams/*", 'd', System, System, &[0o700]),
     Rule("run/vmm", 'd', ROOT, ROOT, &[0o755]),
     Rule("run/vmm/*.sock", 's', ROOT, GROUP, &[0o660]),
     Rule("run/vmm/*", 'd', ROOT, ROOT, &[0o711]),
