@@ -3,8 +3,8 @@
 use std::{io::Write as _, path::PathBuf, process::ExitCode};
 
 use acp_dev_bench::{
-    Peers, Report, Setup, alarm, api, bare_tls, catch_up, detect, failover_guest, failover_leader, footprint, history,
-    join, lease_load, local_call, messages, moves, propagate, reads, recover, remote_call, scale, spec_write,
+    Peers, Report, Setup, alarm, api, bare_tls, catch_up, detect, failover_guest, failover_leader, history, join,
+    lease_load, local_call, memory, messages, moves, propagate, reads, recover, remote_call, scale, spec_write,
     system_start, tunnel, watch,
 };
 use anyhow::Result;
@@ -37,7 +37,7 @@ enum Bench {
     /// Start of a system, compared with starting QEMU by hand
     SystemStart,
     /// Memory of the daemons of an idle node, and of a vmm
-    Footprint,
+    Memory,
     /// Recovery of each daemon after it was killed
     Recover,
     /// Listing 10,000 objects, and the delay from publishing to the watch event
@@ -111,7 +111,7 @@ fn run(arguments: &Arguments) -> Result<Option<Report>> {
     match arguments.name {
         Bench::LocalCall => local_call::run(&setup).map(Some),
         Bench::SystemStart => system_start::run(&setup).map(Some),
-        Bench::Footprint => footprint::run(&setup).map(Some),
+        Bench::Memory => memory::run(&setup).map(Some),
         Bench::Recover => recover::run(&setup).map(Some),
         Bench::Watch => watch::run(&setup).map(Some),
         Bench::RemoteCall => remote_call::run(&setup).map(Some),

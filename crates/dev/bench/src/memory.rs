@@ -65,7 +65,7 @@ pub fn run(setup: &Setup) -> Result<Report> {
         Figure::at_most("daemons of a node among five, PSS", megabytes(of_five), CLUSTER_LIMIT, "MB"),
         Figure::at_most("a vmm, PSS", megabytes(vmm), VMM_LIMIT, "MB"),
     ];
-    Ok(Report { bench: "footprint", figures })
+    Ok(Report { bench: "memory", figures })
 }
 
 /// Returns the memory of the largest node in a cluster of five, once memory is stable.

@@ -23,7 +23,7 @@ pub(crate) const FEATURE: &str = "--features=acp-dev-bench/program";
 
 /// Benchmarks that are scripts, because they need a lab and outside programs, like journeys.
 const SCRIPTS: [&str; 9] =
-    ["mirror", "web-list", "disk", "migration", "backup", "container", "boot-storm", "idle", "large-site"];
+    ["mirror", "web-list", "disk", "migration", "backup", "container", "boot-storm", "footprint", "large-site"];
 
 /// Runs a benchmark on its own node, and prints its figures. Without a name, lists the benchmarks.
 pub(crate) fn bench(name: Option<&str>, json: bool) -> Result<()> {

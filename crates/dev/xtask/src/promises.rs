@@ -11,7 +11,7 @@ pub(crate) const PAGE: &str = "docs/promises.md";
 
 /// The page that charts the ratios of some benchmarks.
 const CHART_PAGE: &str = "docs/speed.md";
-const CHARTED: [&str; 7] = ["disk", "migration", "backup", "container", "boot-storm", "idle", "web-list"];
+const CHARTED: [&str; 7] = ["disk", "migration", "backup", "container", "boot-storm", "footprint", "web-list"];
 
 /// Characters of a bar for equal speed, and the most.
 const BAR_EQUAL: u8 = 10;
