@@ -158,12 +158,12 @@ impl FailoverTask {
         };
         let (_at, view) = seen.insert(view);
         let Some(system) = view.system(&name).cloned() else { return Ok(()) };
-        let mut ranked = self.placer.rank(view.clone(), &system);
+        let mut ranked = self.placer.rank(view, &system);
         let mut fit = "fits best";
         if !ranked.iter().any(|(to, share)| *to != from && share.is_ok())
-            && let Some(emptier) = view.after_preemption(&system)
+            && let Some(mut emptier) = view.after_preemption(&system)
         {
-            (ranked, fit) = (self.placer.rank(emptier, &system), "has room without its systems of low priority");
+            (ranked, fit) = (self.placer.rank(&mut emptier, &system), "has room without its systems of low priority");
         }
         let nodes = self.database.look(nodes).await?;
         let able = ranked.iter().filter_map(|(to, share)| Some((to, *nodes.get(to)?, share.as_ref().ok()?)));

@@ -118,9 +118,9 @@ impl Placer {
         ))
     }
 
-    /// Ranks the nodes for an existing system.
-    pub(crate) fn rank(&self, view: View, system: &System) -> Vec<RankedNode> {
-        rank(&with(&mut self.recent.lock(), view, false), system)
+    /// Adds the recent placements to the view, and ranks the nodes for an existing system.
+    pub(crate) fn rank(&self, view: &mut View, system: &System) -> Vec<RankedNode> {
+        rank(with(&mut self.recent.lock(), view, false), system)
     }
 
     /// Remembers that the system is on this node from now on, before the log shows it.
@@ -200,10 +200,10 @@ type Recent = VecDeque<(Instant, System)>;
 
 /// Ranks the nodes for a new system, and remembers it on the best one. Other new systems are counted as running,
 /// because most are started immediately. If no node has room then, they are counted as they are.
-fn choose(recent: &mut Recent, view: View, system: &System) -> Vec<RankedNode> {
-    let mut ranked = rank(&with(recent, view.clone(), true), system);
+fn choose(recent: &mut Recent, mut view: View, system: &System) -> Vec<RankedNode> {
+    let mut ranked = rank(with(recent, &mut view.clone(), true), system);
     if best(&ranked).is_none() {
-        ranked = rank(&with(recent, view, false), system);
+        ranked = rank(with(recent, &mut view, false), system);
     }
     if let Some((node, _share)) = best(&ranked) {
         remember(recent, &System { is_on: false, ..system.clone() }, node);
@@ -212,7 +212,7 @@ fn choose(recent: &mut Recent, view: View, system: &System) -> Vec<RankedNode> {
 }
 
 /// Adds the recent placements to the view. With `starts`, all of them are counted as running.
-fn with(recent: &mut Recent, mut view: View, starts: bool) -> View {
+fn with<'a>(recent: &mut Recent, view: &'a mut View, starts: bool) -> &'a View {
     let now = Instant::now();
     recent.retain(|(put, _system)| now.duration_since(*put) < RECENT);
     for (_put, system) in recent.iter() {

@@ -254,24 +254,34 @@ impl Owner {
     /// Runs until the service drains.
     pub(crate) async fn run(mut self, mut messages: mpsc::Receiver<Message>, mut requests: mpsc::Receiver<Request>) {
         let drain = self.context.drain.clone();
+        let mut deadline = tokio::time::Instant::now() + self.until_next_deadline();
         loop {
-            let pause = self.until_next_deadline();
             tokio::select! {
                 () = drain.cancelled() => return,
                 message = messages.recv() => match message {
+                    // It changes nothing, and the plan of a drain sends one for each system. A tick looks at all of them.
+                    Some(question @ Message::CheckMove { .. }) => {
+                        self.take(question);
+                        continue;
+                    }
                     // Failures that are caused by the shutdown of the service must not reach the state machines.
                     Some(message) if !drain.is_cancelled() => self.take(message),
                     Some(_) | None => return,
                 },
                 request = requests.recv() => match request {
+                    Some(question @ Request::AskRoom { .. }) => {
+                        self.take_request(question);
+                        continue;
+                    }
                     Some(request) if !drain.is_cancelled() => self.take_request(request),
                     Some(_) | None => return,
                 },
                 change = self.objects.next() => self.take_object(change),
                 () = self.leases.renewal.ended() => {}
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep_until(deadline) => {}
             }
             self.tick();
+            deadline = tokio::time::Instant::now() + self.until_next_deadline();
         }
     }
 

@@ -59,7 +59,7 @@ impl Maintainer {
     pub(crate) async fn plan(&self, maintenance: &Maintenance) -> Result<Drain, Failure> {
         let (mut view, mut plan) = (self.placer.view().await?, Drain::default());
         for system in self.leaving(maintenance, &view) {
-            match self.target(&view, &system).await {
+            match self.target(&mut view, &system).await {
                 Ok(to) => {
                     view.put_on(&system, &to);
                     plan.migrations.push(PlannedMove { system: system.name, to });
@@ -213,8 +213,7 @@ impl Maintainer {
 
     /// Migrates a system to the first node that can run it, and waits for the end.
     async fn send(&self, maintenance: &Maintenance, system: &System) -> Result<(), Failure> {
-        let view = self.placer.view().await?;
-        let to = self.target(&view, system).await?;
+        let to = self.target(&mut self.placer.view().await?, system).await?;
         self.placer.put(system, &to);
         if !system.spec.floating
             && !maintenance.is_drained()
@@ -250,9 +249,9 @@ impl Maintainer {
 
     /// Returns the first node of the ranking whose hypervisor can run the system. Otherwise returns the reasons of all
     /// nodes in one sentence.
-    async fn target(&self, view: &View, system: &System) -> Result<Name, Failure> {
+    async fn target(&self, view: &mut View, system: &System) -> Result<Name, Failure> {
         let (here, mut reasons) = (self.here(), Vec::new());
-        for (node, share) in self.placer.rank(view.clone(), system).into_iter().filter(|(node, _share)| *node != here) {
+        for (node, share) in self.placer.rank(view, system).into_iter().filter(|(node, _share)| *node != here) {
             if let Err(reason) = share {
                 reasons.push(format!("{node} {reason}"));
                 continue;
