@@ -172,8 +172,15 @@ impl Domain {
         let rollups = self.rollups.as_ref().and_then(RollUps::next_deadline);
         let others =
             [self.ring.next_deadline(), self.sockets.next_deadline(), self.inbound_slots.next_deadline(), rollups];
-        let parts = [self.sync.next_deadline(), self.test.next_deadline(), self.inter_domain.next_deadline()];
-        others.into_iter().flatten().chain(parts).fold(boot_now() + SLEEP_MAX, BootInstant::min)
+        // These two have no work without other nodes, and their timers would be most of the wake-ups of an idle one.
+        let with_peers = [self.test.next_deadline(), self.inter_domain.next_deadline()];
+        let with_peers = with_peers.into_iter().filter(|_at| !self.peers.borrow().is_alone());
+        others
+            .into_iter()
+            .flatten()
+            .chain(with_peers)
+            .chain([self.sync.next_deadline()])
+            .fold(boot_now() + SLEEP_MAX, BootInstant::min)
     }
 
     /// Applies changes of the member list.

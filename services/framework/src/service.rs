@@ -410,7 +410,8 @@ impl Service {
         let is_idle = |unit: &Unit| {
             unit.group.cpu().is_some_and(|cpu| cpu.as_millis().abs_diff(unit.stats.cpu_ms.into()) < IDLE_CPU_MS)
         };
-        let is_due = |unit: &&Unit| self.measurements % IDLE_ROUNDS == 1 || unit.stats.cpu_ms == 0 || !is_idle(unit);
+        let is_due =
+            |unit: &&Unit| self.measurements % IDLE_ROUNDS == 1 || unit.stats.memory_bytes == 0 || !is_idle(unit);
         let names: Vec<UnitName> = self.units.values().filter(is_due).map(|unit| unit.name.clone()).collect();
         names.iter().for_each(|name| self.measure_unit(name));
         self.snapshot.send_replace(Arc::new(self.list()));
