@@ -30,6 +30,9 @@ pub const CHANNELS: RangeInclusive<u8> = 2..=8;
 /// Memory of a guest for which another channel is worth its buffers.
 const MEMORY_PER_CHANNEL: ByteSize = ByteSize::gib(1);
 
+/// Size of the bitmap of a disk copy from which its units grow: 4 MiB.
+const BITMAP_BITS_MAX: u64 = 32 << 20;
+
 /// First throttling. QEMU begins with 20 %, and needs many passes until that has an effect.
 const SLOWED_PERCENT_FIRST: u32 = 50;
 
@@ -94,16 +97,25 @@ fn copy(slot: u32, how: &str, from: &BlockNode, is_above: bool) -> Vec<Step> {
     // A disk that has grown since the layer was frozen is larger on the target than the layer.
     let target =
         json!({ "driver": "raw", "node-name": name, "size": from.size_bytes, "discard": "unmap", "file": file });
-    let job = json!({
+    let mut job = json!({
         "job-id": name, "device": from.name, "target": name, "sync": if is_above { "top" } else { "full" },
         // The jobs must not disappear by themselves, so that their result can be read later.
         "auto-dismiss": false, "on-source-error": "report", "on-target-error": "report",
     });
+    if how == "blockdev-mirror" {
+        job["granularity"] = json!(granularity_bytes(from.size_bytes));
+    }
     vec![
         Step { takes_fd: true, ..undone("getfd", json!({ "fdname": name }), "closefd", json!({ "fdname": name })) },
         undone("blockdev-add", target, "blockdev-del", json!({ "node-name": name })),
         plain(how, job),
     ]
+}
+
+/// Returns the unit in which a disk of this size is copied. With QEMU's default of 64 KiB, each small write of the guest would take that
+/// much on the target. Large disks get larger units, so that the bitmap of the job stays small.
+fn granularity_bytes(disk_bytes: u64) -> u64 {
+    (disk_bytes / BITMAP_BITS_MAX).next_power_of_two().clamp(4 << 10, 64 << 10)
 }
 
 /// Returns the jobs that copy disks.
@@ -264,6 +276,12 @@ mod tests {
         let counts = [(1, 64), (4, 64), (512, 64), (512, 6), (512, 1)]
             .map(|(gib, processors)| channels(ByteSize::gib(gib), processors));
         assert_eq!(counts, [2, 4, 8, 3, 2]);
+    }
+
+    #[test]
+    fn only_large_disks_are_copied_in_large_units() {
+        let units = [0, 128, 512, 8 << 10].map(|gib| granularity_bytes(ByteSize::gib(gib).0) >> 10);
+        assert_eq!(units, [4, 4, 16, 64]);
     }
 
     #[test]
