@@ -92,6 +92,8 @@ fn render(system: &Object, spec: &SystemSpec, related: &RelatedObjects, now_ms: 
         .map(|used| format!("{} of ", size(used.min(memory) >> 20 << 20)));
     rows.push(("Memory", format!("{}{}", used.unwrap_or_default(), size(memory))));
     rows.extend(disks(spec, &related.volumes).into_iter().map(|disk| ("Disks", disk)));
+    let data_path = status.as_ref().and_then(|status| status.data_path.as_deref());
+    rows.extend(data_path.into_iter().flat_map(|text| text.split("; ")).map(|part| ("Data path", part.to_owned())));
     let snapshots: Vec<SnapshotStatus> = related.snapshots.iter().filter_map(Object::status_as).collect();
     let latest = snapshots.iter().max_by_key(|snapshot| snapshot.taken_ms);
     let latest = latest
