@@ -67,7 +67,7 @@ compare() {
         iops "$3" --time_based --runtime 1500ms "${@:5}" >>ours
         for peer in $4; do iops "$peer" --time_based --runtime 1500ms "${@:5}" >>"$peer.runs"; done
     done
-    for peer in $4; do echo "$(median "$peer.runs") $peer"; done | sort --numeric-sort | tee /dev/stderr | awk 'END { print $1 }' >peer
+    for peer in $4; do echo "$(median "$peer.runs") $peer"; done | sort --numeric-sort | awk '{ print >"/dev/stderr" } END { print $1 }' >peer
     rm ./*.runs
     figure "$1" 'per second' '>=' "$2"
 }

@@ -176,7 +176,7 @@ keep_logs() {
     for query in health 'node list' 'system list' 'job list' 'event list' 'service log hub'; do
         limit_s=30 run acpctl $query
     done
-    for system in $(limit_s=30 acpctl system list | awk 'NR > 1 { print $1 }'); do
+    for system in $(limit_s=30 acpctl system list | awk 'NR > 1 && NR <= 51 { print $1 }'); do
         limit_s=30 acpctl logs "$system" >"system-$system.log" 2>&1
     done
     cp -r --parents ./*.log lab/n*/log "$logs"
