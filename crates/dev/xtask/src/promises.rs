@@ -10,8 +10,9 @@ use crate::{command::workspace, test::TIERS};
 pub(crate) const PAGE: &str = "docs/promises.md";
 
 /// The page that charts the ratios of some benchmarks.
-const CHART_PAGE: &str = "docs/speed.md";
-const CHARTED: [&str; 7] = ["disk", "migration", "backup", "container", "boot-storm", "footprint", "web-list"];
+pub(crate) const CHART_PAGE: &str = "docs/speed.md";
+const CHARTED: [&str; 9] =
+    ["disk", "migration", "backup", "container", "boot-storm", "footprint", "large-site", "mirror", "web-list"];
 
 /// Characters of a bar for equal speed, and the most.
 const BAR_EQUAL: u8 = 10;
@@ -91,7 +92,12 @@ fn chart(rows: &str) -> String {
         let (true, Ok(own), Ok(other)) = (CHARTED.contains(&bench), ours.parse::<f64>(), peer.parse::<f64>()) else {
             continue;
         };
-        let factor = if unit == "per second" { own / other } else { other / own };
+        let factor = match (bench, unit) {
+            (_, "per second" | "KiB/s") => own / other,
+            // Its peer has a tenth of the systems.
+            ("large-site", _) => other * 10.0 / own,
+            _ => other / own,
+        };
         let bar = "█".repeat((0..BAR_MAX).filter(|at| f64::from(*at) + 0.5 < factor * f64::from(BAR_EQUAL)).count());
         let target = match (limit, holds) {
             ("", _) => "",

@@ -166,7 +166,7 @@ fn store(record: &Record) -> Result<()> {
 fn commit() -> Result<String> {
     let git = |arguments: &[&str]| output(command("git", arguments).current_dir(workspace()));
     let id = git(&["rev-parse", "--short=8", "HEAD"]).context("results are recorded only in a git checkout")?;
-    let own = [RECORD, promises::FIGURES, promises::PAGE];
+    let own = [RECORD, promises::FIGURES, promises::PAGE, promises::CHART_PAGE];
     let is_dirty = git(&["status", "--porcelain"])?.lines().any(|line| !own.iter().any(|path| line.ends_with(path)));
     Ok(format!("{}{}", id.trim(), if is_dirty { "+" } else { "" }))
 }
