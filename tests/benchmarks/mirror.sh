@@ -65,17 +65,18 @@ directory=/run/acp-mirror/$(mirror_field ours-1 number)
 write_speed() {
     on n1 fio --name write --filename "$2" --size 24M --output-format json "${@:3}" | jq ".jobs[0].write.$1 | round"
 }
-# Layers in a mirror are written through the page cache, and a raw device directly.
+# compare_writes ROUNDS FIELD OPTION...: layers in a mirror are written through the page cache, and a raw device directly.
 compare_writes() {
-    for _ in 1 2 3; do
-        write_speed "$1" "$directory/fio" "${@:2}" >>ours
-        write_speed "$1" /dev/drbd0 --direct 1 "${@:2}" >>peer
+    for _ in $(seq "$1"); do
+        write_speed "$2" "$directory/fio" "${@:3}" >>ours
+        write_speed "$2" /dev/drbd0 --direct 1 "${@:3}" >>peer
     done
 }
 for file in "$directory/fio" /dev/drbd0; do run on n1 dd if=/dev/zero of=$file bs=1M count=24 conv=fsync; done
-compare_writes iops --rw randwrite --bs 4k --fdatasync 1 --time_based --runtime 4
+# The speed of an emulated server varies by half within seconds, so there are many short rounds.
+compare_writes 15 iops --rw randwrite --bs 4k --fdatasync 1 --time_based --runtime 2
 figure 'writes of 4 KiB with fdatasync, beside DRBD by hand' 'per second' '>=' 0.6
-compare_writes bw --rw write --bs 1M --end_fsync 1
+compare_writes 3 bw --rw write --bs 1M --end_fsync 1
 figure 'sequential writes of 1 MiB, beside DRBD by hand' KiB/s '>=' 0.8
 
 step "Resync after 100 MiB of changes"
@@ -96,7 +97,7 @@ pause_ms() { acpctl -o json system move "$1" "$2" | jq --exit-status .result.pau
 # The same file system as in a mirror. Without the option, it needs a larger device.
 run on n1 sh -ec 'mkfs.xfs -q -f -K --unsupported /dev/drbd0; mount /dev/drbd0 /mnt'
 for system in ours-1 peer-1; do eventually acpctl system start $system; done
-for way in n1:n2 n2:n1 n1:n2 n2:n1; do
+for way in n1:n2 n2:n1 n1:n2 n2:n1 n1:n2 n2:n1; do
     from=${way%:*} to=${way#*:}
     pause_ms ours-1 "$to" >>ours
     plain=$(pause_ms peer-1 "$to")
