@@ -112,7 +112,8 @@ run acpctl system stop --force ours-1 peer-1
 # fail_over SYSTEM...: adds the time from the silence of n1 until all run on n2 to the file `ours` or `peer`.
 fail_over() {
     local begun system
-    run acpctl system start "$@"
+    # After the silence of the previous round, the NFS client takes some seconds to reach its server again.
+    eventually acpctl system start "$@"
     eventually are_protected
     run acpctl hub transfer n2
     run lab silence n1
