@@ -137,9 +137,10 @@ figure 'failover, beside a system on NFS' ms '<=' 1.3
 
 step "Failover of ten systems"
 run acpctl node set n1 n2 --overcommit 250%
-for number in {2..10}; do create $number; done
-fail_over ours-{1..10}
-fail_over peer-{1..10}
+# The first two systems have used up their three failovers in ten minutes, and would wait.
+for number in {2..11}; do create $number; done
+fail_over ours-{2..11}
+fail_over peer-{2..11}
 figure 'failover of ten systems, beside ten on NFS' ms '<=' 1.5
 
 end_report
