@@ -166,6 +166,8 @@ async fn only_layers_in_use_delay_their_merge() {
         let request = api::FreezeRequest { volume: "b".into(), ..freeze(layer, None, Some("kept")) };
         rig.client().call::<api::Freeze>(request).await.expect("frozen");
     }
+    // This reader leaves before its handshake, like a backup that fails at its next disk.
+    drop(disk.open(2, None).await.expect("opened"));
     let (_reply, connection) = disk.open(2, None).await.expect("opened");
     for name in ["a", "b"] {
         for layer in [1, 2] {

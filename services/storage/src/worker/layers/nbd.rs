@@ -4,7 +4,7 @@
 
 use std::{
     fs::File,
-    io,
+    io::{self, Write as _},
     os::{
         fd::{AsRawFd as _, OwnedFd},
         unix::net::{UnixListener, UnixStream as StdStream},
@@ -39,8 +39,10 @@ pub(crate) async fn serve(
     limit: Duration,
 ) -> Result<(Process, UnixStream), WorkerError> {
     let failed = || WorkerError::io("connect to the server of a disk");
-    let (listener, connection) = connect(sockets).map_err(failed())?;
+    let (listener, connection, closing) = connect(sockets).map_err(failed())?;
     let mut command = Command::new(PROGRAM).time_limit(limit).listen(listener.into());
+    // The server keeps it open, so that it can send its replies.
+    command.inherit(rustix::io::fcntl_dupfd_cloexec(closing, 4).map_err(|error| failed()(error.into()))?);
     // The server gets its socket as descriptor 3. A layer has that number if this process has closed it before.
     let moved = layers.into_iter().map(|(layer, format)| Ok((rustix::io::fcntl_dupfd_cloexec(layer, 4)?, format)));
     let disk = tool::chain_node(&mut command, moved.collect::<io::Result<Vec<_>>>().map_err(failed())?);
@@ -55,17 +57,32 @@ pub(crate) async fn serve(
     Ok((process, connection))
 }
 
-/// Creates a listening socket without a name, and the only connection to it.
-fn connect(sockets: &Path) -> io::Result<(UnixListener, UnixStream)> {
+/// Creates a listening socket without a name, and its only two connections: that of the client, and one that ends the server.
+///
+/// The server ends only after a client that has completed the handshake. Otherwise it would keep its layers from being merged until its
+/// time limit. It accepts the second connection when the first is closed, and finds a handshake and a request to disconnect there.
+fn connect(sockets: &Path) -> io::Result<(UnixListener, UnixStream, StdStream)> {
     // The path of the directory could be too long for the name of a socket.
     let directory = File::open(sockets)?;
     let path = format!("/proc/self/fd/{}/{}", directory.as_raw_fd(), new_uid().simple());
     let listener = UnixListener::bind(&path)?;
-    let connection = StdStream::connect(&path);
+    let (connection, closing) = (StdStream::connect(&path), StdStream::connect(&path));
     std::fs::remove_file(&path)?;
-    let connection = connection?;
+    let (connection, mut closing) = (connection?, closing?);
+    closing.write_all(&[handshake(), request(NbdCommand::Disconnect, 0, 0)].concat())?;
     connection.set_nonblocking(true)?;
-    Ok((listener, UnixStream::from_std(connection)?))
+    Ok((listener, UnixStream::from_std(connection)?, closing))
+}
+
+/// Returns the client's part of the handshake, which selects the default export.
+fn handshake() -> Vec<u8> {
+    [&CLIENT_FLAGS.to_be_bytes()[..], b"IHAVEOPT", &OPTION_EXPORT_NAME.to_be_bytes(), &[0; 4]].concat()
+}
+
+/// Returns the header of a request.
+fn request(command: NbdCommand, offset: u64, bytes: u32) -> Vec<u8> {
+    let start = [REQUEST, command as u32].map(u32::to_be_bytes).concat();
+    [&start[..], &[0; 8], &offset.to_be_bytes(), &bytes.to_be_bytes()].concat()
 }
 
 const CLIENT_FLAGS: u32 = 3;
@@ -97,8 +114,7 @@ impl Disk {
         if !greeting.starts_with(b"NBDMAGICIHAVEOPT") {
             return Err(io::Error::other("the server does not speak NBD"));
         }
-        let option = [&b"IHAVEOPT"[..], &OPTION_EXPORT_NAME.to_be_bytes(), &[0; 4]].concat();
-        stream.write_all(&[&CLIENT_FLAGS.to_be_bytes()[..], &option].concat()).await?;
+        stream.write_all(&handshake()).await?;
         let mut size_and_flags = [0; 10];
         stream.read_exact(&mut size_and_flags).await?;
         Ok(Self(stream))
@@ -136,13 +152,7 @@ impl Disk {
     }
 
     async fn send(&mut self, deed: NbdCommand, offset: u64, bytes: u32, data: &[u8]) -> io::Result<()> {
-        let mut request = Vec::with_capacity(28);
-        request.extend(REQUEST.to_be_bytes());
-        request.extend((deed as u32).to_be_bytes());
-        request.extend([0; 8]);
-        request.extend(offset.to_be_bytes());
-        request.extend(bytes.to_be_bytes());
-        self.0.write_all(&request).await?;
+        self.0.write_all(&request(deed, offset, bytes)).await?;
         self.0.write_all(data).await
     }
 }
