@@ -188,7 +188,12 @@ fn whole_life(world: &World) -> Result<()> {
     drop(inside);
     world.stop_system("safe")?;
     let id = first["id"].as_str().context("an id")?;
+    // The name that the restore would give to its snapshot is taken.
+    let taken = acp_base::WallTime(first["state"]["taken_ms"].as_u64().with_context(|| first.to_string())?).to_string();
+    let digits: String = taken.chars().filter(char::is_ascii_digit).take(14).collect();
+    world.node.run(&["snapshot", "create", &format!("safe/nas-{digits}")])?;
     world.node.run(&["--yes", "backup", "restore", "nas/safe", "--at", id])?;
+    world.node.run(&["--yes", "snapshot", "delete", &format!("safe/nas-{digits}")])?;
     let restored = nas.present("safe")?;
     ensure!(restored["root"] == then["safe-root"] && restored["data"] == then["safe-data"], "the first backup differs");
     let plan = world.node.json(&["backup", "restore", "nas/safe", "--disk", "data", "--plan"])?;

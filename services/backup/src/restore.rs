@@ -325,14 +325,18 @@ pub(crate) async fn name_snapshot(
 ) -> Result<Name, Failure> {
     let digits: String =
         WallTime(backup.state.taken_ms).to_string().chars().filter(char::is_ascii_digit).take(DIGITS).collect();
-    let snapshot = format!("{prefix}-{digits}").parse();
-    let request = NameSnapshotRequest {
-        system,
-        restore_point: backup.state.restore_point,
-        snapshot: snapshot.map_err(|error| Failure::invalid(format!("the name of the snapshot: {error}")))?,
-        until_ms: Some(wall_now().0 + keep_ms),
+    let name_as = async |snapshot: String| {
+        let snapshot =
+            snapshot.parse().map_err(|error| Failure::invalid(format!("the name of the snapshot: {error}")))?;
+        let until_ms = Some(wall_now().0 + keep_ms);
+        let request = NameSnapshotRequest { system, restore_point: backup.state.restore_point, snapshot, until_ms };
+        api.service("storage").call::<NameSnapshot>(request).await.map(|reply| reply.snapshot)
     };
-    api.service("storage").call::<NameSnapshot>(request).await.map(|reply| reply.snapshot)
+    match name_as(format!("{prefix}-{digits}")).await {
+        // Another backup was taken in the same second, or a user has chosen that name.
+        Err(failure) if failure.code == Code::AlreadyExists => name_as(format!("{prefix}-{:.8}", backup.id)).await,
+        named => named,
+    }
 }
 
 /// Opens the content of a disk, or the differences to another backup of it.
