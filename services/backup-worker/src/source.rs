@@ -52,7 +52,7 @@ impl Disk {
         let text = text.map_err(WorkerError::io(format!("read the changes of disk {name}")))?;
         let changes = serde_json::from_slice(&text);
         let changes = changes.map_err(|error| WorkerError::Invalid(format!("changes of disk {name}: {error}")))?;
-        let client = Client::new(fds.0, silence);
+        let client = Client::after_request(fds.0, silence);
         let client = client.map_err(|source| WorkerError::Disk { disk: name.clone(), source })?;
         Ok(Self { client, changes })
     }

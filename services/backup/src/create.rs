@@ -305,7 +305,11 @@ impl Attempt<'_> {
         let request = OpenLayerRequest { pool, volume, restore_point, since };
         let (reply, mut fds) = storage.call_fds::<OpenLayer>(request, Vec::new()).await?;
         let socket = fds.pop().ok_or_else(|| Failure::internal("storage has sent no connection to the disk"))?;
-        Ok([socket, to_file("changes", &reply.extents)?])
+        // The worker gets the socket only when the changes of all disks are known, which takes long with large ones.
+        let socket = std::os::unix::net::UnixStream::from(socket);
+        acp_io_nbd::request_default_disk(&socket)
+            .map_err(|error| Failure::unavailable(format!("disk {} cannot be read: {error}", disk.name)))?;
+        Ok([socket.into(), to_file("changes", &reply.extents)?])
     }
 
     /// Returns the restore point on which the next backup can be based if this one has failed.

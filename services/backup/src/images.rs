@@ -79,6 +79,7 @@ pub(crate) async fn store(to: &Destination<'_>, image: Uid) -> Result<(), Failur
     let extents: Vec<Extent> =
         used.map(|offset| Extent { offset, bytes: step.min(size - offset), is_zero: false }).collect();
     let (near, far) = UnixStream::pair().map_err(failed)?;
+    acp_io_nbd::request_default_disk(&far).map_err(failed)?;
     // It ends when the worker disconnects.
     std::thread::Builder::new()
         .spawn(move || drop(acp_io_nbd::serve(&near, &mut ImageFile(file, size))))

@@ -52,11 +52,30 @@ impl Client {
     /// # Errors
     /// If the peer is no NBD server, rejects the connection, or does not answer in time.
     pub fn new(socket: OwnedFd, silence: Duration) -> Result<Self, NbdError> {
+        Self::with_handshake(socket, silence, |stream| handshake::select(stream, ""))
+    }
+
+    /// Like [`Client::new`], for a socket that was given to [`request_default_disk`](crate::request_default_disk).
+    ///
+    /// # Errors
+    /// See [`Client::new`].
+    pub fn after_request(socket: OwnedFd, silence: Duration) -> Result<Self, NbdError> {
+        Self::with_handshake(socket, silence, |stream| {
+            handshake::read_greeting(stream)?;
+            handshake::read_replies(stream)
+        })
+    }
+
+    fn with_handshake(
+        socket: OwnedFd,
+        silence: Duration,
+        handshake: fn(&UnixStream) -> Result<Export, NbdError>,
+    ) -> Result<Self, NbdError> {
         let stream = UnixStream::from(socket);
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(silence))?;
         stream.set_write_timeout(Some(silence))?;
-        let export = handshake::select(&stream, "")?;
+        let export = handshake(&stream)?;
         Ok(Self { export, connection: Mutex::new(Connection { stream: Some(stream), number: 0 }) })
     }
 

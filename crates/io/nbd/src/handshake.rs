@@ -1,6 +1,6 @@
 //! Handshake: the client selects a disk of the server and learns its size.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 
 use crate::NbdError;
 
@@ -40,22 +40,45 @@ pub(crate) struct Export {
 
 /// Selects a disk of the server. The default disk has an empty name.
 pub(crate) fn select(mut stream: impl Read + Write, name: &str) -> Result<Export, NbdError> {
+    read_greeting(&mut stream)?;
+    request(&mut stream, name)?;
+    read_replies(stream)
+}
+
+/// Sends the client's part of the handshake for the default disk, without waiting. A client that is created with
+/// [`Client::after_request`](crate::Client::after_request) can then come at any time, while `qemu-nbd` waits only 10 s for a handshake.
+///
+/// # Errors
+/// If the connection is closed.
+pub fn request_default_disk(stream: impl Write) -> io::Result<()> {
+    request(stream, "")
+}
+
+fn request(mut stream: impl Write, name: &str) -> io::Result<()> {
+    let mut request = u32::from(FIXED_NEWSTYLE).to_be_bytes().to_vec();
+    request.extend(OPTION_MAGIC);
+    request.extend(GO.to_be_bytes());
+    // The data: the length of the disk's name, the name, and the number of requested properties.
+    let length = u32::try_from(name.len()).map_err(io::Error::other)?;
+    request.extend((length + 6).to_be_bytes());
+    request.extend(length.to_be_bytes());
+    request.extend(name.as_bytes());
+    request.extend([0; 2]);
+    stream.write_all(&request)
+}
+
+pub(crate) fn read_greeting(mut stream: impl Read) -> Result<(), NbdError> {
     if &take::<16>(&mut stream)? != INITIAL_MAGIC {
         return Err(NbdError::Protocol("it does not speak NBD"));
     }
     if u16::from_be_bytes(take(&mut stream)?) & FIXED_NEWSTYLE == 0 {
         return Err(NbdError::Protocol("it speaks an old version of NBD"));
     }
-    let mut request = u32::from(FIXED_NEWSTYLE).to_be_bytes().to_vec();
-    request.extend(OPTION_MAGIC);
-    request.extend(GO.to_be_bytes());
-    // The data: the length of the disk's name, the name, and the number of requested properties.
-    let length = u32::try_from(name.len()).map_err(std::io::Error::other)?;
-    request.extend((length + 6).to_be_bytes());
-    request.extend(length.to_be_bytes());
-    request.extend(name.as_bytes());
-    request.extend([0; 2]);
-    stream.write_all(&request)?;
+    Ok(())
+}
+
+/// Reads the replies to the selection of a disk.
+pub(crate) fn read_replies(mut stream: impl Read) -> Result<Export, NbdError> {
     let mut export = None;
     for _ in 0..REPLIES_MAX {
         let (kind, data) = reply(&mut stream)?;

@@ -16,4 +16,5 @@ mod server;
 pub use client::{Client, REQUEST_BYTES_MAX};
 pub use device::attach;
 pub use error::NbdError;
+pub use handshake::request_default_disk;
 pub use server::{ReadError, ServedDisk, serve};

@@ -246,7 +246,9 @@ impl Rig {
         let mut command = Command::new("qemu-nbd");
         command.args(["--read-only", "--socket"]).arg(&socket).args(options);
         self.nbd.push(command.spawn().expect("qemu-nbd"));
-        wait_for("qemu-nbd to listen", LIMIT, || UnixStream::connect(&socket)).expect("it listens").into()
+        let connection = wait_for("qemu-nbd to listen", LIMIT, || UnixStream::connect(&socket)).expect("it listens");
+        acp_io_nbd::request_default_disk(&connection).expect("requested");
+        connection.into()
     }
 
     /// Backs up the disk with these changes since the parent.

@@ -29,9 +29,10 @@ interface! {
     /// Lists the complete backups, oldest first, in several replies.
     Stream List(ListRequest) -> ListReply, Internal, ["backup"];
     /// Backs up disks of a system and reports the progress. The call contains two file descriptors for each disk: a
-    /// connected NBD socket, and a file with its changes as a JSON list of [`acp_wire_model::volume::Extent`]. Those of
-    /// the other files follow. If something cannot be read or written, the last reply says so, and the process ends with
-    /// status 75; there is no backup then. For a share, the only descriptor is a connection to the unit `backup-files@`.
+    /// connected NBD socket on which the caller has requested the default disk, and a file with its changes as a JSON
+    /// list of [`acp_wire_model::volume::Extent`]. Those of the other files follow. If something cannot be read or
+    /// written, the last reply says so, and the process ends with status 75; there is no backup then.
+    /// For a share, the only descriptor is a connection to the unit `backup-files@`.
     Stream Backup(BackupRequest) -> BackupReply, Internal, ["backup"];
     /// Sends the content of a disk, or the differences between two backups of it, in the format of `acp-io-sparse-transfer` for
     /// changes.
