@@ -1,6 +1,6 @@
 //! Fake storage, hypervisor and worker. The layers and backups exist only as entries in lists.
 
-use std::{fs, os::fd::OwnedFd, path::Path, sync::Arc};
+use std::{fs, os::unix::net::UnixStream, path::Path, sync::Arc};
 
 use acp_base::{ByteSize, Failure, Mutex, Uid};
 use acp_io_daemon::{Context, Router};
@@ -31,6 +31,8 @@ struct State {
     prunes: usize,
     /// Whether the hypervisor keeps the layers unchanged at the moment.
     is_held: bool,
+    /// Storage's ends of the connections to disks.
+    servers: Vec<UnixStream>,
 }
 
 /// The services that the daemon calls.
@@ -118,7 +120,9 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         let is_known = |since| state.layers.iter().any(|layer| layer.label.restore_point == since);
         assert!(state.is_held && request.since.is_none_or(is_known), "{:?}", request.since);
         state.layers.push(layer);
-        let socket: OwnedFd = fs::File::open("/dev/null").expect("a descriptor").into();
+        let (socket, server) = UnixStream::pair().expect("sockets");
+        state.servers.push(server);
+        let socket = socket.into();
         std::future::ready(Ok((OpenLayerReply { size_bytes: ByteSize(1 << 20), extents: Vec::new() }, vec![socket])))
     });
     let own = Arc::clone(state);
