@@ -156,7 +156,8 @@ impl Soak<'_> {
                 self.kills += 1;
             }
             if running.wait()?.success() {
-                return Ok(());
+                // The signal may have come after the job, and the caller lists the backups next.
+                return self.patiently(&["backup", "list", "nas/safe"]);
             }
             // An interrupted job continues after the restart of its daemon.
             self.wait_for_jobs()?;
