@@ -137,6 +137,9 @@ suffer() {
     step "${1//_/ }: $node"
     local bystanders=$theirs system home
     local -A started=([first]=$(started_at first) [second]=$(started_at second))
+    # The faults follow each other so closely that the pause before a resync would grow to 10 minutes. A new daemon begins without one.
+    for home in n1 n2; do run on $home acpctl --yes service restart storage; done
+    eventually are_protected
     "$1"
     eventually are_protected
     commits first second
