@@ -21,7 +21,7 @@ use crate::{
     containers,
     fixtures::{
         cluster::{Cluster, NodeId},
-        host::{Directory, Programs, Release, xtask, xtask_program},
+        host::{Directory, Release, xtask, xtask_program},
         world::{LIMIT, World},
     },
 };
@@ -38,9 +38,6 @@ cases! {
         an_unresponsive_nfs_server_fails_only_its_pool: silent_server, needs packages::SERVER_OF_FILES;
         lvm_loses_no_write_in_a_full_thin_pool: lvm, needs ["lvm2", "thin-provisioning-tools", "xfsprogs", "udev"];
         ceph_fences_a_node_that_was_cut_off: ceph, needs CEPH;
-        block_storage_has_all_features_of_disks: block;
-        san_fences_a_frozen_node: san, needs ["lvm2", "sg3-utils", "open-iscsi", "multipath-tools", "udev"];
-        rbd_fences_a_frozen_node: rbd, needs CEPH;
         zfs_keeps_disks_and_explains_its_failures: zfs;
     }
 }
@@ -289,31 +286,11 @@ fn ceph(release: &Release) -> Result<()> {
     next_to_a_lab(&Directory::closed("ceph")?, "pools/ceph", &["--vm", "--nodes", "1"], &release.bin)
 }
 
-fn san(release: &Release) -> Result<()> {
-    next_to_a_lab(&Directory::closed("san")?, "pools/block/san", &["--vm", "--nodes", "2"], &release.bin)
-}
-
-fn rbd(release: &Release) -> Result<()> {
-    next_to_a_lab(&Directory::closed("rbd")?, "pools/block/rbd", &["--vm", "--nodes", "2"], &release.bin)
-}
-
-/// Runs `pools/block/features.sh`, with loop devices in place of a SAN.
-fn block(programs: &Programs) -> Result<()> {
-    let dir = Directory::closed("block")?;
-    // Below a closed directory, each node would see only its own files, and so its own LUN.
-    fs::set_permissions(&dir.0, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
-    use_loop_pool(&programs.bin)?;
-    containers::make_image(&dir.0)?;
-    containers::tool(&dir.0, "tar", &["-C", "image", "-cf", "box.tar", "."])?;
-    let _devices = LoopDevices(dir.0.clone());
-    next_to_a_lab(&dir, "pools/block/features", &[], &programs.bin)
-}
-
-/// Replaces the server of block pools in a lab's copy of the programs.
+/// Replaces the helper of block pools in a lab's copy of the programs.
 pub(crate) fn use_loop_pool(programs: &Path) -> Result<()> {
     command::run(&mut command::cargo(&["build", "--workspace", "--example", "loop_pool"]))?;
     // The file is a link to the build's program.
-    let server = programs.join("acp-block-pool");
+    let server = programs.join("acp-block-store");
     fs::remove_file(&server)?;
     Ok(fs::copy(Build::Debug.dir().join("examples/loop_pool"), server).map(drop)?)
 }

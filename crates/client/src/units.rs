@@ -34,7 +34,7 @@ const SERVED: [(&str, Kind); 10] = [
     ("storage-worker", Kind::Pool),
     ("storage-mount", Kind::Pool),
     ("thin-pool", Kind::Pool),
-    ("block-pool", Kind::Pool),
+    ("block-store", Kind::Pool),
     ("mirror", Kind::Pool),
 ];
 

@@ -12,7 +12,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-api", acp_api::main),
     ("acp-auth", acp_auth::main),
     ("acp-backup", acp_backup::main),
-    ("acp-block-pool", acp_storage::block_pool::main),
+    ("acp-block-store", acp_storage::block_store::main),
     ("acp-cluster", acp_cluster::main),
     ("acp-compose", acp_orchestrator::compose::main),
     ("acp-container", acp_container::main),

@@ -73,7 +73,10 @@ pub(crate) async fn store(to: &Destination<'_>, image: Uid) -> Result<(), Failur
     let (_reply, mut fds) =
         to.api.service("storage").call_fds::<OpenImage>(ImageRequest { name: name.clone() }, Vec::new()).await?;
     let file = File::from(fds.pop().ok_or_else(|| Failure::internal("storage has sent no file"))?);
-    let (size, step) = (file.metadata().map_err(failed)?.len(), CHANGE_BYTES_MAX as u64);
+    let found = file.metadata().map_err(failed)?;
+    // A volume of block storage ends with a whole sector.
+    let size = if found.is_file() { found.len() } else { object.spec["size_bytes"].as_u64().unwrap_or_default() };
+    let step = CHANGE_BYTES_MAX as u64;
     let used =
         (0..size).step_by(CHANGE_BYTES_MAX).filter(|offset| next_data(&file, *offset, size) < size.min(offset + step));
     let extents: Vec<Extent> =

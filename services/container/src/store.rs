@@ -116,9 +116,11 @@ fn find(record: &str) -> Option<Image> {
 }
 
 fn add(archive: &OwnedFd) -> io::Result<Image> {
-    // Archives never change, so the inode and the modification time identify one. The storage service forms the same name.
+    // Archives never change, so the inode and the modification time identify one. The inode of a device changes.
+    // The storage service forms the same name.
     let found = rewound(archive)?.metadata()?;
-    let record = format!("{:x}-{:x}-{:x}", found.ino(), found.mtime(), found.mtime_nsec());
+    let record =
+        format!("{:x}-{:x}-{:x}", if found.is_file() { found.ino() } else { 0 }, found.mtime(), found.mtime_nsec());
     if let Some(image) = find(&record) {
         return Ok(image);
     }

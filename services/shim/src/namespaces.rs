@@ -35,10 +35,10 @@ const OWN: CloneFlags = CloneFlags::CLONE_NEWUSER
     .union(CloneFlags::CLONE_NEWIPC)
     .union(CloneFlags::CLONE_NEWUTS);
 
-/// Returns a directory as a detached mount, which can be moved to another namespace. If it is a file with a file
-/// system, that file system is mounted instead.
+/// Returns a directory as a detached mount, which can be moved to another namespace. If it is a file or a volume
+/// with a file system, that file system is mounted instead.
 pub(crate) fn copy_mount(directory: &mut OwnedFd) -> io::Result<OwnedFd> {
-    if has_type(directory, FileType::RegularFile) {
+    if has_type(directory, FileType::RegularFile) || has_type(directory, FileType::BlockDevice) {
         mount_disk(directory)?;
         return directory.try_clone();
     }

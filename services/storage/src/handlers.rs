@@ -25,6 +25,9 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     });
     routes.once::<wire::ExpandVolume, _>(|own, call| volumes::expand(own.for_call(&call.context), call));
     routes.planned::<wire::DeleteVolume, _>(|own, call| volumes::delete(own.for_call(&call.context), call));
+    routes.once::<wire::PrepareExpansion, _>(|own, call| {
+        volumes::prepare_expansion(own.for_call(&call.context), call.request)
+    });
     routes.once_fds::<wire::OpenVolume, _>(|own, call| volumes::open(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenShare, _>(|own, call| shares::open_share(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenFirmware, _>(|own, call| firmware::open(own.for_call(&call.context), call.request));

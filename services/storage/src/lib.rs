@@ -1,7 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod api;
-pub mod block_pool;
+pub mod block_store;
 mod catalogue;
 mod config;
 mod devices;
@@ -13,6 +13,7 @@ mod jobs;
 mod metrics;
 pub mod mirrors;
 mod persist;
+pub mod polling;
 mod pool_monitor;
 mod replicas;
 mod restore_points;

@@ -9,7 +9,7 @@ use acp_core_storage::{Verdict, judge, overlap};
 use acp_io_daemon::Context;
 use acp_io_rpc::{Helper, Unit, while_passing};
 use acp_wire_api::{
-    block_pool::{Check, CheckRequest},
+    block_store::{Check, CheckRequest},
     framework::SpawnUnitRequest,
     worker::{Scan, ScanReply, ScanRequest},
 };
@@ -21,7 +21,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Config, block_pool, metrics,
+    Config, block_store, metrics,
     persist::Records,
     thin_pool::{self, ThinSpace},
     view::{PoolView, SHORT_INTERVAL, View, id},
@@ -38,13 +38,25 @@ pub(crate) const fn template(driver: PoolDriver) -> &'static str {
     }
 }
 
+fn parameters(pool: &Pool) -> Result<SpawnUnitRequest, Failure> {
+    let pool = serde_json::to_string(pool)
+        .map_err(|error| Failure::internal(format!("cannot read the request to the worker: {error}")))?;
+    Ok(SpawnUnitRequest {
+        environment: BTreeMap::from([(Pool::VARIABLE.to_owned(), pool)]),
+        ..SpawnUnitRequest::default()
+    })
+}
+
 /// Maximum number of queued scan requests. All requests that arrive during a scan are answered by the next one.
 const REQUESTS_MAX: usize = 64;
 
 /// Time after which a pool that waits for LVM counts as failed. Creating one on a hard disk takes half of it.
 const LVM_PATIENCE: Duration = Duration::from_secs(45);
 
-/// Interval of the checks whether the server of a pool on block storage has started.
+/// The same for a node that joins a pool on block storage. sanlock takes 20 s on the first node, and then on the others.
+const JOIN_PATIENCE: Duration = Duration::from_secs(120);
+
+/// Interval of the checks whether it has joined.
 const START_POLL: Duration = Duration::from_millis(250);
 
 /// Data that guests can write between two regular scans.
@@ -227,10 +239,8 @@ impl PoolMonitor {
             Some(helper) => Some(self.thin_space(helper).await.map_err(ScanError::Refused)?),
             None => None,
         };
-        let warning = match &thin {
-            Some(thin) => thin.warning.clone(),
-            None => self.check_block_server().await.map_err(ScanError::Refused)?,
-        };
+        let warning = thin.as_ref().map(|thin| thin.warning.clone()).unwrap_or_default();
+        self.check_block_store().await.map_err(ScanError::Refused)?;
         if !*is_spawned {
             self.spawn_unit().await.map_err(ScanError::Unstarted)?;
             *is_spawned = true;
@@ -271,24 +281,28 @@ impl PoolMonitor {
         reply.await
     }
 
-    /// Starts the server of a pool on block storage, and returns its warning. Guests use it, so it is never replaced.
-    async fn check_block_server(&self) -> Result<String, Failure> {
-        let Some(unit) = self.block_server() else { return Ok(String::new()) };
-        match unit.spawn(self.parameters(false)?).await {
-            Err(failure) if !matches!(failure.code, Code::AlreadyExists | Code::Conflict) => return Err(failure),
-            _running => {}
-        }
-        let server = self.context.client.instance(block_pool::TEMPLATE, &self.pool.uid.simple());
+    /// Starts the helper of a pool on block storage, and waits until this node has joined the pool.
+    async fn check_block_store(&self) -> Result<(), Failure> {
+        let Some(unit) = self.block_store() else { return Ok(()) };
+        // A change of the limits must not restart it, because joining again is slow.
+        let pool = Pool {
+            reserve_bytes: acp_base::ByteSize(0),
+            provision_max_percent: None,
+            only_joins: false,
+            ..self.pool.clone()
+        };
+        unit.ensure(parameters(&pool)?).await?;
+        let server = self.context.client.instance(block_store::TEMPLATE, &self.pool.uid.simple());
         let may_create = !self.pool.only_joins && !self.records.is_prepared(self.pool.uid);
         let check = || server.call::<Check>(CheckRequest { may_create });
-        Ok(while_passing(Instant::now() + LVM_PATIENCE, START_POLL, "the server of a pool", check).await?.warning)
+        while_passing(Instant::now() + JOIN_PATIENCE, START_POLL, "the helper of a pool", check).await.map(drop)
     }
 
-    fn block_server(&self) -> Option<Unit> {
+    fn block_store(&self) -> Option<Unit> {
         self.pool
             .driver
             .is_block()
-            .then(|| Unit::new(&self.context.client, block_pool::TEMPLATE, self.pool.uid.simple()))
+            .then(|| Unit::new(&self.context.client, block_store::TEMPLATE, self.pool.uid.simple()))
     }
 
     fn helper(&self) -> Option<Helper> {
@@ -298,9 +312,9 @@ impl PoolMonitor {
 
     async fn remove_units(&self) -> Result<(), Failure> {
         let removed = self.unit().remove().await;
-        // A changed pool gets a new monitor, and keeps its server.
+        // A changed pool gets a new monitor, and keeps its helper.
         let is_declared = self.view.borrow().pools.iter().any(|(_name, pool)| pool.uid == self.pool.uid);
-        if let Some(server) = self.block_server().filter(|_server| !is_declared) {
+        if let Some(server) = self.block_store().filter(|_server| !is_declared) {
             server.remove().await?;
         }
         let Some(mut helper) = self.helper() else { return removed };
@@ -338,10 +352,9 @@ impl PoolMonitor {
                         "Ceph has not answered for {limit} s: check `ceph status`; after the loss of a node, this lasts until \
                          Ceph has evicted it"
                     ),
-                    PoolDriver::Lvm | PoolDriver::Rbd => format!(
-                        "it has not answered for {limit} s; after the loss of a node, this can last a minute; otherwise {}",
-                        block_pool::remedy(&self.pool)
-                    ),
+                    PoolDriver::Lvm | PoolDriver::Rbd => {
+                        format!("its storage has not answered for {limit} s: {}", block_store::remedy(&self.pool))
+                    }
                     PoolDriver::Mirror => format!("its writes have waited for {limit} s; see: acpctl mirror list"),
                     PoolDriver::Nfs => format!(
                         "{} has not answered for {limit} s: check that the server runs and can be reached from this \
@@ -372,11 +385,7 @@ impl PoolMonitor {
     }
 
     fn parameters(&self, is_prepared: bool) -> Result<SpawnUnitRequest, Failure> {
-        let pool = serde_json::to_string(&Pool { is_prepared, ..self.pool.clone() });
-        let pool =
-            pool.map_err(|error| Failure::internal(format!("cannot read the request to the worker: {error}")))?;
-        let environment = BTreeMap::from([(Pool::VARIABLE.to_owned(), pool)]);
-        Ok(SpawnUnitRequest { environment, ..SpawnUnitRequest::default() })
+        parameters(&Pool { is_prepared, ..self.pool.clone() })
     }
 
     /// Returns the unit of the worker. It is named by the pool's uid, so a rename of the pool does not affect it.

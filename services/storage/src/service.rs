@@ -270,6 +270,7 @@ impl Service {
             provision_max_percent: spec.provision_max_percent.map(|percent| percent.get()),
             is_prepared: false,
             only_joins: spec.driver == PoolDriver::Lvm && spec.nodes.iter().flatten().min() != Some(&self.here()),
+            host_id: spec.host_ids.0.get(&self.here()).copied().unwrap_or_default(),
         }
     }
 

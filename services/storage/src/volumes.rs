@@ -202,11 +202,31 @@ pub(crate) async fn expand(api: Api, call: Call<ExpandVolume>) -> Result<VolumeR
     if !is_hypervisor(&call.caller) {
         trash::check_present(&api, &request.pool, &request.volume)?;
     }
-    let order = worker_api::ExpandRequest { name: request.volume.to_string(), size_bytes: request.size_bytes };
+    let order = worker_api::ExpandRequest {
+        name: request.volume.to_string(),
+        size_bytes: request.size_bytes,
+        is_running: false,
+    };
     let worker = api.worker(&request.pool);
     let info = api.await_reply(&request.pool, worker.call::<worker_api::Expand>(order)).await?;
     api.changed(&request.pool).await;
     Ok(reply(&info))
+}
+
+/// Makes room for a guest that enlarges its disk itself.
+pub(crate) async fn prepare_expansion(
+    api: Api,
+    request: acp_wire_api::storage::ExpandVolumeRequest,
+) -> Result<Empty, Failure> {
+    api.ready_pool(&request.pool).await?;
+    let order = worker_api::ExpandRequest {
+        name: request.volume.to_string(),
+        size_bytes: request.size_bytes,
+        is_running: true,
+    };
+    api.await_reply(&request.pool, api.worker(&request.pool).call::<worker_api::Expand>(order))
+        .await
+        .map(|_info| Empty {})
 }
 
 /// Deletes a volume that nothing depends on.

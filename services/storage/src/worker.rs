@@ -14,7 +14,7 @@ mod error;
 mod images;
 mod inventory;
 mod layers;
-mod lock;
+pub(crate) mod lock;
 mod mirror;
 mod provisioning;
 mod reservation;
@@ -22,6 +22,7 @@ mod send;
 mod share;
 mod sidecar;
 mod staged;
+mod store;
 mod tool;
 mod transfer;
 mod trust;
@@ -100,6 +101,13 @@ pub struct Pool {
     /// Whether another node creates the volume group. No lock exists on an empty LUN, so only the pool's first node does that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_joins: bool,
+    /// Number of this node in the locks of a volume group; 0 in other pools.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub host_id: u32,
+}
+
+const fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl Pool {
@@ -118,6 +126,7 @@ impl Pool {
             provision_max_percent: None,
             is_prepared: false,
             only_joins: false,
+            host_id: 0,
         }
     }
 
@@ -137,6 +146,7 @@ pub fn serve(config: WorkerConfig, pool: Pool, context: &Context) -> Result<(), 
     let worker = Worker::new(config, pool, context);
     context.tasks.spawn("tidy", worker.clone().keep_tidy(context.drain.clone()));
     context.tasks.spawn("reservations", worker.clone().keep_reserved(context.drain.clone()));
+    context.tasks.spawn("removals", worker.clone().keep_removing(context.drain.clone()));
     context.serve(worker.routes()).map(drop)
 }
 
@@ -164,7 +174,19 @@ struct Worker {
 impl Worker {
     fn new(config: WorkerConfig, pool: Pool, context: &Context) -> Self {
         scratch::sweep(&context.paths.state);
-        let pool = Arc::new(directory::Root::new(pool).noted(&context.paths.state).on(context.node_file.clone()));
+        let block = pool.driver.is_block().then(|| {
+            let helper = context.client.instance(crate::block_store::TEMPLATE, &pool.uid.simple());
+            let node = context.node_uid().unwrap_or(pool.uid);
+            Arc::new(store::BlockStore::new(
+                helper,
+                context.drain.clone(),
+                node,
+                pool.reserve_bytes.0,
+                config.lock_limit(),
+            ))
+        });
+        let pool =
+            Arc::new(directory::Root::new(pool).noted(&context.paths.state).on(context.node_file.clone(), block));
         let (changes, merging, readers, is_full, has_trash, told, layers, reservations, write_check) =
             Default::default();
         let (config, context) = (Arc::new(config), context.clone());
@@ -220,9 +242,12 @@ impl Worker {
 
     /// Opens the pool's directory. Creates and checks it if necessary.
     async fn directory(&self) -> Result<Directory, WorkerError> {
-        self.mount_block().await?;
-        let pool = Arc::clone(&self.pool);
-        blocking(move || pool.open()).await
+        let (pool, context) = (Arc::clone(&self.pool), self.context.clone());
+        blocking(move || match &pool.block {
+            Some(block) => pool.open_block(block, scratch::open(&context.paths.state)?),
+            None => pool.open(),
+        })
+        .await
     }
 
     /// Makes the layers of a guest bypass the page cache, if the pool needs that.
@@ -258,7 +283,9 @@ impl Worker {
         let inventory = self.inventory(&directory).await?;
         let space = directory.clone();
         let space = blocking(move || space.limit_space(request.thin_free_bytes)).await?;
-        self.merging.look();
+        if self.may_be_untidy(&inventory) {
+            self.merging.look();
+        }
         let (volumes, images) = inventory.counts();
         let is_full = space.is_full(self.is_full.load(Ordering::Relaxed));
         self.is_full.store(is_full, Ordering::Relaxed);
@@ -278,7 +305,11 @@ impl Worker {
         };
         let identity = directory.identity();
         let (path, is_out_of_inodes, is_read_only) = (self.pool.path(), space.is_out_of_inodes(), space.is_read_only);
-        let (warning, files) = (self.reservations.update(request.reserved, &inventory), inventory.infos());
+        let warning = match directory.block() {
+            Some(block) => block.warning(),
+            None => self.reservations.update(request.reserved, &inventory),
+        };
+        let files = inventory.infos();
         let warning = self.write_check.update(&directory, &files).unwrap_or(warning);
         let warning = if warning.is_empty() { inventory.left_copy.clone() } else { warning };
         Ok(api::ScanReply { path, identity, is_full, is_out_of_inodes, is_read_only, warning, stats, files })

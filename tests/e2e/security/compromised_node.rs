@@ -27,7 +27,7 @@ cases! {
 /// Name of a node as a caller in the list of a method's callers.
 const NODE: &str = "node";
 /// Names that are not in [`acp_wire_api::routing::services`]: sockets that other nodes cannot reach, and invalid names.
-const CLOSED: [&str; 6] = ["block-pool", "storage-worker", "backup-worker", "qemu", "../agent", ""];
+const CLOSED: [&str; 6] = ["block-store", "storage-worker", "backup-worker", "qemu", "../agent", ""];
 
 /// Response of a service to a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,6 +8,7 @@
 //! once, and has at most [`CHAIN_LAYERS_MAX`] files.
 
 mod archive;
+mod block_volume;
 mod boot;
 mod chain;
 mod checksum;
@@ -28,6 +29,7 @@ mod tables;
 mod truncation;
 
 pub use archive::Archive;
+pub use block_volume::{RECORD_KEY, VolumeRecord, qcow2_capacity, qcow2_length, qcow2_spare_bytes, resolve_names};
 pub use boot::{TABLE_BYTES, firmware};
 pub use chain::{CHAIN_LAYERS_MAX, Chain, ChainError, FileProperties, Inventory, has_room};
 pub use checksum::{Algorithm, Checksum, ChecksumError};

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::{
     command_line::{
-        Disk, DiskLayer, Nic, ON_ERROR, READ_ONLY,
+        Disk, DiskLayer, LayerIo, Nic, ON_ERROR, READ_ONLY,
         devices::{
             E1000E, QUEUE_RESET, ROM_BYTES, SATA_DISK, disk_device, disk_driver, is_sata, network_boot, nic_driver,
         },
@@ -119,7 +119,7 @@ fn has_disc(has: &Hardware, drive: usize, wanted: Option<&Name>) -> bool {
 }
 
 /// Replaces the disc in the drive, even if the guest has locked it. Takes the descriptor of the new image.
-pub fn change_disc(number: usize, disc: Option<&Name>, has: &Hardware) -> Vec<Step> {
+pub fn change_disc(number: usize, disc: Option<(&Name, LayerIo)>, has: &Hardware) -> Vec<Step> {
     let node = disc_fd(number);
     let drive = |execute: &str, more: Value| {
         let mut arguments = json!({ "id": drive_id(number) });
@@ -129,8 +129,14 @@ pub fn change_disc(number: usize, disc: Option<&Name>, has: &Hardware) -> Vec<St
     let mut steps =
         vec![drive("blockdev-open-tray", json!({ "force": true })), drive("blockdev-remove-medium", json!({}))];
     steps.extend(take_nodes(has, |name| name.starts_with(&node)));
-    if let Some(disc) = disc {
-        steps.extend(give_file(&node, &disc_name(number, disc), FDSET_FIRST + number, READ_ONLY, None));
+    if let Some((disc, io)) = disc {
+        steps.extend(give_file(
+            &node,
+            &disc_name(number, disc),
+            FDSET_FIRST + number,
+            DiskLayer { io, ..READ_ONLY },
+            None,
+        ));
         steps.push(drive("blockdev-insert-medium", json!({ "node-name": node })));
     }
     steps.push(drive("blockdev-close-tray", json!({})));

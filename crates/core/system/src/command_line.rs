@@ -137,6 +137,8 @@ pub enum LayerIo {
     Direct,
     /// A block device with direct I/O.
     Device,
+    /// The same, with no more space than its disk needs. Discards would leave gaps in a qcow2 file, and so make it outgrow the device.
+    ThickDevice,
 }
 
 /// Disk with its layers.
@@ -211,6 +213,15 @@ pub struct Machine<'a> {
     pub disks: &'a [Disk],
     /// Network interfaces.
     pub nics: &'a [Nic],
+    /// Names of the descriptors of discs and firmware files that are block devices.
+    pub block_devices: &'a [String],
+}
+
+impl Machine<'_> {
+    /// Returns the kind of the descriptor of a disc or a firmware file.
+    fn io_of(&self, name: &str) -> LayerIo {
+        if self.block_devices.iter().any(|device| device == name) { LayerIo::Device } else { LayerIo::Cached }
+    }
 }
 
 /// Returns the name of the inherited descriptor for a layer of the disk in this slot. Layer 0 is the top.
@@ -255,7 +266,7 @@ pub fn arguments(machine: &Machine<'_>) -> Vec<String> {
     line.extras(machine.spec);
     let mut fdset = FDSET_CONSOLE_LOG + 1;
     if machine.spec.firmware() == Firmware::Uefi {
-        line.firmware(&mut fdset);
+        line.firmware(machine, &mut fdset);
     }
     if machine.spec.has_tpm() {
         line.tpm();
@@ -267,7 +278,7 @@ pub fn arguments(machine: &Machine<'_>) -> Vec<String> {
     if machine.spec.is_seeded() {
         line.seed(&mut fdset);
     }
-    line.drives(machine.spec, fdset);
+    line.drives(machine, fdset);
     for nic in machine.nics {
         line.nic(nic, machine.spec);
     }
@@ -353,9 +364,9 @@ impl Line {
     }
 
     /// Adds the flash chips that [`Self::board`] uses for UEFI.
-    fn firmware(&mut self, fdset: &mut usize) {
+    fn firmware(&mut self, machine: &Machine<'_>, fdset: &mut usize) {
         for (node, writable) in FDS_FIRMWARE.into_iter().zip([false, true]) {
-            let layer = DiskLayer { format: DiskFormat::Raw, writable, io: LayerIo::Cached };
+            let layer = DiskLayer { format: DiskFormat::Raw, writable, io: machine.io_of(node) };
             self.fd_in_set(node, *fdset);
             self.option("-blockdev", file_node(node, *fdset, layer).to_string());
             self.option("-blockdev", format_node(node, layer, None).to_string());
@@ -386,15 +397,15 @@ impl Line {
 
     /// Adds the disk for cloud-init. It uses virtio, because cloud kernels have no drivers for other kinds of drives.
     fn seed(&mut self, fdset: &mut usize) {
-        self.read_only(FD_SEED, FD_SEED, *fdset);
+        self.read_only(FD_SEED, FD_SEED, *fdset, LayerIo::Cached);
         self.option("-device", format!("virtio-blk-pci,id=seed,drive={FD_SEED},bus=disks,addr={SLOT_SEED:#04x}"));
         *fdset += 1;
     }
 
     /// Adds a raw, read-only file with a name by which it can be identified.
-    fn read_only(&mut self, node: &str, name: &str, fdset: usize) {
+    fn read_only(&mut self, node: &str, name: &str, fdset: usize, io: LayerIo) {
         self.option("-add-fd", format!("fd={{fd:{node}}},set={fdset},opaque={name}"));
-        self.option("-blockdev", file_node(node, fdset, READ_ONLY).to_string());
+        self.option("-blockdev", file_node(node, fdset, DiskLayer { io, ..READ_ONLY }).to_string());
         self.option("-blockdev", format_node(node, READ_ONLY, None).to_string());
     }
 
@@ -425,7 +436,7 @@ impl Line {
 /// Returns the block node for a layer's file, which is in this descriptor set.
 pub(crate) fn file_node(node: &str, fdset: usize, layer: DiskLayer) -> Value {
     json!({
-        "driver": if layer.io == LayerIo::Device { "host_device" } else { "file" },
+        "driver": if matches!(layer.io, LayerIo::Device | LayerIo::ThickDevice) { "host_device" } else { "file" },
         "node-name": format!("{node}.file"),
         "filename": format!("/dev/fdset/{fdset}"),
         "read-only": !layer.writable,
@@ -450,6 +461,9 @@ pub(crate) fn format_node(node: &str, layer: DiskLayer, below: Option<&str>) -> 
         DiskFormat::Qcow2 => {
             options["driver"] = json!("qcow2");
             options["backing"] = json!(below);
+            if layer.io == LayerIo::ThickDevice {
+                options["discard"] = json!("ignore");
+            }
             // Zeros become a flag in the tables. `unmap` would also give up reserved space.
             options["detect-zeroes"] = json!("on");
             // QEMU uses only as much of it as the size of the disk needs.

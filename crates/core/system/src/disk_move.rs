@@ -56,14 +56,9 @@ impl MirroredDisk {
             (below, set) = (Some(node), set + 1);
         }
         if self.has_variables {
-            let node = self.copied_variables();
-            steps.extend(give_file(
-                &node,
-                &node,
-                set,
-                DiskLayer { format: DiskFormat::Raw, writable: true, io: LayerIo::Cached },
-                None,
-            ));
+            let is_device = copy.layers.iter().any(|layer| matches!(layer.io, LayerIo::Device | LayerIo::ThickDevice));
+            let (node, io) = (self.copied_variables(), if is_device { LayerIo::Device } else { LayerIo::Cached });
+            steps.extend(give_file(&node, &node, set, DiskLayer { format: DiskFormat::Raw, writable: true, io }, None));
         }
         steps
     }

@@ -30,11 +30,23 @@ pub fn next_data(file: impl AsFd, position: u64, length: u64) -> u64 {
 /// Errors of the file and of the stream.
 pub async fn send(
     file: &Arc<File>,
-    mut position: u64,
+    position: u64,
+    to: impl AsyncWrite + Unpin,
+    on_sent: impl FnMut(u64) -> io::Result<()>,
+) -> io::Result<()> {
+    send_part(file, position..file.metadata()?.len(), to, on_sent).await
+}
+
+/// Does the same up to a given end, for a device.
+///
+/// # Errors
+/// Errors of the file and of the stream.
+pub async fn send_part(
+    file: &Arc<File>,
+    std::ops::Range { start: mut position, end: length }: std::ops::Range<u64>,
     mut to: impl AsyncWrite + Unpin,
     mut on_sent: impl FnMut(u64) -> io::Result<()>,
 ) -> io::Result<()> {
-    let length = file.metadata()?.len();
     loop {
         let own = Arc::clone(file);
         let read = tokio::task::spawn_blocking(move || next_piece(&own, position, length)).await;
@@ -87,7 +99,8 @@ fn next_piece(file: &File, position: u64, length: u64) -> io::Result<(PieceHeade
         let at = position + header.length();
         let hole = next_data(file, at, length).saturating_sub(at) / PIECE_BYTES as u64;
         header.holes += u32::try_from(hole).map_err(io::Error::other)?;
-        let count = fill(file, &mut piece, position + header.length())?;
+        let rest = usize::try_from(length.saturating_sub(position + header.length())).unwrap_or(usize::MAX);
+        let count = fill(file, &mut piece[..rest.min(PIECE_BYTES)], position + header.length())?;
         if count < PIECE_BYTES || zeros == ZEROS_READ_MAX || !is_zero(&piece) {
             piece.truncate(count);
             header.bytes = u32::try_from(count).map_err(io::Error::other)?;

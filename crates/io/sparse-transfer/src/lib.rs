@@ -14,7 +14,7 @@ mod pass;
 mod plain;
 
 pub use changes::{CHANGE_BYTES_MAX, ChangeHeader, pass_changes, read_change};
-pub use file::{next_data, send, take};
+pub use file::{next_data, send, send_part, take};
 pub use header::{PIECE_BYTES, PieceHeader, read_piece};
 pub use pacer::{PACED_BYTES, Pacer};
 pub use pass::{TransferError, deliver, pass};

@@ -12,7 +12,7 @@ mod layout;
 pub mod agent;
 pub mod auth;
 pub mod backup;
-pub mod block_pool;
+pub mod block_store;
 pub mod cluster;
 pub mod daemon;
 pub mod daemons;
@@ -51,7 +51,7 @@ pub fn all() -> Vec<Interface> {
         auth::interface(),
         backup::interface(),
         backup::worker::interface(),
-        block_pool::interface(),
+        block_store::interface(),
         cluster::interface(),
         daemon::interface(),
         error::interface(),
@@ -78,7 +78,7 @@ pub fn visit(visitor: &mut impl Visitor) {
     auth::visit(visitor);
     backup::visit(visitor);
     backup::worker::visit(visitor);
-    block_pool::visit(visitor);
+    block_store::visit(visitor);
     cluster::visit(visitor);
     daemon::visit(visitor);
     framework::visit(visitor);

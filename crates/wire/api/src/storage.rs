@@ -78,6 +78,8 @@ interface! {
     /// mounts its ext4 file system, so a crafted one can take over the node.
     Once TrustVolume(VolumeRequest) -> Empty, Admin, [], volume pool volume
         => POST trustVolume "/volumes/{pool}/{volume}/trust" "--yes volume trust";
+    /// Makes room in a volume on block storage, before a running guest enlarges its disk.
+    Once PrepareExpansion(ExpandVolumeRequest) -> Empty, Internal, ["hypervisor"];
     /// Opens a volume for a system. Returns its layers from top to bottom, with one file descriptor each.
     Once OpenVolume(OpenVolumeRequest) -> OpenVolumeReply, Internal, ["hypervisor"];
     /// Copies a volume with all its snapshots to another pool of this node, and reports the progress. The copy appears

@@ -260,6 +260,9 @@ pub struct ExpandRequest {
     pub name: String,
     /// The new size in bytes.
     pub size_bytes: ByteSize,
+    /// Whether a guest uses the volume, and enlarges its disk itself. The volume then only gets room for that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_running: bool,
 }
 
 /// See [`Open`].

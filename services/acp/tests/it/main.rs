@@ -13,7 +13,7 @@ use std::{
 const APART: [&str; 4] = ["shim", "acpctl", "acp", "backup-worker"];
 /// Daemons that are not the main program of their service.
 const SECOND: [&str; 12] = [
-    "acp-block-pool",
+    "acp-block-store",
     "acp-device-bind",
     "acp-compose",
     "acp-import",

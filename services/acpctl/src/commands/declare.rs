@@ -52,6 +52,11 @@ pub(super) async fn run(session: &mut Session, KindCommand { kind, verb }: KindC
 }
 
 async fn create(session: &mut Session, kind: Kind, name: Name, spec: Value, is_waiting: bool) -> Result<u8, Failure> {
+    if kind == Kind::Pool && spec["driver"] == "lvm" && session.out.is_for_people() {
+        crate::error::say(
+            "on a SAN, disks are thick, and a failover waits about 2.5 minutes for sanlock; creating the pool takes a minute",
+        );
+    }
     let written = declare(session, kind, &name, spec, is_waiting).await?;
     let subnet = written.spec["address"]
         .as_str()

@@ -19,7 +19,10 @@ use acp_wire_model::system::{Firmware, SystemSpec};
 use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::io::AsyncWriteExt as _;
 
-use super::tpm::{SWTPM, use_file};
+use super::{
+    opening::for_qemu,
+    tpm::{SWTPM, use_file},
+};
 use crate::names::TPM;
 
 /// Directory of the package `ovmf`.
@@ -103,7 +106,9 @@ pub(crate) async fn copy_tpm(client: &Client, from: &SystemSpec, to: &SystemSpec
     let bytes = bytes.ok_or_else(|| Failure::internal("storage returned no state for the TPM"))?;
     let mut file = tokio::fs::File::from_std(open_state(client, to, FirmwareFile::Tpm, &[]).await?.into());
     async {
-        file.set_len(0).await?;
+        if file.metadata().await?.is_file() {
+            file.set_len(0).await?;
+        }
         file.write_all(&bytes).await?;
         file.flush().await?;
         file.sync_all().await
@@ -115,7 +120,7 @@ pub(crate) async fn copy_tpm(client: &Client, from: &SystemSpec, to: &SystemSpec
 /// Opens the UEFI variables of a system for writing.
 pub(crate) async fn open_variables(client: &Client, spec: &SystemSpec) -> Result<OwnedFd, Failure> {
     let (_code, initial, file) = uefi_files(spec);
-    open_state(client, spec, file, &fs::read(initial).map_err(failed)?).await
+    for_qemu(open_state(client, spec, file, &fs::read(initial).map_err(failed)?).await?)
 }
 
 /// Returns the unit of a system's TPM.

@@ -123,20 +123,35 @@ pub(crate) fn apply_cache(cache: Option<DiskCache>, fds: &[OwnedFd]) -> Result<(
 
 /// Returns the kind of a descriptor. Asks no file server, which could hang.
 pub(crate) fn layer_io(fd: &OwnedFd) -> LayerIo {
-    use rustix::fs::{AtFlags, FileType, OFlags, StatxFlags, fcntl_getfl, statx};
+    use rustix::fs::{OFlags, fcntl_getfl};
     if !fcntl_getfl(fd).is_ok_and(|flags| flags.contains(OFlags::DIRECT)) {
         return LayerIo::Cached;
     }
-    let found = statx(fd, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
-    let is_device = found.is_ok_and(|found| FileType::from_raw_mode(found.stx_mode.into()) == FileType::BlockDevice);
-    if is_device { LayerIo::Device } else { LayerIo::Direct }
+    match block_device(fd) {
+        Some(device) if std::path::Path::new(&format!("/sys/dev/block/{device}/dm")).exists() => LayerIo::ThickDevice,
+        Some(_image) => LayerIo::Device,
+        None => LayerIo::Direct,
+    }
+}
+
+/// Returns the number of a block device, like `253:4`.
+pub(crate) fn block_device(fd: &OwnedFd) -> Option<String> {
+    use rustix::fs::{AtFlags, FileType, StatxFlags, statx};
+    let found = statx(fd, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE).ok()?;
+    let is_device = FileType::from_raw_mode(found.stx_mode.into()) == FileType::BlockDevice;
+    is_device.then(|| format!("{}:{}", found.stx_rdev_major, found.stx_rdev_minor))
+}
+
+/// Switches a block device to direct I/O, because other nodes write to it too.
+pub(crate) fn for_qemu(fd: OwnedFd) -> Result<OwnedFd, Failure> {
+    apply_cache(block_device(&fd).map(|_device| DiskCache::None), std::slice::from_ref(&fd)).map(|()| fd)
 }
 
 /// Opens an image for the CD drive.
 pub(crate) async fn open_disc(client: &Client, image: &Name) -> Result<OwnedFd, Failure> {
     let request = ImageRequest { name: image.clone() };
     let (_layers, fds) = client.service("storage").call_fds::<OpenImage>(request, Vec::new()).await?;
-    fds.into_iter().next().ok_or_else(|| Failure::internal("storage returned no descriptor for an image"))
+    for_qemu(fds.into_iter().next().ok_or_else(|| Failure::internal("storage returned no descriptor for an image"))?)
 }
 
 /// Opens the tap of a network interface.

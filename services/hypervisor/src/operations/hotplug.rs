@@ -21,6 +21,7 @@ use acp_io_rpc::{Backoff, Client, ServiceClient};
 use acp_wire_api::{
     Empty,
     framework::{SetMemoryLimit, SetMemoryLimitRequest},
+    storage::{ExpandVolumeRequest, PrepareExpansion},
     vmm::{Apply, ApplyRequest, Hardware, Inspect, Step},
 };
 use acp_wire_model::system::{QueueCount, SlotNumber, SystemSpec};
@@ -30,7 +31,7 @@ use usb_client::UsbClients;
 use crate::{
     guest::{
         disks,
-        opening::{OpenDisk, OpenNic, open_disc, open_disk, open_nic},
+        opening::{OpenDisk, OpenNic, layer_io, open_disc, open_disk, open_nic},
     },
     names::{QEMU, VMM, unit_name},
 };
@@ -252,11 +253,20 @@ impl Plug {
                     Some(image) => Some(open_disc(&self.client, image).await?),
                     None => None,
                 };
-                self.apply(change::change_disc(*drive, disc, has), fd.into_iter().collect()).await?;
+                self.apply(
+                    change::change_disc(*drive, disc.zip(fd.as_ref().map(layer_io)), has),
+                    fd.into_iter().collect(),
+                )
+                .await?;
             }
             Change::GrowDisk(name) => {
                 let disk = self.disk(name)?;
                 let (slot, size) = disk.slot.zip(disk.size_bytes).ok_or_else(|| gone(name))?;
+                let is_device = has.device_nodes.iter().any(|node| node.starts_with(&format!("disk{}.", slot.get())));
+                if let Some((pool, volume)) = disk.place().filter(|_place| is_device) {
+                    let request = ExpandVolumeRequest { pool: pool.clone(), volume: volume.clone(), size_bytes: size };
+                    self.client.service("storage").call::<PrepareExpansion>(request).await?;
+                }
                 self.apply(change::grow_disk(slot.get(), size.bytes(), has), Vec::new()).await?;
             }
         }

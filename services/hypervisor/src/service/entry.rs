@@ -92,8 +92,8 @@ pub(crate) struct GuestState {
     pub(crate) oom_times: Recurrence,
     /// Whether that happens repeatedly.
     pub(crate) lacks_memory: bool,
-    /// Process ID of a guest that has lost open files, and the name of their pool.
-    pub(crate) lost_files: Option<(u32, String)>,
+    /// Shared pool with one of its disks that has failed on this node.
+    pub(crate) failed_pool: Option<Name>,
     /// Limit of processes and threads, if a container has reached it.
     pub(crate) exhausted_task_limit: Option<u64>,
     /// Whether the system has run since its last exit was counted.

@@ -38,9 +38,21 @@ impl Owner {
         let at_work = self.entries.values().filter(|entry| entry.suspending_job().is_none());
         let due: Vec<(Uid, Due)> = at_work.filter_map(|entry| Some((entry.uid, due(entry, &pools)?))).collect();
         // Their reason depends on the state of the pool.
-        let stuck: Vec<Uid> =
-            self.entries.values().filter(|entry| entry.guest.is_stuck).map(|entry| entry.uid).collect();
-        for uid in stuck {
+        let is_shared = |pool: &Name| {
+            pool.as_str()
+                .parse()
+                .ok()
+                .and_then(|uid| self.objects.get(uid))
+                .is_some_and(|pool| pool.spec["shared"] == true)
+        };
+        let has_failed =
+            |pool: &&Name| pools.get(*pool).is_some_and(|status| status.state == PoolState::Failed) && is_shared(pool);
+        let affected = self.entries.values_mut().filter_map(|entry| {
+            let failed = entry.run().disks.0.values().filter_map(|disk| disk.pool.as_ref()).find(has_failed).cloned();
+            let is_changed = std::mem::replace(&mut entry.guest.failed_pool, failed) != entry.guest.failed_pool;
+            (is_changed || entry.guest.is_stuck).then_some(entry.uid)
+        });
+        for uid in affected.collect::<Vec<_>>() {
             self.publish_system(uid);
         }
         for (uid, due) in due {
@@ -151,7 +163,7 @@ pub(super) fn reason(entry: &Entry, objects: &Mirror) -> String {
 }
 
 /// Returns the name of a pool that is given by its ID or its name.
-fn pool_name<'a>(pool: &'a Name, objects: &'a Mirror) -> &'a str {
+pub(super) fn pool_name<'a>(pool: &'a Name, objects: &'a Mirror) -> &'a str {
     let known = pool.as_str().parse().ok().and_then(|uid| objects.get(uid));
     known.map_or(pool.as_str(), |pool| &pool.name)
 }

@@ -11,7 +11,7 @@ use acp_wire_model::{
     unit::UnitStats,
 };
 
-use super::{Owner, full_pools, pool_servers};
+use super::{Owner, full_pools};
 use crate::{
     guest::identity,
     host::{CpuUsage, HostSample},
@@ -78,8 +78,12 @@ impl Owner {
             false if report.state == SystemState::Running && entry.guest.is_looping && entry.run().is_container() => {
                 looping_container(entry)
             }
-            false if let Some((_pid, pool)) = entry.guest.lost_files.as_ref().filter(|lost| Some(lost.0) == pid) => {
-                pool_servers::reason(entry, pool)
+            false
+                if report.state == SystemState::Running
+                    && let Some(pool) = &entry.guest.failed_pool =>
+            {
+                let pool = full_pools::pool_name(pool, &self.objects);
+                format!("its disks may hang, because pool {pool} has failed on its node: acpctl pool show {pool}")
             }
             false if report.state == SystemState::Running && has_lost_tpm => {
                 format!("its TPM has failed; the stored keys are kept: acpctl system restart {}", entry.name)
@@ -177,7 +181,7 @@ impl Owner {
                 self.publish_system(uid);
             }
         }
-        self.check_pool_servers(units);
+        self.check_lost_devices(units);
         self.read_remote_dependencies();
         self.sample_node();
         self.publish_node();

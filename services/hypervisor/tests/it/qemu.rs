@@ -106,6 +106,7 @@ async fn a_real_qemu_takes_the_command_line() {
         }
     };
     let machine = Machine {
+        block_devices: &[],
         name: &"demo".parse().expect("a name"),
         uid: Uid::from_u128(7),
         spec: &SystemSpec {

@@ -53,7 +53,7 @@ pub(crate) async fn forget(api: &Api, pool: &Name, image: Uid) {
         return;
     };
     let (record, unit) = (
-        format!("{:x}-{:x}-{:x}", found.ino(), found.mtime(), found.mtime_nsec()),
+        format!("{:x}-{:x}-{:x}", if found.is_file() { found.ino() } else { 0 }, found.mtime(), found.mtime_nsec()),
         Unit::new(&api.context.client, "forget", image.simple()),
     );
     api.context.spawn("removal of an unpacked image", async move {

@@ -20,7 +20,7 @@ use acp_io_daemon::NodeFile;
 use acp_io_failpoint::point;
 use acp_wire_model::{image::DiskFormat, pool::PoolDriver};
 use rustix::{
-    fs::{AtFlags, Dir, Mode, OFlags, ResolveFlags, StatxFlags},
+    fs::{AtFlags, Dir, Mode, OFlags, ResolveFlags},
     io::Errno,
 };
 
@@ -28,6 +28,7 @@ use self::mark::{MARK, MARK_ASIDE, mark_identity, read_mark, write_mark};
 use super::{
     Pool, WorkerError,
     drivers::{mount, prepared::PreparedFlag, shared},
+    store::{BlockStore, FileStore, Folder, Store},
 };
 
 /// Directory of the shares, which are named by their uids.
@@ -65,6 +66,8 @@ pub(super) struct Root {
     mounted: Mutex<Option<OwnedFd>>,
     /// This worker's staging directory in a shared pool.
     pub(super) own: Mutex<Option<shared::StagingArea>>,
+    /// Volumes of a pool on block storage.
+    pub(super) block: Option<Arc<BlockStore>>,
 }
 
 /// Open directory of a pool. Cheap to clone.
@@ -74,9 +77,10 @@ pub(super) struct Directory(Arc<Parts>);
 #[derive(Debug)]
 struct Parts {
     root: OwnedFd,
-    images: OwnedFd,
-    volumes: OwnedFd,
-    staging: OwnedFd,
+    /// Directories of the pool. On block storage, they are on the node's own disk, for tools that need files.
+    files: FileStore,
+    /// Volumes of a pool on block storage, and the place for files of unknown size.
+    block: Option<(Arc<BlockStore>, Directory)>,
     reserve_bytes: ByteSize,
     unbacked_bytes: Arc<AtomicU64>,
     identity: String,
@@ -86,7 +90,7 @@ impl Root {
     pub(super) fn new(pool: Pool) -> Self {
         let prepared = PreparedFlag::new(pool.is_prepared);
         let (is_swept, unbacked_bytes, mounted, own) = Default::default();
-        Self { pool, prepared, node: None, is_swept, unbacked_bytes, mounted, own }
+        Self { pool, prepared, node: None, is_swept, unbacked_bytes, mounted, own, block: None }
     }
 
     /// Stores in the worker's directory whether the pool was prepared.
@@ -96,26 +100,13 @@ impl Root {
         self
     }
 
-    /// Sets the node that mounts the pool.
-    pub(super) fn on(self, node: NodeFile) -> Self {
-        Self { node: Some(node), ..self }
+    /// Sets the node that mounts the pool, or its volumes.
+    pub(super) fn on(self, node: NodeFile, block: Option<Arc<BlockStore>>) -> Self {
+        Self { node: Some(node), block, ..self }
     }
 
     pub(super) const fn spec(&self) -> &Pool {
         &self.pool
-    }
-
-    /// Returns whether the pool has a file system whose server still runs. Blocks.
-    pub(super) fn is_mounted(&self) -> bool {
-        self.mounted.lock().as_ref().is_some_and(|root| rustix::fs::fstatvfs(root).is_ok())
-    }
-
-    /// Replaces a file system that is missing or has lost its server. Blocks.
-    pub(super) fn set_mounted(&self, root: OwnedFd) {
-        let mut own = self.own.lock();
-        if !self.is_mounted() {
-            (*own, *self.mounted.lock()) = (None, Some(root));
-        }
     }
 
     pub(super) const fn is_shared(&self) -> bool {
@@ -145,32 +136,38 @@ impl Root {
         let volumes = self.subdirectory(&root, "volumes")?;
         let staging = self.subdirectory(&root, STAGING)?;
         self.prepared.set().map_err(WorkerError::io("note that the pool is prepared"))?;
-        let (reserve_bytes, mut identity) = (self.pool.reserve_bytes, String::new());
-        let unbacked_bytes = Arc::clone(&self.unbacked_bytes);
+        let (mut files, mut identity) =
+            (FileStore { images, volumes, staging, is_shared: self.pool.shared }, String::new());
         if self.pool.shared {
             identity = mark_identity(&root).map_err(|errno| self.refused(errno, "read the pool's mark"))?;
             let mut own = self.own.lock();
             let own = match &mut *own {
                 Some(own) => own,
-                none => none.insert(shared::StagingArea::make(&root, &staging)?),
+                none => none.insert(shared::StagingArea::make(&root, &files.staging)?),
             };
-            let staging = own.directory(&self.pool.path)?;
-            return Ok(Directory(Arc::new(Parts {
-                root,
-                images,
-                volumes,
-                staging,
-                reserve_bytes,
-                unbacked_bytes,
-                identity,
-            })));
+            files.staging = own.directory(&self.pool.path)?;
         }
+        let (reserve_bytes, unbacked_bytes) = (self.pool.reserve_bytes, Arc::clone(&self.unbacked_bytes));
         let directory =
-            Directory(Arc::new(Parts { root, images, volumes, staging, reserve_bytes, unbacked_bytes, identity }));
-        if !self.is_swept.swap(true, Ordering::Relaxed) {
+            Directory(Arc::new(Parts { root, files, block: None, reserve_bytes, unbacked_bytes, identity }));
+        if !self.pool.shared && !self.is_swept.swap(true, Ordering::Relaxed) {
             directory.sweep()?;
         }
         Ok(directory)
+    }
+
+    /// Opens a pool on block storage. `scratch` is a directory on the node's own disk. Blocks.
+    pub(super) fn open_block(&self, block: &Arc<BlockStore>, scratch: Directory) -> Result<Directory, WorkerError> {
+        if block.identity().is_empty() {
+            block.refresh().map_err(|error| WorkerError::Mount(error.to_string()))?;
+        }
+        let parts =
+            Parts::of_scratch(scratch.root(), self.pool.reserve_bytes).map_err(WorkerError::io("open the pool"))?;
+        Ok(Directory(Arc::new(Parts {
+            identity: block.identity(),
+            block: Some((Arc::clone(block), scratch)),
+            ..parts
+        })))
     }
 
     /// Opens the root of the file system that belongs to the pool, and mounts it if necessary.
@@ -214,8 +211,6 @@ impl Root {
     fn check_mark(&self, root: impl AsFd) -> Result<(), WorkerError> {
         match read_mark(&root) {
             Ok(Some(owner)) if owner == self.pool.uid.to_string() => Ok(()),
-            // The server of the pool has checked the owner of the storage.
-            Ok(Some(_first_owner)) if self.pool.driver.is_block() => Ok(()),
             Ok(Some(found)) if found.parse::<Uid>().is_err() => {
                 Err(WorkerError::Mark { path: self.path(), found, uid: self.pool.uid })
             }
@@ -272,31 +267,42 @@ impl Root {
     }
 }
 
+impl Parts {
+    fn of_scratch(root: &OwnedFd, reserve_bytes: ByteSize) -> io::Result<Self> {
+        let (images, volumes, staging) = (root.try_clone()?, root.try_clone()?, root.try_clone()?);
+        let (files, unbacked_bytes) = (FileStore { images, volumes, staging, is_shared: false }, Arc::default());
+        Ok(Self { root: root.try_clone()?, files, block: None, reserve_bytes, unbacked_bytes, identity: String::new() })
+    }
+}
+
 impl Directory {
     /// Uses a directory outside of the pool as a staging area. Blocks.
-    pub(super) fn scratch(path: &Path, reserve_bytes: ByteSize) -> Result<Self, Errno> {
-        let open = || rustix::fs::open(path, DIRECTORY, Mode::empty());
-        let (root, images, volumes, staging) = (open()?, open()?, open()?, open()?);
-        let (unbacked_bytes, identity) = Default::default();
-        Ok(Self(Arc::new(Parts { root, images, volumes, staging, reserve_bytes, unbacked_bytes, identity })))
+    pub(super) fn scratch(path: &Path, reserve_bytes: ByteSize) -> io::Result<Self> {
+        Ok(Self(Arc::new(Parts::of_scratch(&rustix::fs::open(path, DIRECTORY, Mode::empty())?, reserve_bytes)?)))
     }
 
-    /// Returns the directory that contains the file of a place.
-    pub(super) fn of(&self, place: &PoolFile) -> &OwnedFd {
-        match place {
-            PoolFile::Image(_) => &self.0.images,
-            PoolFile::Volume(_) | PoolFile::Layer(..) => &self.0.volumes,
-        }
+    pub(super) fn store(&self) -> &dyn Store {
+        self.block().map_or(&self.0.files, |block| &**block)
+    }
+
+    /// Returns the volumes of a pool on block storage.
+    pub(super) fn block(&self) -> Option<&Arc<BlockStore>> {
+        self.0.block.as_ref().map(|(block, _scratch)| block)
+    }
+
+    /// Returns the place for files of unknown size.
+    pub(super) fn with_files(&self) -> &Self {
+        self.0.block.as_ref().map_or(self, |(_block, scratch)| scratch)
     }
 
     /// Returns whether other users cannot reach the volumes. Some file servers do not let this service set the mode. Blocks.
     pub(super) fn is_private(&self) -> Result<bool, Errno> {
-        let modes = rustix::fs::fstat(&self.0.volumes)?.st_mode | rustix::fs::fstat(&self.0.staging)?.st_mode;
-        Ok(!Mode::from_raw_mode(modes).intersects(Mode::XGRP | Mode::XOTH))
+        let modes = rustix::fs::fstat(&self.0.files.volumes)?.st_mode | rustix::fs::fstat(self.staging())?.st_mode;
+        Ok(self.block().is_some() || !Mode::from_raw_mode(modes).intersects(Mode::XGRP | Mode::XOTH))
     }
 
     pub(super) fn staging(&self) -> &OwnedFd {
-        &self.0.staging
+        &self.0.files.staging
     }
 
     pub(super) fn root(&self) -> &OwnedFd {
@@ -315,6 +321,9 @@ impl Directory {
 
     /// Opens the directory of all shares, and creates it if necessary.
     pub(super) fn shares(&self) -> Result<OwnedFd, WorkerError> {
+        if self.block().is_some() {
+            return Err(WorkerError::Invalid("a share needs a pool with files, not one on a SAN or on RBD".into()));
+        }
         made(&self.0.root, SHARES, DIRECTORY_MODE).map_err(WorkerError::errno("open the pool's shares"))
     }
 
@@ -333,68 +342,50 @@ impl Directory {
         made(&self.shares()?, &share.to_string(), SHARE_MODE).map_err(WorkerError::errno("open the share"))
     }
 
-    /// Lists the names in `images/`, unordered.
-    pub(super) fn image_names(&self) -> Result<Vec<String>, WorkerError> {
-        self.refresh(&self.0.images)
-            .and_then(|()| names(&self.0.images))
-            .map_err(WorkerError::errno("list the pool's images"))
+    /// Lists the names in a folder, unordered.
+    pub(super) fn names(&self, folder: Folder) -> Result<Vec<String>, WorkerError> {
+        self.store().names(folder).map_err(WorkerError::io("list the files of the pool"))
     }
 
-    /// Lists the names in `volumes/`, unordered.
-    pub(super) fn volume_names(&self) -> Result<Vec<String>, WorkerError> {
-        self.refresh(&self.0.volumes)
-            .and_then(|()| names(&self.0.volumes))
-            .map_err(WorkerError::errno("list the pool's volumes"))
-    }
-
-    /// Makes the kernel request the current names from the server. An NFS client caches them for up to a minute. If another node has frozen
-    /// a volume since, the cached name would refer to the frozen layer, which would then be written to.
-    fn refresh(&self, directory: &OwnedFd) -> Result<(), Errno> {
-        if !self.is_shared() {
-            return Ok(());
-        }
-        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
-        rustix::fs::statx(directory, "", flags, StatxFlags::BASIC_STATS).map(drop)
-    }
-
-    /// Opens the file of a place. Links are not followed, and opening a device or pipe does not block.
-    pub(super) fn open(&self, place: &PoolFile, format: DiskFormat, access: OFlags) -> Result<File, Errno> {
+    /// Opens the file of a place.
+    pub(super) fn open(&self, place: &PoolFile, format: DiskFormat, access: OFlags) -> io::Result<File> {
         self.open_named(place, &place.file_name(format), access)
     }
 
-    /// Opens a file with another name in the directory of a place.
-    pub(super) fn open_named(&self, place: &PoolFile, name: &str, access: OFlags) -> Result<File, Errno> {
-        let flags = access | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY;
-        rustix::fs::openat2(self.of(place), name, flags, Mode::empty(), CONFINED).map(File::from)
+    /// Opens a file with another name in the folder of a place.
+    pub(super) fn open_named(&self, place: &PoolFile, name: &str, access: OFlags) -> io::Result<File> {
+        self.store().open((Folder::of(place), name), access)
     }
 
     /// Renames a file over another one, durably.
     pub(super) fn replace(&self, file: &PoolFile, other: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
-        let directory = self.of(file);
-        let renamed = rustix::fs::renameat(directory, file.file_name(format), directory, other.file_name(format));
-        renamed.and_then(|()| rustix::fs::fsync(directory)).map_err(WorkerError::errno(format!("replace {other}")))
+        let (store, folder) = (self.store(), Folder::of(file));
+        let renamed = store.rename((folder, &file.file_name(format)), (folder, &other.file_name(format)), true);
+        renamed.and_then(|()| store.sync(folder)).map_err(WorkerError::io(format!("replace {other}")))
     }
 
     /// Removes the files of a place in all formats, together with the files that belong to it, durably. Missing files are ignored.
     pub(super) fn remove(&self, place: &PoolFile) -> Result<(), WorkerError> {
-        let directory = self.of(place);
+        let (store, folder) = (self.store(), Folder::of(place));
         let files = [DiskFormat::Qcow2, DiskFormat::Raw, DiskFormat::Oci].map(|format| place.file_name(format));
         for name in files.into_iter().chain(self.names_beside(place)) {
-            match rustix::fs::unlinkat(directory, name, AtFlags::empty()) {
-                Ok(()) | Err(Errno::NOENT) => {}
-                Err(errno) => return Err(WorkerError::errno(format!("remove {place}"))(errno)),
-            }
+            if_exists(store.remove((folder, &name))).map_err(WorkerError::io(format!("remove {place}")))?;
         }
         point("storage-worker.remove.unlinked")?;
-        rustix::fs::fsync(directory).map_err(WorkerError::errno(format!("remove {place} durably")))
+        store.sync(folder).map_err(WorkerError::io(format!("remove {place} durably")))
     }
 
     /// Removes the incomplete files of an earlier worker. No other worker uses this directory.
     fn sweep(&self) -> Result<(), WorkerError> {
-        let left = names(&self.0.staging).map_err(WorkerError::errno("list the pool's staging area"))?;
-        left.iter().for_each(|name| remove_unfinished(&self.0.staging, name));
+        let left = names(self.staging()).map_err(WorkerError::errno("list the pool's staging area"))?;
+        left.iter().for_each(|name| remove_unfinished(self.staging(), name));
         Ok(())
     }
+}
+
+/// Turns the error of a missing file into `None`.
+pub(super) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    result.map(Some).or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(None) } else { Err(error) })
 }
 
 /// Opens a directory and sets its mode. Creates it, durably, if it does not exist.

@@ -126,6 +126,22 @@ pub enum WorkerError {
         /// Space that the new file needs, if known.
         needed: Option<ByteSize>,
     },
+    /// The volume group has too little space. Nothing has changed.
+    #[error(
+        "the pool has too little space: {free} are free and {needed} are needed, because a disk on a SAN takes its whole size, \
+         and a snapshot needs as much for a moment; delete volumes or snapshots, or enlarge the LUN"
+    )]
+    NoThickSpace {
+        /// Space available for new volumes.
+        free: ByteSize,
+        /// Space that the volume needs.
+        needed: ByteSize,
+    },
+    /// Another node has a lock on the volume.
+    #[error(
+        "{0} is in use on another node: stop the system that uses it; after the loss of a node, wait up to 3 minutes"
+    )]
+    InUseElsewhere(PoolFile),
     /// The volumes would exceed the provisioning limit. Nothing has changed.
     #[error("{0}")]
     Overprovisioned(String),
@@ -262,7 +278,7 @@ pub enum WorkerError {
 impl WorkerError {
     /// Wraps the error of a system call.
     pub(super) fn io(doing: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
-        move |source| Self::Io { doing: doing.into(), source }
+        move |source| source.downcast().unwrap_or_else(|source| Self::Io { doing: doing.into(), source })
     }
 
     /// Wraps the error of a system call from `rustix`.
@@ -285,9 +301,14 @@ impl WorkerError {
             | Self::Mark { .. }
             | Self::Local { .. }
             | Self::Hollow(_)
+            | Self::InUseElsewhere(_)
             | Self::InUse(_) => Code::FailedPrecondition,
             Self::Io { source, .. } => io_code(source),
-            Self::NoSpace { .. } | Self::NoFiles | Self::TooLarge(_) | Self::Layers { .. } => Code::ResourceExhausted,
+            Self::NoSpace { .. }
+            | Self::NoThickSpace { .. }
+            | Self::NoFiles
+            | Self::TooLarge(_)
+            | Self::Layers { .. } => Code::ResourceExhausted,
             Self::Overprovisioned(_) => Code::FailedPrecondition,
             Self::Chain(ChainError::Missing(_))
             | Self::Deleted(_)

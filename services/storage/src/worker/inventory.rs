@@ -1,11 +1,6 @@
 //! Inventory of the files in a pool.
 
-use std::{
-    collections::BTreeMap,
-    fs::File,
-    os::unix::fs::{FileExt, MetadataExt},
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, fs::File, io, os::unix::fs::FileExt, time::SystemTime};
 
 use acp_base::{ByteSize, Failure, Name, Uid};
 use acp_core_storage::{FileProperties, HEAD_BYTES, HeaderError, PoolFile, Qcow2, SECTOR_BYTES};
@@ -15,9 +10,13 @@ use acp_wire_model::{
     image::DiskFormat,
     snapshot::{Consistency, Label},
 };
-use rustix::{fs::OFlags, io::Errno};
+use rustix::io::Errno;
 
-use super::{WorkerError, directory::Directory, reservation::IS_RESERVED};
+use super::{
+    WorkerError,
+    directory::Directory,
+    store::{Folder, Properties},
+};
 
 /// Number of bytes that are read first from a qcow2 file. The header and the name of the backing file almost always fit.
 const FIRST_BYTES: usize = 4 << 10;
@@ -29,7 +28,7 @@ pub(super) const BLOCK_BYTES: u64 = 512;
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     pub(super) files: acp_core_storage::Inventory,
-    sizes: BTreeMap<PoolFile, Sizes>,
+    sizes: BTreeMap<PoolFile, Properties>,
     /// Labels of frozen layers.
     pub(super) labels: BTreeMap<PoolFile, Label>,
     /// Layers with unreadable labels, and the reasons. They are kept, because a newer version may understand the labels.
@@ -46,22 +45,14 @@ pub(super) struct Inventory {
     pub(super) left_copy: String,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Sizes {
-    file_bytes: u64,
-    allocated_bytes: u64,
-    is_reserved: bool,
-    modified: Option<SystemTime>,
-    identity: String,
-}
-
 impl Inventory {
     /// Reads the headers and labels of all files in the pool. Blocks.
     pub(super) fn read(directory: &Directory) -> Result<Self, WorkerError> {
         let mut inventory =
             Self { mirror_bytes: directory.mirror_bytes(), left_copy: directory.left_copy(), ..Self::default() };
-        let images = directory.image_names()?.into_iter().filter_map(|name| PoolFile::image(&name));
-        let volumes = directory.volume_names()?.into_iter().filter_map(|name| PoolFile::volume(&name));
+        directory.store().refresh().map_err(WorkerError::io("list the files of the pool"))?;
+        let images = directory.names(Folder::Images)?.into_iter().filter_map(|name| PoolFile::image(&name));
+        let volumes = directory.names(Folder::Volumes)?.into_iter().filter_map(|name| PoolFile::volume(&name));
         for (place, format) in images.chain(volumes) {
             let label = if matches!(place, PoolFile::Layer(..)) { directory.label(&place) } else { Ok(None) };
             inventory.add(directory, place.clone(), format);
@@ -187,15 +178,12 @@ impl Inventory {
     }
 
     fn add(&mut self, directory: &Directory, place: PoolFile, format: DiskFormat) {
-        let mut found = match directory.open(&place, format, OFlags::RDONLY) {
-            Ok(file) => look(&file, format),
-            Err(errno) => {
-                if errno == Errno::NOENT {
-                    self.vanished.push(place.clone());
-                }
-                (unusable(format, cannot_open(errno)), Sizes::default())
+        let mut found = look(directory, &place, format).unwrap_or_else(|error| {
+            if error.kind() == io::ErrorKind::NotFound {
+                self.vanished.push(place.clone());
             }
-        };
+            (unusable(format, cannot_open(&error)), Properties::default())
+        });
         if let Some(mut other) = self.files.get(&place).cloned().zip(self.sizes.remove(&place)) {
             if other.0.format == DiskFormat::Qcow2 {
                 // Keep the reference to the backing file, which is still needed.
@@ -211,7 +199,7 @@ impl Inventory {
     /// Finds out why volumes have two files. If one of them is also a frozen layer of the volume, it was to lose its old name.
     fn check_duplicates(&mut self) {
         for (place, identity) in std::mem::take(&mut self.twins) {
-            let is_its_layer = |(layer, sizes): (&PoolFile, &Sizes)| {
+            let is_its_layer = |(layer, sizes): (&PoolFile, &Properties)| {
                 matches!(layer, PoolFile::Layer(volume, _) if place.volume_name() == Some(volume))
                     && sizes.identity == identity
             };
@@ -253,33 +241,27 @@ fn unusable(format: DiskFormat, problem: String) -> FileProperties {
     FileProperties { format, virtual_size: ByteSize(0), backing: None, problem }
 }
 
-fn cannot_open(errno: Errno) -> String {
-    match errno {
-        Errno::LOOP => "it is a symbolic link, and these are not followed".to_owned(),
-        Errno::ACCESS | Errno::PERM => "the storage service may not open it: change its owner".to_owned(),
-        other => format!("it cannot be opened: {other}"),
+fn cannot_open(error: &io::Error) -> String {
+    match Errno::from_io_error(error) {
+        Some(Errno::LOOP) => "it is a symbolic link, and these are not followed".to_owned(),
+        Some(Errno::ACCESS | Errno::PERM) => "the storage service may not open it: change its owner".to_owned(),
+        Some(other) => format!("it cannot be read: {other}"),
+        None => error.to_string(),
     }
 }
 
-fn look(file: &File, format: DiskFormat) -> (FileProperties, Sizes) {
-    let metadata = match file.metadata() {
-        Ok(metadata) if metadata.is_file() => metadata,
-        Ok(_) => return (unusable(format, "it is not a regular file".into()), Sizes::default()),
-        Err(error) => return (unusable(format, format!("cannot read its properties: {error}")), Sizes::default()),
-    };
-    let birth = metadata.created().unwrap_or(SystemTime::UNIX_EPOCH).duration_since(UNIX_EPOCH).unwrap_or_default();
-    let sizes = Sizes {
-        file_bytes: metadata.len(),
-        allocated_bytes: metadata.blocks() * BLOCK_BYTES,
-        is_reserved: metadata.mode() & IS_RESERVED.bits() != 0,
-        modified: metadata.modified().ok(),
-        identity: format!("{:x}-{:x}", metadata.ino(), birth.as_nanos()),
-    };
-    let facts = match format {
-        DiskFormat::Raw | DiskFormat::Oci => plain_facts(format, metadata.len()),
-        DiskFormat::Qcow2 => qcow2_facts(file).unwrap_or_else(|problem| unusable(format, problem)),
-    };
-    (facts, sizes)
+fn look(directory: &Directory, place: &PoolFile, format: DiskFormat) -> io::Result<(FileProperties, Properties)> {
+    let name = place.file_name(format);
+    let inspect = |head_bytes| directory.store().inspect((Folder::of(place), &name), head_bytes);
+    if format != DiskFormat::Qcow2 {
+        return inspect(0).map(|(sizes, _head)| (plain_facts(format, sizes.file_bytes), sizes));
+    }
+    let (sizes, head) = inspect(FIRST_BYTES)?;
+    let mut header = Qcow2::parse(&head);
+    if header == Err(HeaderError::CutOff) {
+        header = Qcow2::parse(&inspect(HEAD_BYTES)?.1);
+    }
+    Ok((qcow2_facts(header).unwrap_or_else(|problem| unusable(format, problem)), sizes))
 }
 
 fn plain_facts(format: DiskFormat, length: u64) -> FileProperties {
@@ -292,12 +274,7 @@ fn plain_facts(format: DiskFormat, length: u64) -> FileProperties {
     FileProperties { format, virtual_size: ByteSize(length), backing: None, problem }
 }
 
-fn qcow2_facts(file: &File) -> Result<FileProperties, String> {
-    let unreadable = |error| format!("it cannot be read: {error}");
-    let mut header = Qcow2::parse(&head(file, FIRST_BYTES).map_err(unreadable)?);
-    if header == Err(HeaderError::CutOff) {
-        header = Qcow2::parse(&head(file, HEAD_BYTES).map_err(unreadable)?);
-    }
+fn qcow2_facts(header: Result<Qcow2, HeaderError>) -> Result<FileProperties, String> {
     let header = header.map_err(|error| error.to_string())?;
     let below = header.backing.as_deref().map(|name| PoolFile::of_backing(name, header.backing_format.as_deref()));
     let backing = below.transpose().map_err(|error| error.to_string())?;
@@ -305,7 +282,7 @@ fn qcow2_facts(file: &File) -> Result<FileProperties, String> {
 }
 
 /// Reads the first bytes of a file, or all of it if it is shorter. Blocks.
-pub(super) fn head(file: &File, bytes_max: usize) -> std::io::Result<Vec<u8>> {
+pub(super) fn head(file: &File, bytes_max: usize) -> io::Result<Vec<u8>> {
     let mut head = vec![0; bytes_max];
     let mut filled = 0;
     while filled < head.len() {

@@ -36,8 +36,8 @@ use tokio::sync::{Notify, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Worker, WorkerError, blocking, directory::Directory, drivers::shared, inventory, lock, staged::StagedFile, tool,
-    volume,
+    Worker, WorkerError, blocking, directory::Directory, drivers::shared, inventory, lock, staged::StagedFile,
+    store::Room, tool, volume,
 };
 use firmware::StagedFirmware;
 
@@ -86,6 +86,8 @@ impl Worker {
         let _using = self.use_files().await?;
         let directory = self.directory().await?;
         let mut inventory = self.inventory(&directory).await?;
+        let until = request.until_ms.map(BootInstant::from_millis);
+        let (until, _claimed) = directory.replace_lease(&inventory, &top, until, request.is_running).await?;
         if request.is_running && take_back(&directory, &inventory, &top).await? {
             inventory = self.inventory(&directory).await?;
         }
@@ -129,7 +131,6 @@ impl Worker {
         // such a file.
         let (at_once, then) =
             if is_full && !is_begun { (revert_to.unwrap_or(present), None) } else { (present, revert_to) };
-        let until = request.until_ms.map(BootInstant::from_millis);
         if !is_begun {
             let mut staged = new_top(&directory, at_once).await?;
             staged.set_until(until);
@@ -161,11 +162,10 @@ impl Worker {
         let read = volume::open_file(&directory, &frozen, format, OFlags::RDONLY).await?;
         let layers = [(DiskFormat::Qcow2, true), (format, false)];
         let layers = layers.map(|(format, writable)| Layer { format, writable, label: None }).into();
-        let mut fds =
-            vec![self.device(written, DiskFormat::Qcow2).await?.into(), self.device(read, format).await?.into()];
+        let mut fds = vec![written.into(), read.into()];
         self.set_cache_mode(&fds)?;
-        if request.memory_bytes.is_some() {
-            fds.push(blocking(move || directory.begin_memory(&frozen)).await?.into());
+        if let Some(memory) = request.memory_bytes {
+            fds.push(blocking(move || directory.begin_memory(&frozen, memory)).await?.into());
         }
         Ok((OpenReply { bases: Vec::new(), layers }, fds))
     }
@@ -251,6 +251,17 @@ impl Worker {
         inventory.is_kept(layer) || self.readers.need(layer)
     }
 
+    /// Returns the bases of backups that are in the way of snapshots, or take space in a full pool.
+    pub(super) fn spare_bases(&self, inventory: &inventory::Inventory) -> Vec<PoolFile> {
+        let is_base = |place: &PoolFile| inventory.is_only_base(place) && !self.readers.need(place);
+        spare_bases(
+            &inventory.files,
+            |place| self.needs(inventory, place),
+            is_base,
+            self.is_full.load(Ordering::Relaxed),
+        )
+    }
+
     /// Removes the snapshots that have expired, and the bases that are in the way of others.
     async fn forget_old(&self, directory: &Directory, inventory: &mut inventory::Inventory) -> Result<(), WorkerError> {
         let now = wall_settled();
@@ -259,8 +270,7 @@ impl Worker {
         let is_full = self.is_full.load(Ordering::Relaxed);
         let rest = |label: &Label| label.without_snapshot().filter(|rest| !is_full || rest.replica.is_some());
         let mut changes: Vec<_> = over.map(|(place, label)| (place.clone(), rest(label))).collect();
-        let is_base = |place: &PoolFile| inventory.is_only_base(place) && !self.readers.need(place);
-        for base in spare_bases(&inventory.files, |place| self.needs(inventory, place), is_base, is_full) {
+        for base in self.spare_bases(inventory) {
             tracing::info!(%base, is_full, "deleting the base of a backup to free a layer; the next backup reads the whole disk");
             changes.push((base, None));
         }
@@ -300,12 +310,22 @@ impl Worker {
             let place = place.clone();
             return blocking(move || directory.remove(&place)).await.map(|()| true);
         }
+        if self.tidy_volumes(&directory).await? {
+            return Ok(true);
+        }
         let changing = self.free_covered(changing, &directory, &inventory).await?;
         let Some((upper, lower)) = self.next_merge(&directory, &inventory, steps).await? else { return Ok(false) };
         let Some((_alone, ending)) = self.merging.begin() else { return Ok(false) };
         let turns = match self.merge_alone().await {
             Err(WorkerError::Busy(_)) => return Ok(false),
             turns => turns?,
+        };
+        let _claimed = match directory.prepare_merge(&lower, inventory.length_of(&upper)).await {
+            Err(WorkerError::InUseElsewhere(_)) => {
+                self.layers().put_off(lower);
+                return Ok(true);
+            }
+            claimed => claimed?,
         };
         drop(changing);
         if is_below_a_machine(&directory, &inventory.files, &lower, UseCheck::Patient).await? {
@@ -315,7 +335,8 @@ impl Worker {
         let merged = tokio::select! {
             () = ending.cancelled() => return Ok(false),
             waited = shared::is_waited_for(turns.as_ref()) => return waited.map(|()| false),
-            merged = merge(&directory, &inventory.files, &chain, &lower, self.config.copy_limit()) => merged,
+            wanted = directory.until_wanted(&lower) => wanted.map(|()| false),
+            merged = merge(self, &directory, &inventory, &chain, &lower) => merged,
         };
         if !merged.unwrap_or_else(|error| {
             let failure = Failure::from(error);
@@ -354,7 +375,7 @@ async fn new_top(
     directory: &Directory,
     (below, size): ((PoolFile, DiskFormat), ByteSize),
 ) -> Result<StagedFile, WorkerError> {
-    let staged = volume::stage(directory).await?;
+    let staged = volume::stage(directory, Room::Qcow2(size)).await?;
     tool::create(&staged, size, Some(&below)).await?;
     Ok(staged)
 }
@@ -404,8 +425,9 @@ async fn is_below_a_machine(
     let mut above = files.above(lower);
     while let Some(place) = above.pop() {
         let Some(facts) = files.get(&place) else { continue };
-        if matches!(place, PoolFile::Volume(_)) {
-            let file = volume::open_file(directory, &place, facts.format, OFlags::RDONLY).await?;
+        if matches!(place, PoolFile::Volume(_))
+            && let Some(file) = volume::open_for_locks(directory, &place, facts.format).await?
+        {
             let is_in_use = match look {
                 UseCheck::Quick => lock::seems_in_use(&file)?,
                 UseCheck::Patient => lock::is_in_use(&file).await?,
@@ -422,11 +444,11 @@ async fn is_below_a_machine(
 /// Writes the data of the chain's first layer to the layer below, which then takes its name. Returns `false` if a running system uses the
 /// layers, which stay as they are in this case. An interrupted merge has changed nothing that anybody reads.
 async fn merge(
+    worker: &Worker,
     directory: &Directory,
-    files: &Inventory,
+    inventory: &inventory::Inventory,
     chain: &Chain,
     lower: &PoolFile,
-    limit: Duration,
 ) -> Result<bool, WorkerError> {
     let (upper, format) = chain.0[0].clone();
     let written = volume::open_file(directory, lower, format, OFlags::RDWR).await?;
@@ -434,20 +456,22 @@ async fn merge(
         return Ok(false);
     }
     tracing::info!(%upper, %lower, "merging two layers");
-    tool::commit(volume::open_layers(directory, chain).await?, limit).await?;
+    tool::commit(volume::open_layers(directory, chain).await?, worker.config.copy_limit()).await?;
     let synced = move || written.sync_all().map_err(WorkerError::io("write the merged layer")).map(|()| written);
     let written = blocking(synced).await?;
     point("storage-worker.merge.committed")?;
+    let changing = worker.confirm_merge(directory, inventory, &upper, lower).await?;
     // The following check is valid only for a limited time. If this node stands still until the server has forgotten its locks, it must not
     // rename the layer.
     let until = boot_now() + REPLACED_WITHIN;
-    if is_below_a_machine(directory, files, lower, UseCheck::Patient).await? {
+    if is_below_a_machine(directory, &inventory.files, lower, UseCheck::Patient).await? {
         // During a live migration, there is a moment when neither node has a lock, and the merge began just then. The guest reads the file
         // of the upper layer, which would disappear from the server.
         return Ok(false);
     }
     let (directory, lower) = (directory.clone(), lower.clone());
     blocking(move || {
+        let _changing = changing;
         covered::inherit(&directory, &upper, &written)?;
         if boot_now() >= until {
             return Ok(false);

@@ -82,7 +82,7 @@ pub(super) fn begin_writing(file: &File) -> Result<(), WorkerError> {
 
 /// Type of a lock on a byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// Excludes exclusive locks.
     Shared,
     /// Excludes all other locks.
@@ -92,7 +92,7 @@ pub(super) enum Kind {
 }
 
 /// Locks a byte of an open file, or releases the lock. Returns whether this was possible.
-pub(super) fn try_lock(file: &File, start: libc::off_t, kind: Kind) -> Result<bool, WorkerError> {
+pub(crate) fn try_lock(file: &File, start: libc::off_t, kind: Kind) -> Result<bool, WorkerError> {
     let kind = match kind {
         Kind::Shared => libc::F_RDLCK,
         Kind::Exclusive => libc::F_WRLCK,
@@ -106,7 +106,7 @@ pub(super) fn try_lock(file: &File, start: libc::off_t, kind: Kind) -> Result<bo
 }
 
 /// Returns whether another open file description locks this byte.
-pub(super) fn is_locked(file: &File, start: libc::off_t) -> Result<bool, WorkerError> {
+pub(crate) fn is_locked(file: &File, start: libc::off_t) -> Result<bool, WorkerError> {
     let mut lock = byte(start, libc::F_WRLCK);
     match fcntl(file, FcntlArg::F_OFD_GETLK(&mut lock)) {
         Ok(_) => Ok(i32::from(lock.l_type) != libc::F_UNLCK),

@@ -103,8 +103,8 @@ impl Worker {
         // The tables of qcow2 take 10 bytes for each cluster of 64 KiB.
         let total = size.0 + if format == DiskFormat::Qcow2 { size.0 / 4_096 + (1 << 20) } else { 0 };
         if self.pool.spec().driver == PoolDriver::Lvm {
-            // The pool's server returns the unused space of frozen layers by itself.
-            return with_file(file, move |file| Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, total)?)).await;
+            // Its volumes are thick anyway.
+            return Ok(());
         }
         if !self.pool.can_reserve() {
             return Err(WorkerError::Invalid("only lvm, btrfs and unshared directory pools can reserve space".into()));

@@ -6,17 +6,19 @@ use acp_base::ByteSize;
 use acp_core_storage::PoolFile;
 use acp_io_failpoint::point;
 use acp_io_rpc::UpgradedStream;
-use acp_io_sparse_transfer::send;
+use acp_io_sparse_transfer::send_part;
 use acp_wire_api::worker::{ReadReply, ReadRequest};
 use acp_wire_model::image::DiskFormat;
 use rustix::fs::OFlags;
 
 use super::{
-    Worker, WorkerError, blocking,
+    Worker, WorkerError,
     directory::Directory,
     inventory,
     staged::StagedFile,
+    store::Room,
     tool::{self, OutputFormat},
+    transfer::length,
     volume::{self, open_file, open_for_writing, open_layers, stage},
 };
 
@@ -45,9 +47,9 @@ impl Worker {
         let reply = ReadReply { format: source.format, file_bytes: ByteSize(source.bytes) };
         let rest = move |stream| -> TransferFuture {
             Box::pin(async move {
-                let Source { file, packed, .. } = source;
+                let Source { file, bytes, packed, .. } = source;
                 let on_sent = |_position| point("storage-worker.read.piece-sent").map_err(Into::into);
-                if let Err(error) = send(&file, request.offset, stream, on_sent).await {
+                if let Err(error) = send_part(&file, request.offset..bytes, stream, on_sent).await {
                     tracing::info!(%place, %error, "the transfer of a file broke off");
                 }
                 drop(packed);
@@ -57,8 +59,13 @@ impl Worker {
     }
 
     /// Converts a received qcow2 file to the raw disk of a container.
-    pub(super) async fn to_raw(&self, staged: StagedFile, directory: &Directory) -> Result<StagedFile, WorkerError> {
-        self.converted(vec![(staged.descriptor()?, DiskFormat::Qcow2)], DiskFormat::Raw, directory).await
+    pub(super) async fn to_raw(
+        &self,
+        staged: StagedFile,
+        size: ByteSize,
+        directory: &Directory,
+    ) -> Result<StagedFile, WorkerError> {
+        self.converted(vec![(staged.descriptor()?, DiskFormat::Qcow2)], DiskFormat::Raw, size, directory).await
     }
 
     /// Converts layers to one new file. `qemu-img` does not respect the reserve of the pool, so it is stopped there.
@@ -66,9 +73,10 @@ impl Worker {
         &self,
         layers: Vec<(OwnedFd, DiskFormat)>,
         format: DiskFormat,
+        size: ByteSize,
         directory: &Directory,
     ) -> Result<StagedFile, WorkerError> {
-        let staged = stage(directory).await?;
+        let staged = stage(directory, Room::disk(format, size)).await?;
         tokio::select! {
             done = tool::convert(layers, &staged, OutputFormat::Disk(format), self.config.copy_limit(), |_percent| {}) => done?,
             error = super::images::registry::full(directory) => return Err(error),
@@ -79,8 +87,9 @@ impl Worker {
     /// Opens an image as it is. A snapshot, or a volume with layers, is converted to a single file first.
     async fn source(&self, directory: &Directory, place: &PoolFile) -> Result<Source, WorkerError> {
         if matches!(place, PoolFile::Image(_)) {
-            let format = self.inventory(directory).await?.info(place)?.format;
-            return source(open_file(directory, place, format, OFlags::RDONLY).await?, format, None).await;
+            let info = self.inventory(directory).await?.info(place)?;
+            let file = Arc::new(open_file(directory, place, info.format, OFlags::RDONLY).await?);
+            return Ok(Source { format: info.format, file, bytes: info.file_bytes.0, packed: None });
         }
         let _using = self.use_files().await?;
         if matches!(place, PoolFile::Layer(..)) {
@@ -88,7 +97,9 @@ impl Worker {
             let chain = inventory.files.chain(place)?;
             inventory.check_kept(place)?;
             self.check_space(directory, Some(inventory.allocated(&chain))).await?;
-            let staged = self.converted(open_layers(directory, &chain).await?, DiskFormat::Qcow2, directory).await?;
+            let size = inventory.info(place)?.virtual_size_bytes;
+            let staged =
+                self.converted(open_layers(directory, &chain).await?, DiskFormat::Qcow2, size, directory).await?;
             let duplicate = || staged.file().try_clone().map_err(WorkerError::io("duplicate a descriptor"));
             let (file, kept) = (duplicate()?, duplicate()?);
             return source(file, DiskFormat::Qcow2, Some((staged, kept))).await;
@@ -103,7 +114,8 @@ impl Worker {
         }
         self.check_space(directory, Some(inventory.allocated(&chain))).await?;
         volume::check_free(directory, &inventory, place, format).await?;
-        let (layers, staged) = (open_layers(directory, &chain).await?, stage(directory).await?);
+        let room = Room::disk(format, inventory.info(place)?.virtual_size_bytes);
+        let (layers, staged) = (open_layers(directory, &chain).await?, stage(directory, room).await?);
         // The conversion may take hours. The lock on changes is not needed for it, because `qemu-img` locks the files that it reads.
         drop(changing);
         tool::convert(layers, &staged, OutputFormat::Disk(format), self.config.copy_limit(), |_percent| {}).await?;
@@ -115,9 +127,5 @@ impl Worker {
 }
 
 async fn source(file: File, format: DiskFormat, packed: Option<(StagedFile, File)>) -> Result<Source, WorkerError> {
-    blocking(move || {
-        let bytes = file.metadata().map_err(WorkerError::io("look at the file"))?.len();
-        Ok(Source { format, file: Arc::new(file), bytes, packed })
-    })
-    .await
+    Ok(Source { format, bytes: length(&file, format).await?, file: Arc::new(file), packed })
 }

@@ -17,7 +17,9 @@ use rustix::{
 use super::{
     Worker, WorkerError, blocking,
     directory::{CONFINED, Directory},
-    lock, tool, trust,
+    lock,
+    store::Room,
+    tool, trust,
     volume::{open_file, stage},
 };
 
@@ -54,7 +56,7 @@ impl Worker {
         let looked = directory.clone();
         let Some((file, has)) = blocking(move || find(&looked, share)).await? else {
             self.check_space(&directory, Some(size)).await?;
-            let staged = stage(&directory).await?;
+            let staged = stage(&directory, Room::Unknown).await?;
             staged.file().set_len(size.bytes()).map_err(WorkerError::io("set the share's size"))?;
             tool::make_files(&staged).await?;
             return blocking(move || {

@@ -3,17 +3,16 @@
 //! **Invariant**: the owner file names the last system that had the volume open. This system can use the volume again, and no other system
 //! mistakes it for a new disk.
 
-use std::io::{self, Read as _};
-
+use super::{
+    WorkerError,
+    directory::{Directory, if_exists},
+    layers::firmware,
+    staged::StagedFile,
+    store::Folder,
+};
 use acp_core_storage::PoolFile;
 use acp_wire_api::storage::FirmwareFile;
 use acp_wire_model::{image::DiskFormat, snapshot::Label, system::VolumeOwner};
-use rustix::{
-    fs::{AtFlags, OFlags},
-    io::Errno,
-};
-
-use super::{WorkerError, directory::Directory, layers::firmware, staged::StagedFile};
 
 /// Extension of the file that names the snapshot for which a layer is kept.
 const LABEL: &str = "label";
@@ -89,27 +88,23 @@ impl Directory {
         ending: &str,
         bytes_max: usize,
     ) -> Result<Option<Vec<u8>>, WorkerError> {
-        let unreadable = |error: io::Error| WorkerError::io(format!("read the {ending} of {place}"))(error);
-        let file = match self.open_named(place, &beside(place, ending), OFlags::RDONLY) {
-            Ok(file) => file,
-            Err(Errno::NOENT) => return Ok(None),
-            Err(errno) => return Err(unreadable(errno.into())),
-        };
-        let mut text = Vec::new();
-        file.take(bytes_max as u64).read_to_end(&mut text).map_err(unreadable)?;
-        Ok(Some(text))
+        let read = self.store().read((Folder::of(place), &beside(place, ending)), bytes_max);
+        if_exists(read).map_err(WorkerError::io(format!("read the {ending} of {place}")))
     }
 
     pub(super) fn write_beside(&self, place: &PoolFile, ending: &str, text: &[u8]) -> Result<(), WorkerError> {
-        StagedFile::with_content(self, text)?.put_over(place, &beside(place, ending))
+        let name = beside(place, ending);
+        match self.block().filter(|_block| [LABEL, OWNER].contains(&ending)) {
+            Some(block) => {
+                block.write_text((Folder::of(place), &name), text).map_err(WorkerError::io(format!("write {name}")))
+            }
+            None => StagedFile::with_content(self, text, 0)?.put_over(place, &name),
+        }
     }
 
     pub(super) fn remove_beside(&self, place: &PoolFile, ending: &str) -> Result<(), WorkerError> {
-        let failed = || WorkerError::errno(format!("remove the {ending} of {place}"));
-        match rustix::fs::unlinkat(self.of(place), beside(place, ending), AtFlags::empty()) {
-            Ok(()) => rustix::fs::fsync(self.of(place)).map_err(failed()),
-            Err(Errno::NOENT) => Ok(()),
-            Err(errno) => Err(failed()(errno)),
-        }
+        let (store, folder) = (self.store(), Folder::of(place));
+        let removed = store.remove((folder, &beside(place, ending))).and_then(|()| store.sync(folder));
+        if_exists(removed).map(drop).map_err(WorkerError::io(format!("remove the {ending} of {place}")))
     }
 }

@@ -7,18 +7,17 @@ use std::{
     os::fd::OwnedFd,
 };
 
+use super::{
+    WorkerError,
+    directory::Directory,
+    store::{Folder, Room},
+};
 use acp_base::BootInstant;
 use acp_core_storage::PoolFile;
 use acp_io_daemon::boot_now;
 use acp_io_failpoint::point;
 use acp_wire_api::storage::FirmwareContent;
 use acp_wire_model::{image::DiskFormat, system::VolumeOwner};
-use rustix::{
-    fs::{AtFlags, Mode, OFlags, RenameFlags, ResolveFlags},
-    io::Errno,
-};
-
-use super::{WorkerError, directory::Directory};
 
 /// A file in the staging directory. It is removed when this value is dropped, unless it was moved into place.
 #[derive(Debug)]
@@ -36,12 +35,11 @@ pub(super) struct StagedFile {
 
 impl StagedFile {
     /// Creates an empty file that only its owner can access. Blocks.
-    pub(super) fn new(directory: &Directory) -> Result<Self, WorkerError> {
+    pub(super) fn new(directory: &Directory, room: Room) -> Result<Self, WorkerError> {
+        let directory = if matches!(room, Room::Unknown) { directory.with_files() } else { directory };
         let name = acp_io_daemon::new_uid().simple();
-        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        let confined = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
-        let opened = rustix::fs::openat2(directory.staging(), &name, flags, Mode::RUSR | Mode::WUSR, confined);
-        let file = File::from(opened.map_err(WorkerError::errno("make a file in the pool's staging area"))?);
+        let file =
+            directory.store().create(&name, room).map_err(WorkerError::io("make a file in the pool's staging area"))?;
         Ok(Self {
             directory: directory.clone(),
             name,
@@ -53,9 +51,9 @@ impl StagedFile {
         })
     }
 
-    /// Creates a small file. Blocks.
-    pub(super) fn with_content(directory: &Directory, bytes: &[u8]) -> Result<Self, WorkerError> {
-        let staged = Self::new(directory)?;
+    /// Creates a small file. On block storage, where it cannot grow later, it has at least `room_bytes`. Blocks.
+    pub(super) fn with_content(directory: &Directory, bytes: &[u8], room_bytes: usize) -> Result<Self, WorkerError> {
+        let staged = Self::new(directory, Room::Exact(bytes.len().max(room_bytes) as u64))?;
         staged.file().write_all(bytes).map_err(WorkerError::io("write a file in the pool's staging area"))?;
         Ok(staged)
     }
@@ -80,6 +78,17 @@ impl StagedFile {
         self.until = until;
     }
 
+    /// Makes the file at least this long. Blocks.
+    pub(super) fn grow(self, bytes: u64) -> Result<Self, WorkerError> {
+        let grown = self.directory.store().grow((Folder::Staging, &self.name), &self.file, bytes);
+        grown.map_err(WorkerError::io("set the disk's size")).map(|()| self)
+    }
+
+    /// Returns the pool, or the directory on the node's own disk, that contains the file.
+    pub(super) const fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
     /// Returns the file.
     pub(super) fn file(&self) -> &File {
         &self.file
@@ -99,16 +108,17 @@ impl StagedFile {
     pub(super) fn put(mut self, place: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
         self.sync()?;
         point("storage-worker.put.synced")?;
+        self.fit(place, format)?;
         self.directory.prepare_owner(place, self.owner.as_ref())?;
         self.directory.set_firmware(place, &self.firmware)?;
-        let target = self.directory.of(place);
-        match move_anew(self.directory.staging(), &self.name, target, &place.file_name(format)) {
+        let target = Folder::of(place);
+        match self.directory.store().rename((Folder::Staging, &self.name), (target, &place.file_name(format)), false) {
             Ok(()) => {}
-            Err(Errno::EXIST) => {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 let difference = "it was created meanwhile".to_owned();
                 return Err(WorkerError::Exists { place: place.clone(), difference });
             }
-            Err(errno) => return Err(WorkerError::errno(format!("move {place} into place"))(errno)),
+            Err(error) => return Err(WorkerError::io(format!("move {place} into place"))(error)),
         }
         self.is_in_place = true;
         let durable = self.make_durable(target);
@@ -120,46 +130,57 @@ impl StagedFile {
     }
 
     /// Syncs the file and gives it this name in the directory of the place. Replaces an existing file. Blocks.
-    pub(super) fn put_over(self, place: &PoolFile, name: &str) -> Result<(), WorkerError> {
-        let directory = self.directory.clone();
-        if self.until.is_some() {
-            // Sync before checking the time, because a slow disk may take long.
-            self.sync()?;
-            check_until(self.until, place)?;
+    pub(super) fn put_over(mut self, place: &PoolFile, name: &str) -> Result<(), WorkerError> {
+        self.sync()?;
+        if name == place.file_name(DiskFormat::Qcow2) {
+            self.fit(place, DiskFormat::Qcow2)?;
         }
-        self.put_into(directory.of(place), name)
+        // The time is checked last, because a slow disk may take long.
+        check_until(self.until, place)?;
+        let renamed = self.directory.store().rename((Folder::Staging, &self.name), (Folder::of(place), name), true);
+        renamed.map_err(WorkerError::io(format!("replace {name}")))?;
+        self.is_in_place = true;
+        self.make_durable(Folder::of(place)).map_err(WorkerError::io(format!("make {name} durable")))
     }
 
-    /// Syncs the file and moves it to any directory of the pool. Replaces an existing file. Blocks.
+    /// Syncs the file and moves it to another directory of a pool with files. Replaces an existing file. Blocks.
     pub(super) fn put_into(mut self, target: &OwnedFd, name: &str) -> Result<(), WorkerError> {
         self.sync()?;
         rustix::fs::renameat(self.directory.staging(), &self.name, target, name)
             .map_err(WorkerError::errno(format!("replace {name}")))?;
         self.is_in_place = true;
-        self.make_durable(target).map_err(WorkerError::io(format!("make {name} durable")))
+        let durable = self.make_durable(Folder::Staging).and_then(|()| Ok(rustix::fs::fsync(target)?));
+        durable.map_err(WorkerError::io(format!("make {name} durable")))
+    }
+
+    /// On block storage, gives a qcow2 file the size for its place.
+    fn fit(&self, place: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
+        let Some(block) = self.directory.block().filter(|_block| format == DiskFormat::Qcow2) else { return Ok(()) };
+        block.fit(&self.name, &self.file, place).map_err(WorkerError::io(format!("set the size of {place}")))
     }
 
     /// Gives the current file of a volume a second name, that of a frozen layer, and takes over its first name. If the process dies in
     /// between, the volume is unchanged: its name always refers to a file with the same content. A raw file loses its first name, because
     /// this file has another format. Blocks.
     pub(super) fn put_above(self, volume: &PoolFile, frozen: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
-        let directory = self.directory.of(volume);
+        let store = self.directory.store();
         check_until(self.until, volume)?;
         self.directory.set_firmware(frozen, &self.directory.firmware(volume)?)?;
         let (present, kept) = (volume.file_name(format), frozen.file_name(format));
-        rustix::fs::linkat(directory, &present, directory, &kept, AtFlags::empty())
-            .and_then(|()| rustix::fs::fsync(directory))
-            .map_err(WorkerError::errno(format!("keep {volume} as {frozen}")))?;
+        store
+            .link(&present, &kept)
+            .and_then(|()| store.sync(Folder::Volumes))
+            .map_err(WorkerError::io(format!("keep {volume} as {frozen}")))?;
         point("storage-worker.freeze.linked")?;
         let pool = self.directory.clone();
         self.put_over(volume, &volume.file_name(DiskFormat::Qcow2))?;
         if format == DiskFormat::Qcow2 { Ok(()) } else { pool.remove_raw(volume) }
     }
 
-    fn make_durable(&self, target: &OwnedFd) -> io::Result<()> {
+    fn make_durable(&self, target: Folder) -> io::Result<()> {
         point("storage-worker.put.renamed")?;
-        rustix::fs::fsync(target)?;
-        Ok(rustix::fs::fsync(self.directory.staging())?)
+        self.directory.store().sync(target)?;
+        self.directory.store().sync(Folder::Staging)
     }
 }
 
@@ -170,29 +191,23 @@ impl Directory {
             return self.replace(layer, volume, format);
         }
         // The volume has a file at any time. Until its new file is gone, it counts as frozen.
-        let directory = self.of(volume);
-        let name = volume.file_name(DiskFormat::Qcow2);
-        let linked = rustix::fs::linkat(
-            directory,
-            layer.file_name(format),
-            directory,
-            volume.file_name(format),
-            AtFlags::empty(),
-        );
-        let linked = linked.or_else(|errno| if errno == Errno::EXIST { Ok(()) } else { Err(errno) });
+        let store = self.store();
+        let linked = store.link(&layer.file_name(format), &volume.file_name(format));
         linked
-            .and_then(|()| rustix::fs::fsync(directory))
-            .and_then(|()| rustix::fs::unlinkat(directory, name, AtFlags::empty()))
-            .and_then(|()| rustix::fs::fsync(directory))
-            .map_err(WorkerError::errno(format!("replace {volume}")))
+            .or_else(|error| if error.kind() == io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
+            .and_then(|()| store.sync(Folder::Volumes))
+            .and_then(|()| store.remove((Folder::Volumes, &volume.file_name(DiskFormat::Qcow2))))
+            .and_then(|()| store.sync(Folder::Volumes))
+            .map_err(WorkerError::io(format!("replace {volume}")))
     }
 
     /// Removes the raw file of a volume that is a frozen layer by now, durably.
     pub(super) fn remove_raw(&self, volume: &PoolFile) -> Result<(), WorkerError> {
-        let directory = self.of(volume);
-        rustix::fs::unlinkat(directory, volume.file_name(DiskFormat::Raw), AtFlags::empty())
-            .and_then(|()| rustix::fs::fsync(directory))
-            .map_err(WorkerError::errno(format!("remove the first name of {volume}")))
+        let store = self.store();
+        store
+            .remove((Folder::Volumes, &volume.file_name(DiskFormat::Raw)))
+            .and_then(|()| store.sync(Folder::Volumes))
+            .map_err(WorkerError::io(format!("remove the first name of {volume}")))
     }
 }
 
@@ -201,23 +216,12 @@ pub(super) fn check_until(until: Option<BootInstant>, place: &PoolFile) -> Resul
     if until.is_none_or(|until| boot_now() < until) { Ok(()) } else { Err(WorkerError::Late(place.clone())) }
 }
 
-/// Renames a file without replacing another one. File systems that do not support this, like NFS, use a hard link instead.
-pub(super) fn move_anew(from: impl AsFd, name: &str, to: impl AsFd, new: &str) -> Result<(), Errno> {
-    match rustix::fs::renameat_with(&from, name, &to, new, RenameFlags::NOREPLACE) {
-        Err(Errno::INVAL | Errno::NOSYS) => {
-            rustix::fs::linkat(&from, name, &to, new, AtFlags::empty())?;
-            rustix::fs::unlinkat(&from, name, AtFlags::empty())
-        }
-        result => result,
-    }
-}
-
 impl Drop for StagedFile {
     fn drop(&mut self) {
         if self.is_in_place {
             return;
         }
-        if let Err(error) = rustix::fs::unlinkat(self.directory.staging(), &self.name, AtFlags::empty()) {
+        if let Err(error) = self.directory.store().discard(&self.name) {
             tracing::warn!(name = self.name, %error, "cannot remove an incomplete file; the next worker will remove it");
         }
     }

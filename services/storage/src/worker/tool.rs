@@ -16,7 +16,7 @@ use acp_io_command::{Command, ProcessError};
 use acp_wire_model::{image::DiskFormat, volume::Extent};
 use serde::Deserialize;
 
-use super::{WorkerError, staged::StagedFile};
+use super::{WorkerError, staged::StagedFile, store::is_device};
 
 const PROGRAM: &str = "qemu-img";
 
@@ -76,6 +76,20 @@ pub(super) async fn copy(
     let (source, target) = (path(command.inherit(from)), path(command.inherit(staged.descriptor()?)));
     let how = if is_shared { "--reflink=always" } else { "--sparse=always" };
     command.arg(how).arg(source).arg(target).run_ok().await.map(drop).map_err(|error| failed("copying the disk", error))
+}
+
+/// Copies the first bytes of a file or a volume to a new staged file, which has room for them. Zeros are left out.
+pub(super) async fn copy_part(
+    from: OwnedFd,
+    bytes: u64,
+    staged: &StagedFile,
+    limit: Duration,
+) -> Result<(), WorkerError> {
+    let mut command = Command::new("dd").time_limit(limit);
+    let (source, target) = (path(command.inherit(from)), path(command.inherit(staged.descriptor()?)));
+    let command = command.args(["bs=1M", "iflag=count_bytes", "conv=sparse", "status=none"]);
+    let run = command.args([format!("if={source}"), format!("of={target}"), format!("count={bytes}")]).run_ok().await;
+    run.map(drop).map_err(|error| failed("copying the disk", error))
 }
 
 /// Enlarges a qcow2 disk, which is the first layer. `qemu-img` also needs the layers below, because the relative names in the headers
@@ -253,11 +267,14 @@ fn path(number: RawFd) -> String {
 /// Describes a chain, top layer first, as a block device for QEMU.
 pub(super) fn chain_node(command: &mut Command, layers: Vec<(OwnedFd, DiskFormat)>) -> serde_json::Value {
     let lowest_first = layers.into_iter().rev();
-    lowest_first.fold(serde_json::Value::Null, |below, (file, format)| block_node(command.inherit(file), format, below))
+    lowest_first.fold(serde_json::Value::Null, |below, (file, format)| {
+        let driver = if is_device(&file) { "host_device" } else { "file" };
+        block_node((command.inherit(file), driver), format, below)
+    })
 }
 
-fn block_node(number: RawFd, format: DiskFormat, below: serde_json::Value) -> serde_json::Value {
-    let file = serde_json::json!({ "driver": "file", "filename": path(number) });
+fn block_node((number, driver): (RawFd, &str), format: DiskFormat, below: serde_json::Value) -> serde_json::Value {
+    let file = serde_json::json!({ "driver": driver, "filename": path(number) });
     match format {
         // A container image is never a layer of a disk.
         DiskFormat::Raw | DiskFormat::Oci => serde_json::json!({ "driver": "raw", "file": file }),
@@ -310,8 +327,8 @@ mod tests {
 
     #[test]
     fn a_chain_ends_at_the_lowest_layer() {
-        let lowest = block_node(4, DiskFormat::Qcow2, serde_json::Value::Null);
-        let top = block_node(3, DiskFormat::Qcow2, lowest);
+        let lowest = block_node((4, "file"), DiskFormat::Qcow2, serde_json::Value::Null);
+        let top = block_node((3, "file"), DiskFormat::Qcow2, lowest);
         assert_eq!(top["file"]["filename"], "/proc/self/fd/3");
         assert_eq!(top["backing"]["file"]["filename"], "/proc/self/fd/4");
         assert!(top["backing"]["backing"].is_null());

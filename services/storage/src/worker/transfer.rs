@@ -21,16 +21,17 @@ use acp_wire_api::worker::{
     ImportLayersRequest,
 };
 use acp_wire_model::{image::DiskFormat, snapshot::Label};
-use rustix::{fs::OFlags, io::Errno};
+use rustix::fs::OFlags;
 use tokio::time::interval;
 
 use super::{
     Worker, WorkerError, blocking,
-    directory::Directory,
+    directory::{Directory, if_exists},
     inventory::{BLOCK_BYTES, Inventory},
     layers::{covered, firmware, memory, reading::check_unwritten},
     sidecar::beside,
     staged::StagedFile,
+    store::{Room, content_bytes, is_device},
     tool,
     volume::{self, PROGRESS_PAUSE, open_file, open_for_writing, stage},
 };
@@ -42,8 +43,8 @@ const SIDECARS: [&str; 2] = [firmware::OF_LAYER, memory::ENDING];
 /// Maximum number of layers. With their sidecar files, they must not exceed the 253 descriptors of one message.
 const LAYERS_MAX: usize = 80;
 
-/// Space for the writes of a guest until the copy of its top layer has begun to grow by itself.
-const MIRROR_SPARE_BYTES: u64 = 128 << 20;
+/// Largest cluster of a qcow2 file.
+pub(super) const CLUSTER_BYTES_MAX: u64 = 2 << 20;
 
 /// Copied file that is not in place yet.
 struct CopiedLayer {
@@ -85,10 +86,12 @@ impl Worker {
             fds.extend(files);
             layers.push(ExportedLayer { info, sidecars });
         }
-        let info = inventory.info(&top)?;
+        let mut info = inventory.info(&top)?;
         let _locked =
             if request.is_running { None } else { Some(open_for_writing(&directory, &top, info.format).await?) };
-        fds.push(open_file(&directory, &top, info.format, OFlags::RDONLY).await?.into());
+        let file = open_file(&directory, &top, info.format, OFlags::RDONLY).await?;
+        info.allocated_bytes = info.allocated_bytes.min(ByteSize(length(&file, info.format).await?));
+        fds.push(file.into());
         layers.push(ExportedLayer { info, sidecars: Vec::new() });
         let _reading = self.readers.begin(std::iter::once(&frozen));
         drop(changing);
@@ -126,15 +129,11 @@ impl Worker {
             copies.push(copy);
         }
         let below = top.backing.as_ref().map(|below| renamed.get(below).ok_or_else(incomplete)).transpose()?;
-        let mut staged =
-            if is_running { empty_like(&directory, &top, below).await? } else { importer.copy_next(below).await? };
-        if is_running && top.format == DiskFormat::Qcow2 {
-            // The guest has written more while the other layers were copied, and continues to.
-            let original = File::from(importer.sources.next().ok_or_else(incomplete)?);
-            let bytes =
-                blocking(move || original.metadata().map_err(WorkerError::io("read the size of a disk"))).await?.len();
-            self.make_room(staged.file(), ByteSize(bytes + MIRROR_SPARE_BYTES)).await?;
-        }
+        let mut staged = if is_running {
+            empty_like(&directory, &top, below).await?
+        } else {
+            importer.copy_next(top.format, below).await?
+        };
         staged.set_owner(Some(owner));
         staged.set_firmware(firmware);
         let place = PoolFile::Volume(name);
@@ -180,10 +179,10 @@ impl Importer<'_> {
         layer: &ExportedLayer,
         below: Option<&(PoolFile, DiskFormat)>,
     ) -> Result<CopiedLayer, Failure> {
-        let (staged, mut sidecars) = (self.copy_next(below).await?, Vec::new());
+        let (staged, mut sidecars) = (self.copy_next(layer.info.format, below).await?, Vec::new());
         for ending in &layer.sidecars {
             let ending = SIDECARS.into_iter().find(|known| known == ending).ok_or_else(incomplete)?;
-            sidecars.push((ending, self.copy_next(None).await?));
+            sidecars.push((ending, self.copy_next(DiskFormat::Raw, None).await?));
         }
         // The pool may still have a layer with the old ID, for a clone from before an earlier move.
         let (place, label) = (PoolFile::Layer(volume.clone(), new_layer_id()), layer.info.label.clone());
@@ -191,25 +190,38 @@ impl Importer<'_> {
     }
 
     /// Copies the next file, durably, and makes `below` its backing file.
-    async fn copy_next(&mut self, below: Option<&(PoolFile, DiskFormat)>) -> Result<StagedFile, Failure> {
-        let (source, staged) = (self.sources.next().ok_or_else(incomplete)?, stage(self.directory).await?);
-        self.copy_data(source.try_clone().map_err(WorkerError::io("duplicate a descriptor"))?, &staged).await?;
+    async fn copy_next(
+        &mut self,
+        format: DiskFormat,
+        below: Option<&(PoolFile, DiskFormat)>,
+    ) -> Result<StagedFile, Failure> {
+        let source = File::from(self.sources.next().ok_or_else(incomplete)?);
+        let bytes = length(&source, format).await?;
+        let staged = stage(self.directory, Room::Exact(copy_room(bytes, format))).await?;
+        self.copy_data(source.try_clone().map_err(WorkerError::io("duplicate a descriptor"))?.into(), bytes, &staged)
+            .await?;
         let staged = blocking(move || {
-            covered::copy_marks(&source.into(), staged.file()).map_err(WorkerError::io("mark a copied layer"))?;
+            covered::copy_marks(&source, staged.file()).map_err(WorkerError::io("mark a copied layer"))?;
             staged.sync().map(|()| staged)
         })
         .await?;
         if let Some(below) = below {
             tool::set_backing(&staged, below).await?;
         }
-        self.done_bytes += allocated_bytes(&staged).await?;
+        self.done_bytes += if is_device(staged.file()) { bytes } else { allocated_bytes(&staged).await? };
         point("storage-worker.import-layers.copied")?;
         Ok(staged)
     }
 
     /// Copies the content of a file. Stops when only the reserve of the pool is left, which running guests need.
-    async fn copy_data(&self, source: OwnedFd, staged: &StagedFile) -> Result<(), Failure> {
-        let mut copy = pin!(tool::copy(source, staged, false, self.worker.config.copy_limit()));
+    async fn copy_data(&self, source: OwnedFd, bytes: u64, staged: &StagedFile) -> Result<(), Failure> {
+        let limit = self.worker.config.copy_limit();
+        let mut copy = pin!(async {
+            match is_device(&source) || is_device(staged.file()) {
+                true => tool::copy_part(source, bytes, staged, limit).await,
+                false => tool::copy(source, staged, false, limit).await,
+            }
+        });
         let mut progress = interval(PROGRESS_PAUSE);
         loop {
             tokio::select! {
@@ -253,10 +265,10 @@ fn own_label<'a>(inventory: &'a Inventory, volume: &Name, layer: &PoolFile) -> O
 
 async fn open_sidecars(directory: &Directory, layer: &PoolFile) -> Result<Vec<(String, OwnedFd)>, WorkerError> {
     let (directory, layer) = (directory.clone(), layer.clone());
-    let open = move |ending: &str| match directory.open_named(&layer, &beside(&layer, ending), OFlags::RDONLY) {
-        Ok(file) => Some(Ok((ending.to_owned(), file.into()))),
-        Err(Errno::NOENT) => None,
-        Err(errno) => Some(Err(WorkerError::errno(format!("open the {ending} of {layer}"))(errno))),
+    let open = move |ending: &str| {
+        let opened = if_exists(directory.open_named(&layer, &beside(&layer, ending), OFlags::RDONLY));
+        let opened = opened.map_err(WorkerError::io(format!("open the {ending} of {layer}"))).transpose()?;
+        Some(opened.map(|file| (ending.to_owned(), file.into())))
     };
     blocking(move || SIDECARS.into_iter().filter_map(open).collect()).await
 }
@@ -267,12 +279,29 @@ async fn empty_like(
     original: &FileInfo,
     below: Option<&(PoolFile, DiskFormat)>,
 ) -> Result<StagedFile, WorkerError> {
-    let (staged, size) = (stage(directory).await?, original.virtual_size_bytes);
+    let size = original.virtual_size_bytes;
+    let staged = stage(directory, Room::disk(original.format, size)).await?;
     if original.format == DiskFormat::Qcow2 {
         return tool::create(&staged, size, below).await.map(|()| staged);
     }
-    blocking(move || staged.file().set_len(size.0).map_err(WorkerError::io("set the disk's size")).map(|()| staged))
-        .await
+    blocking(move || staged.grow(size.0)).await
+}
+
+/// Returns the length of the content of a file or a volume.
+pub(super) async fn length(file: &File, format: DiskFormat) -> Result<u64, WorkerError> {
+    let file = file.try_clone();
+    blocking(move || {
+        file.and_then(|file| content_bytes(&file, format)).map_err(WorkerError::io("read the size of a file"))
+    })
+    .await
+}
+
+/// Returns the size of a volume for a copy of this length. A qcow2 file can end within its last cluster, whose rest must be zeros.
+pub(super) const fn copy_room(bytes: u64, format: DiskFormat) -> u64 {
+    match format {
+        DiskFormat::Qcow2 => bytes.next_multiple_of(CLUSTER_BYTES_MAX),
+        DiskFormat::Raw | DiskFormat::Oci => bytes,
+    }
 }
 
 async fn allocated_bytes(staged: &StagedFile) -> Result<u64, WorkerError> {

@@ -1,5 +1,7 @@
 //! Operations on volumes: create, copy, enlarge, remove, open.
 
+mod opening;
+
 use std::{
     fs::File,
     os::fd::OwnedFd,
@@ -20,6 +22,8 @@ use acp_wire_api::{
 use acp_wire_model::{image::DiskFormat, system::VolumeOwner};
 use rustix::fs::OFlags;
 
+use self::opening::open_free;
+pub(super) use self::opening::{check_free, open_file, open_for_locks, open_for_writing, open_layers};
 use super::{
     Worker, WorkerError, blocking,
     directory::Directory,
@@ -27,8 +31,8 @@ use super::{
     enlarge::enlarge,
     inventory::{self, Inventory},
     layers::firmware,
-    lock,
     staged::StagedFile,
+    store::{Claim, Room},
     tool::{self, OutputFormat},
     trust,
 };
@@ -47,23 +51,38 @@ impl Worker {
         if let Some(layer) = request.backing.clone().filter(|_layer| request.has_files) {
             return self.create_files(request, &layer).await;
         }
+        let mut zeroed = None;
+        if self.pool.block.is_some() {
+            // A lost node may have the lock on changes, and a failover comes here first. Filling a volume with zeros can take long.
+            let directory = self.directory().await?;
+            let inventory = self.inventory(&directory).await?;
+            let wanted = wanted(&request, &inventory)?;
+            if inventory.files.get(&wanted.place).is_some() {
+                return found(&directory, &wanted, &inventory, request.owner).await;
+            }
+            if wanted.format == DiskFormat::Raw {
+                self.check_space(&directory, None).await?;
+                zeroed = Some(stage(&directory, Room::Exact(wanted.size.0)).await?);
+            }
+        }
         let changing = self.change().await?;
         let _using = self.use_files().await?;
         let directory = self.directory().await?;
         let inventory = self.inventory(&directory).await?;
         let wanted = wanted(&request, &inventory)?;
         if inventory.files.get(&wanted.place).is_some() {
-            let is_systems = request.owner.is_some();
-            if let Some(owner) = request.owner {
-                check_owner(&directory, &wanted.place, owner).await?;
-            }
-            return found(&wanted, &inventory, is_systems);
+            return found(&directory, &wanted, &inventory, request.owner).await;
         }
-        self.check_space(&directory, None).await?;
+        if zeroed.is_none() {
+            self.check_space(&directory, None).await?;
+        }
         if let Some((below @ PoolFile::Volume(_), format)) = &wanted.backing {
             check_free(&directory, &inventory, below, *format).await?;
         }
-        let mut staged = stage(&directory).await?;
+        let mut staged = match zeroed {
+            Some(staged) => staged,
+            None => stage(&directory, Room::disk(wanted.format, wanted.size)).await?,
+        };
         staged.set_owner(request.owner);
         if let Some((below, _format)) = &wanted.backing {
             staged.set_firmware(firmware::read(&directory, below).await?);
@@ -71,10 +90,7 @@ impl Worker {
         let staged = match wanted.format {
             DiskFormat::Raw | DiskFormat::Oci => {
                 let size = wanted.size.bytes();
-                let lengthen = move || {
-                    staged.file().set_len(size).map_err(WorkerError::io("set the disk's size")).map(|()| staged)
-                };
-                let staged = blocking(lengthen).await?;
+                let staged = blocking(move || staged.grow(size)).await?;
                 if request.has_files {
                     tool::make_files(&staged).await?;
                 }
@@ -118,7 +134,7 @@ impl Worker {
         let target = PoolFile::Volume(name(&request.target)?);
         let directory = self.directory().await?;
         let (_using, owner) = (self.use_files().await?, trust::of_copy(&directory, &source).await?);
-        let (layers, format) = {
+        let (layers, format, size) = {
             let _changing = self.change().await?;
             let inventory = self.inventory(&directory).await?;
             if inventory.files.get(&target).is_some() {
@@ -129,9 +145,9 @@ impl Worker {
             self.check_limit(&directory, &inventory, inventory.info(&source)?.virtual_size_bytes.0).await?;
             let format = chain.0[0].1;
             check_free(&directory, &inventory, &source, format).await?;
-            (open_layers(&directory, &chain).await?, format)
+            (open_layers(&directory, &chain).await?, format, inventory.info(&source)?.virtual_size_bytes)
         };
-        let mut staged = stage(&directory).await?;
+        let mut staged = stage(&directory, Room::disk(format, size)).await?;
         staged.set_firmware(firmware::read(&directory, &source).await?);
         let say = |now| percent.store(now, Ordering::Relaxed);
         tool::convert(layers, &staged, OutputFormat::Disk(format), self.config.copy_limit(), say).await?;
@@ -157,6 +173,9 @@ impl Worker {
         }
         self.check_limit(&directory, &inventory, request.size_bytes.0 - info.virtual_size_bytes.0).await?;
         let format = chain.0[0].1;
+        if request.is_running {
+            return self.prepare_expansion(&directory, &place, format, request.size_bytes).await.map(|()| info);
+        }
         let file = match format {
             // `qemu-img` locks the file itself.
             DiskFormat::Qcow2 => open_free(&directory, &place, format).await?,
@@ -167,9 +186,24 @@ impl Worker {
             DiskFormat::Raw | DiskFormat::Oci => open_for_writing(&directory, &place, format).await?,
         };
         let below = open_layers(&directory, &Chain(chain.0[1..].to_vec())).await?;
-        enlarge(file, format, below, request.size_bytes, &place).await?;
+        enlarge(&directory, file, format, below, request.size_bytes, &place).await?;
         point("storage-worker.expand.durable")?;
         self.inventory(&directory).await?.info(&place)
+    }
+
+    /// Makes room for a guest that enlarges its disk itself.
+    async fn prepare_expansion(
+        &self,
+        directory: &Directory,
+        place: &PoolFile,
+        format: DiskFormat,
+        size: ByteSize,
+    ) -> Result<(), WorkerError> {
+        if format == DiskFormat::Qcow2 {
+            return directory.make_room(place, size).await;
+        }
+        enlarge(directory, open_file(directory, place, format, OFlags::RDWR).await?, format, Vec::new(), size, place)
+            .await
     }
 
     /// Removes a file that is not in use and that no other file depends on. `is_check`: only checks whether it could.
@@ -225,11 +259,11 @@ impl Worker {
         if matches!(place, PoolFile::Image(_)) {
             return self.open_image(place).await;
         }
-        if request.created_for.is_none() && !request.is_incoming {
-            self.claim(&place).await?;
-        }
-        let _changing = self.change().await?;
-        let _using = self.use_files().await?;
+        let is_start = request.created_for.is_none() && !request.is_incoming;
+        let _claimed = if is_start { self.take_over(&place).await? } else { None };
+        // A check needs only one list, and must not wait for a lost node.
+        let is_list_enough = request.created_for.is_some() && self.pool.block.is_some();
+        let _locks = if is_list_enough { None } else { Some((self.change().await?, self.use_files().await?)) };
         let directory = self.directory().await?;
         let inventory = self.inventory(&directory).await?;
         let chain = inventory.files.check_write(&place)?;
@@ -238,13 +272,11 @@ impl Worker {
             return Ok((OpenReply { bases: Vec::new(), layers: Vec::new() }, Vec::new()));
         }
         let (top, below) = (chain.0[0].clone(), Chain(chain.0[1..].to_vec()));
-        if self.pool.spec().driver.is_block()
-            && !request.is_incoming
-            && let Some((layer @ PoolFile::Layer(..), _format)) = below.0.first()
+        if let Some((layer @ PoolFile::Layer(..), format)) = below.0.first().filter(|_layer| is_start)
+            && directory.is_written_elsewhere((layer, *format), Claim::Takeover).await?
         {
-            // QEMU does not see the locks of a node that was lost in the middle of a freeze.
-            self.claim(layer).await?;
-            check_free(&directory, &inventory, &place, top.1).await?;
+            // QEMU does not see the locks of a node whose guest did not switch to the new file after a freeze.
+            return Err(WorkerError::InUseElsewhere(place));
         }
         let written = match request.is_incoming {
             // For an incoming live migration, QEMU locks the file itself when the other QEMU has released its locks.
@@ -254,15 +286,18 @@ impl Worker {
         };
         if !request.is_incoming {
             self.release_unwanted(&place, &written).await;
+            if top.1 == DiskFormat::Qcow2
+                && let Err(error) = directory.make_room(&place, inventory.info(&place)?.virtual_size_bytes).await
+            {
+                tracing::warn!(%place, %error, "cannot enlarge a volume whose margin is used up");
+            }
         }
-        let mut files = vec![OwnedFd::from(self.device(written, top.1).await?)];
+        let mut files = vec![OwnedFd::from(written)];
         if let Some(owner) = request.owner {
             trust::hand_over(&directory, place, owner).await?;
         }
         point("storage-worker.open.marked")?;
-        for (file, format) in open_layers(&directory, &below).await? {
-            files.push(self.device(file.into(), format).await?.into());
-        }
+        files.extend(open_layers(&directory, &below).await?.into_iter().map(|(file, _format)| file));
         self.set_cache_mode(&files)?;
         let layers = chain.0.iter().enumerate();
         let layers = layers.map(|(depth, (place, format))| {
@@ -273,6 +308,15 @@ impl Worker {
         let own = inventory.labels.iter().filter(|(layer, _label)| layer.volume_name() == top.0.volume_name());
         let bases = own.flat_map(|(_layer, label)| &label.base_for).copied().collect();
         Ok((OpenReply { bases, layers }, files))
+    }
+
+    /// On block storage, takes a volume from a lost node. This comes first, because that node may also have the lock on changes.
+    async fn take_over(&self, place: &PoolFile) -> Result<Option<File>, WorkerError> {
+        if self.pool.block.is_none() {
+            return Ok(None);
+        }
+        let directory = self.directory().await?;
+        directory.claim(place, self.inventory(&directory).await?.info(place)?.format, Claim::Takeover).await
     }
 
     async fn open_image(&self, place: PoolFile) -> Result<(OpenReply, Vec<OwnedFd>), WorkerError> {
@@ -345,9 +389,9 @@ impl Worker {
 /// Minimum interval between progress reports of a long operation.
 pub(super) const PROGRESS_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
 
-pub(super) async fn stage(directory: &Directory) -> Result<StagedFile, WorkerError> {
+pub(super) async fn stage(directory: &Directory, room: Room) -> Result<StagedFile, WorkerError> {
     let directory = directory.clone();
-    let staged = blocking(move || StagedFile::new(&directory)).await?;
+    let staged = blocking(move || StagedFile::new(&directory, room)).await?;
     point("storage-worker.stage.made")?;
     Ok(staged)
 }
@@ -400,7 +444,16 @@ pub(super) async fn check_owner(
 
 /// Returns an existing volume if it has the requested properties. The volume of a system may be larger than requested, because an operator
 /// may have enlarged it, while the spec still contains the original size.
-fn found(wanted: &NewVolume, inventory: &Inventory, is_systems: bool) -> Result<FileInfo, WorkerError> {
+async fn found(
+    directory: &Directory,
+    wanted: &NewVolume,
+    inventory: &Inventory,
+    owner: Option<VolumeOwner>,
+) -> Result<FileInfo, WorkerError> {
+    let is_systems = owner.is_some();
+    if let Some(owner) = owner {
+        check_owner(directory, &wanted.place, owner).await?;
+    }
     let info = inventory.info(&wanted.place)?;
     let backing = wanted.backing.as_ref().map(|(below, _)| below);
     let present = info.backing.as_ref().map(inventory::place).transpose()?;
@@ -414,62 +467,4 @@ fn found(wanted: &NewVolume, inventory: &Inventory, is_systems: bool) -> Result<
         return Ok(info);
     };
     Err(WorkerError::Exists { place: wanted.place.clone(), difference })
-}
-
-pub(super) async fn open_file(
-    directory: &Directory,
-    place: &PoolFile,
-    format: DiskFormat,
-    access: OFlags,
-) -> Result<File, WorkerError> {
-    let (directory, place) = (directory.clone(), place.clone());
-    blocking(move || directory.open(&place, format, access).map_err(WorkerError::errno(format!("open {place}")))).await
-}
-
-pub(super) async fn open_layers(
-    directory: &Directory,
-    chain: &Chain,
-) -> Result<Vec<(OwnedFd, DiskFormat)>, WorkerError> {
-    let mut layers = Vec::with_capacity(chain.0.len());
-    for (place, format) in &chain.0 {
-        layers.push((OwnedFd::from(open_file(directory, place, *format, OFlags::RDONLY).await?), *format));
-    }
-    Ok(layers)
-}
-
-pub(super) async fn open_for_writing(
-    directory: &Directory,
-    place: &PoolFile,
-    format: DiskFormat,
-) -> Result<File, WorkerError> {
-    let file = open_file(directory, place, format, OFlags::RDWR).await?;
-    if lock::use_for_writing(&file).await? { Ok(file) } else { Err(WorkerError::InUse(place.clone())) }
-}
-
-async fn open_free(directory: &Directory, place: &PoolFile, format: DiskFormat) -> Result<File, WorkerError> {
-    let file = open_file(directory, place, format, OFlags::RDWR).await?;
-    if lock::is_in_use(&file).await? { Err(WorkerError::InUse(place.clone())) } else { Ok(file) }
-}
-
-/// Returns an error if the file is in use for writing or is being copied.
-pub(super) async fn check_free(
-    directory: &Directory,
-    inventory: &Inventory,
-    place: &PoolFile,
-    format: DiskFormat,
-) -> Result<(), WorkerError> {
-    let file = open_file(directory, place, format, OFlags::RDONLY).await?;
-    let is_in_use = lock::is_in_use(&file).await? || is_written_below(directory, inventory, place).await?;
-    if is_in_use { Err(WorkerError::InUse(place.clone())) } else { Ok(()) }
-}
-
-/// Returns whether a running system did not switch to the new file after the last freeze. It still writes to the frozen layer, and the
-/// volume's own file looks unused.
-async fn is_written_below(directory: &Directory, inventory: &Inventory, place: &PoolFile) -> Result<bool, WorkerError> {
-    let below = inventory.files.get(place).and_then(|facts| facts.backing.as_ref());
-    let Some((layer @ PoolFile::Layer(volume, _), _)) = below else { return Ok(false) };
-    let facts = inventory.files.get(layer).filter(|facts| facts.problem.is_empty());
-    let Some(facts) = facts.filter(|_| *place == PoolFile::Volume(volume.clone())) else { return Ok(false) };
-    let frozen = open_file(directory, layer, facts.format, OFlags::RDONLY).await?;
-    lock::is_written(&frozen).await
 }

@@ -105,7 +105,7 @@ impl Rig {
     }
 
     pub(crate) async fn expand(&self, name: &str, size_bytes: ByteSize) -> Result<api::FileInfo, Failure> {
-        self.client().call::<api::Expand>(api::ExpandRequest { name: name.into(), size_bytes }).await
+        self.client().call::<api::Expand>(api::ExpandRequest { name: name.into(), size_bytes, is_running: false }).await
     }
 
     pub(crate) async fn remove(&self, file: api::FileRef) -> Result<(), Failure> {

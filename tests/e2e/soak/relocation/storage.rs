@@ -49,7 +49,7 @@ pub(super) fn unit(cluster: &Cluster, is_block: bool) -> Result<String> {
         return Ok("storage".to_owned());
     }
     let pool = cluster.json(NodeId::N1, &["pool", "show", "nas"])?;
-    Ok(format!("block-pool@{}", pool["uid"].to_string().replace(['-', '"'], "")))
+    Ok(format!("block-store@{}", pool["uid"].to_string().replace(['-', '"'], "")))
 }
 
 /// Checks the records of a stopped guest in the pool. Returns the number of its boots.

@@ -139,3 +139,12 @@ fn shared_block_storage_needs_a_safe_name() {
         assert!(refused.expect_err(source).message.contains(advice));
     }
 }
+
+#[test]
+fn a_node_keeps_its_host_id_on_a_san() {
+    let mut world = World::of_two();
+    let spec = json!({"driver": "lvm", "source": "wwn-0x6", "nodes": ["n2"], "host_ids": {"n2": 7}});
+    world.create(Kind::Pool, "san", spec).expect("a pool");
+    world.update(Kind::Pool, world.uid_of(Kind::Pool, "san"), json!({"nodes": ["n1", "n2"]})).expect("a second node");
+    assert_eq!(world.spec_of(Kind::Pool, "san")["host_ids"], json!({"n1": 2, "n2": 1}));
+}

@@ -125,7 +125,7 @@ fn a_disc_is_changed_by_opening_the_drive() {
     with.vm.cd = vec![wanted.clone()];
     let empty = has(&[]);
     assert_eq!(changes(&with, &empty), [Change::ChangeDisc(0)]);
-    let steps = change_disc(0, Some(&wanted), &empty);
+    let steps = change_disc(0, Some((&wanted, LayerIo::Cached)), &empty);
     let insert = [
         "blockdev-open-tray \"cd\"",
         "blockdev-remove-medium \"cd\"",

@@ -133,12 +133,13 @@ impl Line {
     }
 
     /// Adds the CD drives. The first one always exists, because a drive cannot be hot-plugged, but a disc can be inserted later.
-    pub(super) fn drives(&mut self, spec: &SystemSpec, fdset: usize) {
+    pub(super) fn drives(&mut self, machine: &Machine<'_>, fdset: usize) {
+        let spec = machine.spec;
         for drive in 0..spec.drives() {
             let mut device = format!("ide-cd,id={},bus=ide.{drive}", drive_id(drive));
             device.extend((drive == 0).then(|| format!(",bootindex={}", boot_index(spec, "cd", BOOT_CD))));
             if let Some(disc) = spec.vm.cd.get(drive) {
-                self.read_only(&disc_fd(drive), &disc_name(drive, disc), fdset + drive);
+                self.read_only(&disc_fd(drive), &disc_name(drive, disc), fdset + drive, machine.io_of(&disc_fd(drive)));
                 device.push_str(&format!(",drive={}", disc_fd(drive)));
             }
             self.option("-device", device);

@@ -14,6 +14,7 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
     };
     let nic = |slot| Nic { has_vhost: false, queues: 1, slot, mac: format!("52:54:00:00:00:{slot:02x}") };
     let machine = Machine {
+        block_devices: &[],
         name: &name("demo"),
         uid: Uid::from_u128(7),
         spec: &SystemSpec::on(name("n1")),
@@ -28,7 +29,7 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
 
 fn emulated(name: &Name, spec: &SystemSpec, disks: &[Disk], nics: &[Nic]) -> Vec<String> {
     let (uid, accelerator, additions) = (Uid::from_u128(7), Accelerator::Tcg, &Additions::default());
-    arguments(&Machine { name, uid, spec, accelerator, local_time: None, additions, disks, nics })
+    arguments(&Machine { name, uid, spec, accelerator, local_time: None, additions, disks, nics, block_devices: &[] })
 }
 
 fn values<'a>(line: &'a [String], option: &str) -> Vec<&'a str> {
@@ -88,6 +89,7 @@ fn disk_only_qemu_has_no_machine_or_devices() {
     let spec = SystemSpec::on(name.clone());
     let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Kvm);
     let line = disks_alone(&Machine {
+        block_devices: &[],
         name: &name,
         uid,
         spec: &spec,
@@ -190,6 +192,7 @@ fn windows_guest_hardware_is_stable() {
     });
     let name: Name = "root".parse().expect("a name");
     let line = arguments(&Machine {
+        block_devices: &[],
         name: &name,
         uid: Uid::from_u128(7),
         spec: &serde_json::from_value(spec).expect("a spec"),

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Programs that have a configuration file, but no directory of their own in `services`.
-const WORKERS: [&str; 2] = ["block-pool", "storage-worker"];
+const WORKERS: [&str; 1] = ["storage-worker"];
 
 /// Returns the page: its introduction from `docs`, a table for each file, and the built-in files.
 pub(super) fn page(programs: &Path) -> Result<String> {

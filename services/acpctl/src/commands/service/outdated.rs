@@ -79,9 +79,7 @@ pub(super) async fn restart(session: &mut Session) -> Result<u8, Failure> {
     }
     let kept = processes.into_iter().filter(|process| process.keeps_program && process.role == Role::Main).collect();
     for kept in named(session, kept).await {
-        let until =
-            if kept.unit.starts_with("block-pool@") { "the node reboots" } else { "its system is stopped and started" };
-        let line = format!("{} keeps the old program until {until}", kept.unit);
+        let line = format!("{} keeps the old program until its system is stopped and started", kept.unit);
         session.out.item(&line, &to_value(&kept)?)?;
     }
     Ok(crate::DONE)

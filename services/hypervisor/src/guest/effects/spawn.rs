@@ -16,7 +16,7 @@ use super::{Outcome, Parts, Purpose, StepContext};
 use crate::{
     guest::{
         container, firmware, identity, memory,
-        opening::{OpenDisk, OpenNic, open_disc},
+        opening::{OpenDisk, OpenNic, block_device, open_disc},
         seed, shares,
     },
     host::{self, passthrough::pci::PciDevices},
@@ -44,9 +44,20 @@ impl StepContext {
         if parts.disks.iter().any(|open| open.disk.placeholder.is_some()) {
             stored.disks.0.clear();
         }
+        // Copying disks needs no firmware, drives or shares.
+        let (is_whole, mut files_and_discs) = (self.purpose != Purpose::Copy, Vec::new());
+        if is_whole {
+            let firmware = firmware::open(&self.client, self.system.uid, &stored).await?;
+            files_and_discs.extend(firmware.into_iter().map(|(name, fd)| (name.to_owned(), fd)));
+            for (drive, image) in self.system.spec.vm.cd.iter().enumerate() {
+                files_and_discs.push((command_line::disc_fd(drive), open_disc(&self.client, image).await?));
+            }
+        }
+        let devices = files_and_discs.iter().filter(|(_name, fd)| block_device(fd).is_some());
+        let devices: Vec<String> = devices.map(|(name, _fd)| name.clone()).collect();
         let (mut request, mut fds) = match self.system.spec.is_container() {
             true => container::request(&self.context, &self.system, self.mountable(parts.disks).await?).await?,
-            false => self.qemu_request(parts)?,
+            false => self.qemu_request(parts, &devices)?,
         };
         if self.purpose == Purpose::Run && self.system.spec.has_device(DeviceClass::Pci) {
             fds.extend(
@@ -55,13 +66,9 @@ impl StepContext {
                     .await?,
             );
         }
-        // Copying disks needs no firmware, drives or shares.
-        let is_whole = self.purpose != Purpose::Copy;
-        if is_whole {
-            for (name, fd) in firmware::open(&self.client, self.system.uid, &stored).await? {
-                request.fds.push(name.to_owned());
-                fds.push(fd);
-            }
+        for (name, fd) in files_and_discs {
+            request.fds.push(name);
+            fds.push(fd);
         }
         if self.system.spec.is_seeded() && is_whole {
             let disk = seed::disk(&files(&self.system.name, self.system.uid, &self.system.spec, &networks));
@@ -69,10 +76,6 @@ impl StepContext {
             fds.push(
                 disk.map_err(|error| Failure::unavailable(format!("cannot create the disk for cloud-init: {error}")))?,
             );
-        }
-        for (drive, image) in self.system.spec.vm.cd.iter().enumerate().filter(|_| is_whole) {
-            request.fds.push(command_line::disc_fd(drive));
-            fds.push(open_disc(&self.client, image).await?);
         }
         if saved.is_some() {
             request.arguments.extend(command_line::INCOMING.map(str::to_owned));
@@ -91,7 +94,11 @@ impl StepContext {
         Ok(Outcome::Spawned(reply.unit))
     }
 
-    pub(crate) fn qemu_request(&self, parts: Parts) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
+    pub(crate) fn qemu_request(
+        &self,
+        parts: Parts,
+        block_devices: &[String],
+    ) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
         // A guest that is migrated brings the time of its clock with it.
         let zone = self.system.spec.vm.time_zone.as_deref().filter(|_| self.purpose == Purpose::Run);
         let local_time = zone.map(|zone| host::local_time(zone, jiff::Timestamp::now())).transpose()?;
@@ -108,6 +115,7 @@ impl StepContext {
             local_time: local_time.as_deref(),
             disks: &disks,
             nics: &nics,
+            block_devices,
         };
         let mut arguments = match self.purpose {
             Purpose::Run | Purpose::Receive if !self.system.spec.is_container() => command_line::arguments(&machine),

@@ -9,7 +9,7 @@ use acp_wire_api::{
     storage::{OpenMemory, OpenMemoryRequest},
 };
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _},
     time::timeout,
 };
 
@@ -38,10 +38,11 @@ impl OutgoingMigration {
         };
         let (_reply, mut fds) =
             self.journey.context.client.service("storage").call_fds::<OpenMemory>(open, Vec::new()).await?;
-        let file = tokio::fs::File::from_std(File::from(
+        let mut file = tokio::fs::File::from_std(File::from(
             fds.pop().ok_or_else(|| Failure::internal("storage returned no descriptor for the memory"))?,
         ));
-        let bytes = file.metadata().await.map_err(failed)?.len();
+        let bytes = file.seek(io::SeekFrom::End(0)).await.map_err(failed)?;
+        file.rewind().await.map_err(failed)?;
         let (_empty, mut stream) = self.journey.there().bulk().upgrade::<FreezePartWithMemory>(request).await?;
         self.traffic.note();
         tokio::select! {

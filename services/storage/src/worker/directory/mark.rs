@@ -13,7 +13,7 @@ use rustix::{
 };
 
 use super::CONFINED;
-use crate::worker::staged;
+use crate::worker::store;
 
 /// Name of the marker file, which contains the pool's uid.
 pub(super) const MARK: &str = ".acp-pool";
@@ -43,7 +43,7 @@ pub(super) fn write_mark(root: impl AsFd, uid: Uid) -> Result<(), Errno> {
     let mut file = File::from(rustix::fs::openat2(&root, &aside, flags, mode, CONFINED)?);
     let written = file.write_all(format!("{uid}\n").as_bytes()).and_then(|()| file.sync_all());
     drop(file);
-    let moved = written.map_err(|error| errno(&error)).and_then(|()| staged::move_anew(&root, &aside, &root, MARK));
+    let moved = written.map_err(|error| errno(&error)).and_then(|()| store::move_anew(&root, &aside, &root, MARK));
     match moved.or_else(|errno| rustix::fs::unlinkat(&root, &aside, AtFlags::empty()).and(Err(errno))) {
         // Another node has marked the shared directory at the same time.
         Ok(()) | Err(Errno::EXIST) => rustix::fs::fsync(&root),

@@ -49,6 +49,17 @@ impl Space {
 impl Directory {
     /// Returns the space of the file system. As in `df`, blocks that are reserved for root count neither as used nor as free.
     pub(in crate::worker) fn space(&self) -> Result<Space, WorkerError> {
+        let reserve_bytes = self.0.reserve_bytes.bytes();
+        if let Some((capacity_bytes, free_bytes)) = self.block().map(|block| block.space()) {
+            return Ok(Space {
+                capacity_bytes,
+                free_bytes,
+                files: 0,
+                files_free: 0,
+                reserve_bytes,
+                is_read_only: false,
+            });
+        }
         let figures = rustix::fs::fstatvfs(&self.0.root).map_err(WorkerError::errno("ask for the pool's space"))?;
         let bytes = |blocks: u64| blocks.saturating_mul(figures.f_frsize);
         Ok(Space {
@@ -56,7 +67,7 @@ impl Directory {
             free_bytes: bytes(figures.f_bavail).saturating_sub(self.0.unbacked_bytes.load(Ordering::Relaxed)),
             files: figures.f_files,
             files_free: figures.f_ffree,
-            reserve_bytes: self.0.reserve_bytes.bytes(),
+            reserve_bytes,
             is_read_only: figures.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) || self.has_given_up(),
         })
     }

@@ -49,7 +49,7 @@ pub(crate) fn mount(pool: &Pool, node: Option<Uid>) -> Result<OwnedFd, WorkerErr
         PoolDriver::Cephfs => ceph::mount(&pool),
         PoolDriver::LvmThin => xfs(&ThinPool::of(&pool).device()),
         PoolDriver::Lvm | PoolDriver::Rbd | PoolDriver::Mirror => {
-            Err(WorkerError::Defect("only its server mounts this pool".to_owned()))
+            Err(WorkerError::Defect("this pool is not mounted by its worker".to_owned()))
         }
         PoolDriver::Btrfs | PoolDriver::Directory => btrfs(&pool, node),
     });

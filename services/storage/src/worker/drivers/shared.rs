@@ -10,9 +10,10 @@ use std::{
     os::{fd::OwnedFd, unix::fs::FileExt as _},
     path::Path,
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
+use acp_io_rpc::Backoff;
 use rustix::{
     fs::{Mode, OFlags},
     io::Errno,
@@ -23,6 +24,7 @@ use crate::worker::{
     Worker, WorkerError, blocking,
     directory::{CONFINED, names, remove_unfinished},
     lock::{Kind, is_locked, try_lock},
+    store::PoolLock,
 };
 
 /// Name of the file whose bytes are locked.
@@ -51,8 +53,8 @@ const SIGNS_MIN: u32 = 2;
 /// Lock on changes of the pool. It is released when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Change {
+    _among_nodes: Option<PoolLock>,
     _here: OwnedMutexGuard<()>,
-    _among_nodes: Option<File>,
 }
 
 /// Lock on the use of files. No merge changes them until this value is dropped.
@@ -67,8 +69,16 @@ impl Worker {
     pub(crate) async fn change(&self) -> Result<Change, WorkerError> {
         let here = Arc::clone(&self.changes).lock_owned().await;
         let limit = self.config.lock_limit();
+        if let Some(block) = self.pool.block.clone() {
+            // The wait continues if the caller is gone, and no other change may begin before its end.
+            return blocking(move || {
+                let lock = block.lock_pool().map_err(WorkerError::io("lock the pool"))?;
+                Ok(Change { _among_nodes: Some(lock.ok_or(WorkerError::Busy(limit.as_secs()))?), _here: here })
+            })
+            .await;
+        }
         let among_nodes = self.among_nodes(move |turns| wait(turns, CHANGE, Kind::Exclusive, limit)).await?;
-        Ok(Change { _here: here, _among_nodes: among_nodes })
+        Ok(Change { _among_nodes: among_nodes.map(Arc::new), _here: here })
     }
 
     /// Stops merges and prevents new ones, on all nodes.
@@ -104,12 +114,12 @@ impl Worker {
         .await
     }
 
-    /// Takes a byte lock in a shared pool. Other pools do not need one.
+    /// Takes a byte lock in a shared directory. On block storage, the locks of the volumes keep merges and users apart.
     async fn among_nodes<F>(&self, lock: F) -> Result<Option<File>, WorkerError>
     where
         F: FnOnce(&File) -> Result<(), WorkerError> + Send + 'static,
     {
-        if !self.pool.is_shared() {
+        if !self.pool.is_shared() || self.pool.block.is_some() {
             return Ok(None);
         }
         let directory = self.directory().await?;
@@ -125,8 +135,9 @@ impl Worker {
 /// Returns when another node waits for the merge to stop. Never returns if the pool is not shared.
 pub(crate) async fn is_waited_for(turns: Option<&File>) -> Result<(), WorkerError> {
     let Some(turns) = turns else { return std::future::pending().await };
+    let mut pause = Backoff::new(GIVE_WAY_PAUSE, GIVE_WAY_PAUSE);
     while !is_locked(turns, WAIT)? {
-        tokio::time::sleep(GIVE_WAY_PAUSE).await;
+        pause.wait().await;
     }
     Ok(())
 }
@@ -139,14 +150,9 @@ fn open(directory: &OwnedFd, name: &str) -> Result<File, WorkerError> {
 
 /// Waits until the byte is locked. Blocks.
 fn wait(file: &File, byte: i64, kind: Kind, limit: Duration) -> Result<(), WorkerError> {
-    let end = Instant::now() + limit;
-    while !try_lock(file, byte, kind)? {
-        if Instant::now() >= end {
-            return Err(WorkerError::Busy(limit.as_secs()));
-        }
-        std::thread::sleep(PAUSE);
-    }
-    Ok(())
+    let locked =
+        crate::polling::poll(limit, PAUSE, || try_lock(file, byte, kind).map(|is_locked| is_locked.then_some(())))?;
+    locked.ok_or(WorkerError::Busy(limit.as_secs()))
 }
 
 /// Staging directory of this worker in a shared pool. Those of other workers must not be touched while they run.

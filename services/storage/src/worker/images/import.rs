@@ -25,6 +25,7 @@ use crate::worker::{
     directory::Directory,
     inventory,
     staged::StagedFile,
+    store::{Room, is_device},
     tool::{self, OutputFormat},
     volume::{PROGRESS_PAUSE, open_layers, stage},
 };
@@ -107,7 +108,12 @@ impl Worker {
         let origin = origin(&request, fds)?;
         let directory = self.directory().await?;
         self.check_space(&directory, None).await?;
-        let staged = stage(&directory).await?;
+        let room = match (&origin, &place) {
+            // The node's own disk could be too small.
+            (Origin::Pieces(_, bytes), PoolFile::Volume(_)) => Room::Exact(bytes.0),
+            _ => Room::Unknown,
+        };
+        let staged = stage(&directory, room).await?;
         let asked = wanted.as_ref().map(|wanted| wanted.algorithm);
         // Images from other nodes have been checked there, and so have copied volumes.
         let is_made_here = request.format.is_some()
@@ -161,10 +167,11 @@ impl Worker {
             return Err(WorkerError::NoCopy);
         }
         let format = found.as_ref().map_or(DiskFormat::Raw, |found| found.content.format());
+        let size = found.as_ref().map_or(ByteSize(retrieved.bytes), |found| found.content.virtual_size());
         let (staged, format) =
             match request.owner.as_ref().is_some_and(|owner| owner.has_files) && format == DiskFormat::Qcow2 {
-                true => (self.to_raw(staged, &directory).await?, DiskFormat::Raw),
-                false => (staged, format),
+                true => (self.to_raw(staged, size, &directory).await?, DiskFormat::Raw),
+                false => (self.move_staged(staged, retrieved.bytes, &directory).await?, format),
             };
         let mut staged = finish(staged, &place, format).await?;
         staged.set_owner(request.owner);
@@ -251,7 +258,7 @@ impl Worker {
         // `qemu-img` does not respect the reserve of the pool, but systems are paused when it is used up.
         tokio::select! {
             packed = tool::convert(layers, &staged, OutputFormat::Image, self.config.copy_limit(), say) => packed?,
-            error = registry::full(retrieval.directory) => return Err(error),
+            error = registry::full(staged.directory()) => return Err(error),
         }
         measure(staged, retrieval).await
     }
@@ -265,13 +272,16 @@ impl Worker {
         retrieval: &Retrieval<'_>,
     ) -> Result<(StagedFile, RetrievalSummary, FileInspection), WorkerError> {
         let (staged, retrieved) = match unpacker(&self.head(&staged, HEAD_BYTES).await?) {
-            Some(program) => self.unpack(program, &staged, retrieval).await?,
+            Some(program) => {
+                let packed = self.move_staged(staged, retrieved.bytes, retrieval.directory.with_files()).await?;
+                self.unpack(program, &packed, retrieval).await?
+            }
             None => (staged, retrieved),
         };
         let (staged, retrieved) = match self.verify(&staged, retrieved.bytes).await {
             Ok(FileInspection { content: Content::Container(archive, _), .. }) => {
                 let layout = self.unpack_container(&staged, archive, retrieval.directory).await?;
-                let new = stage(retrieval.directory).await?;
+                let new = stage(retrieval.directory, Room::Unknown).await?;
                 self.pack_container(&layout, new, retrieval).await?
             }
             Ok(found) => {
@@ -307,7 +317,7 @@ impl Worker {
         let mut process = command.args(["-dcf", &source]).start().map_err(failed)?;
         let unpacked = process.take_stdout().map_err(WorkerError::io("read the unpacked image"))?;
         let unpacked = unpacked.ok_or_else(|| WorkerError::Defect("the unpacked image has no output".into()))?;
-        let new = stage(retrieval.directory).await?;
+        let new = stage(retrieval.directory, Room::Unknown).await?;
         let (copied, ended) =
             tokio::join!(self.copy_source(unpacked, false, new, retrieval, || None), process.finish());
         let copied = copied?;
@@ -383,7 +393,7 @@ impl Worker {
         length: impl Fn() -> Option<Length> + Send + 'static,
     ) -> Result<(StagedFile, RetrievalSummary), WorkerError> {
         let (asked, bounds, flag) = (retrieval.asked, retrieval.bounds, retrieval.stop.flag());
-        let (space, progress) = (retrieval.directory.clone(), retrieval.progress.clone());
+        let (space, progress) = (staged.directory().clone(), retrieval.progress.clone());
         blocking(move || {
             let input = Input { descriptor: &source, is_in_pieces };
             let retrieved = retrieve::copy(input, Some(staged.file()), asked, &bounds, &space, &flag, |bytes| {
@@ -420,7 +430,7 @@ impl Worker {
 /// Computes the hash and the length of a staged file again.
 async fn measure(staged: StagedFile, retrieval: &Retrieval<'_>) -> Result<(StagedFile, RetrievalSummary), WorkerError> {
     let (source, flag) = (staged.descriptor()?, retrieval.stop.flag());
-    let (bounds, space) = (retrieval.bounds, retrieval.directory.clone());
+    let (bounds, space) = (retrieval.bounds, staged.directory().clone());
     blocking(move || {
         rustix::fs::seek(&source, SeekFrom::Start(0)).map_err(WorkerError::errno("read the image"))?;
         let input = Input { descriptor: &source, is_in_pieces: false };
@@ -446,7 +456,7 @@ async fn finish(staged: StagedFile, place: &PoolFile, format: DiskFormat) -> Res
         return Err(WorkerError::Invalid("the file is a container image, not a disk image".into()));
     }
     blocking(move || {
-        if is_image {
+        if is_image && !is_device(staged.file()) {
             let mode = rustix::fs::Mode::RUSR;
             rustix::fs::fchmod(staged.file(), mode).map_err(WorkerError::errno("make the image read-only"))?;
         }

@@ -20,7 +20,7 @@ use rustix::{
 };
 
 use super::digest::Digests;
-use crate::worker::{WorkerError, directory::Directory, inventory::BLOCK_BYTES};
+use crate::worker::{WorkerError, directory::Directory, inventory::BLOCK_BYTES, store::is_device};
 
 /// Number of bytes that are read at a time. Shorter holes of a source are not skipped.
 pub(crate) const CHUNK_BYTES: usize = PIECE_BYTES;
@@ -179,7 +179,7 @@ pub(crate) fn copy(
         let length = on_progress(sink.length);
         space.check(&sink, length)?;
     }
-    if let Some(target) = target {
+    if let Some(target) = target.filter(|target| !is_device(target)) {
         target.set_len(sink.length).map_err(|error| space.full(error))?;
     }
     let (sha256, checksum) = digests.finish();

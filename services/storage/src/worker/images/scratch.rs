@@ -14,7 +14,9 @@ use acp_core_storage::{Archive, Source};
 use acp_wire_model::{pool::PoolDriver, registry::RegistrySpec};
 
 use super::registry::Layout;
-use crate::worker::{Worker, WorkerError, blocking, directory::Directory, staged::StagedFile};
+use crate::worker::{
+    Worker, WorkerError, blocking, directory::Directory, staged::StagedFile, store::Room, tool, volume::stage,
+};
 
 const SCRATCH: &str = "scratch";
 
@@ -30,7 +32,29 @@ pub(crate) fn sweep(state: &Path) {
     }
 }
 
+/// Opens the directory, and creates it if necessary. Blocks.
+pub(crate) fn open(state: &Path) -> Result<Directory, WorkerError> {
+    let path = state.join(SCRATCH);
+    let opened = fs::create_dir_all(&path).and_then(|()| Directory::scratch(&path, RESERVE));
+    opened.map_err(WorkerError::io("prepare a directory for images"))
+}
+
 impl Worker {
+    /// Moves a file of this length between the node's own disk and block storage. Does nothing if it is there already.
+    pub(crate) async fn move_staged(
+        &self,
+        staged: StagedFile,
+        bytes: u64,
+        target: &Directory,
+    ) -> Result<StagedFile, WorkerError> {
+        if staged.directory().block().is_some() == target.block().is_some() {
+            return Ok(staged);
+        }
+        self.check_space(target, Some(ByteSize(bytes))).await?;
+        let copy = stage(target, Room::Exact(bytes)).await?;
+        tool::copy_part(staged.descriptor()?, bytes, &copy, self.config.copy_limit()).await.map(|()| copy)
+    }
+
     /// Downloads an image from a registry.
     pub(crate) async fn fetch_container(
         &self,
@@ -67,9 +91,8 @@ impl Worker {
         if self.pool.spec().driver == PoolDriver::Directory {
             return Ok(None);
         }
-        let path = self.context.paths.state.join(SCRATCH);
-        let open = move || fs::create_dir_all(&path).and_then(|()| Ok(Directory::scratch(&path, RESERVE)?));
-        blocking(move || open().map(Some).map_err(WorkerError::io("prepare a directory for the image"))).await
+        let state = self.context.paths.state.clone();
+        blocking(move || open(&state).map(Some)).await
     }
 
     /// Keeps a lack of space from being blamed on the pool.
@@ -90,7 +113,7 @@ fn copy(mut file: fs::File, target: &Directory) -> Result<StagedFile, WorkerErro
     if free < needed {
         return Err(WorkerError::NoSpace { free, needed: Some(needed) });
     }
-    let copy = StagedFile::new(target)?;
+    let copy = StagedFile::new(target, Room::Unknown)?;
     file.rewind().and_then(|()| io::copy(&mut file, &mut copy.file())).map_err(WorkerError::io("copy the archive"))?;
     Ok(copy)
 }

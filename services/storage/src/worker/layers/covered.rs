@@ -31,6 +31,7 @@ use crate::worker::{
     drivers::shared::Change,
     inventory::{self, Inventory},
     lock,
+    store::is_device,
 };
 
 /// Time during which a layer without a label may belong to an unfinished snapshot. This is longer than writing the memory of a guest takes.
@@ -207,6 +208,9 @@ impl Worker {
         directory: &Directory,
         inventory: &Inventory,
     ) -> Result<Change, WorkerError> {
+        if directory.block().is_some() {
+            return Ok(changing);
+        }
         // Somebody may still copy a snapshot that has been deleted since.
         let Some((_alone, _ending)) = self.merging.begin() else { return Ok(changing) };
         let suspects = self.layers().suspects(inventory);
@@ -258,7 +262,7 @@ impl Worker {
 /// and a backup may be reading the layer there.
 async fn may_free(directory: &Directory, layer: &PoolFile, above: &[PoolFile]) -> Result<bool, WorkerError> {
     let open = |place: &PoolFile| {
-        directory.open(place, DiskFormat::Qcow2, OFlags::RDONLY).map_err(WorkerError::errno(format!("open {place}")))
+        directory.open(place, DiskFormat::Qcow2, OFlags::RDONLY).map_err(WorkerError::io(format!("open {place}")))
     };
     for place in above.iter().chain([layer]).filter(|place| matches!(place, PoolFile::Layer(..))) {
         if lock::is_or_will_be_written(&open(place)?).await? {
@@ -277,7 +281,7 @@ async fn may_free(directory: &Directory, layer: &PoolFile, above: &[PoolFile]) -
 fn is_read_by_a_guest(directory: &Directory, above: &[PoolFile]) -> Result<bool, WorkerError> {
     let Some(top @ PoolFile::Volume(_)) = above.last() else { return Ok(false) };
     let opened = directory.open(top, DiskFormat::Qcow2, OFlags::RDONLY);
-    lock::seems_in_use(&opened.map_err(WorkerError::errno(format!("open {top}")))?)
+    lock::seems_in_use(&opened.map_err(WorkerError::io(format!("open {top}")))?)
 }
 
 /// A layer, opened for writing, and the files above it whose data replaces that of the layer.
@@ -350,8 +354,9 @@ fn mark(file: &File, with: Mode) -> std::io::Result<()> {
     set_mark(file, with, true)
 }
 
+/// Sets or removes a mark. No data is freed inside the volumes of block storage, so they need none.
 pub(crate) fn set_mark(file: &File, mark: Mode, is_set: bool) -> std::io::Result<()> {
-    if has(file, mark)? != is_set {
+    if has(file, mark)? != is_set && !is_device(file) {
         let mode = Mode::from_raw_mode(file.metadata()?.permissions().mode());
         fchmod(file, if is_set { mode | mark } else { mode - mark })?;
         file.sync_all()?;
@@ -362,7 +367,7 @@ pub(crate) fn set_mark(file: &File, mark: Mode, is_set: bool) -> std::io::Result
 /// Marks a merged layer as incomplete if the upper layer was incomplete, because it now has the content of the upper one. Blocks.
 pub(crate) fn inherit(directory: &Directory, upper: &PoolFile, merged: &File) -> Result<(), WorkerError> {
     let failed = || WorkerError::io(format!("record the new form of {upper}"));
-    let file = directory.open(upper, DiskFormat::Qcow2, OFlags::RDONLY).map_err(|errno| failed()(errno.into()))?;
+    let file = directory.open(upper, DiskFormat::Qcow2, OFlags::RDONLY).map_err(failed())?;
     has(&file, IS_HOLLOW).and_then(|is_hollow| set_mark(merged, IS_HOLLOW, is_hollow)).map_err(failed())
 }
 
@@ -374,14 +379,17 @@ pub(crate) fn copy_marks(original: &File, copy: &File) -> std::io::Result<()> {
 /// Marks a layer before a running system merges it into the layer below. Blocks.
 pub(crate) fn begin_merge(directory: &Directory, upper: &PoolFile) -> Result<(), WorkerError> {
     let failed = || WorkerError::io(format!("mark {upper}"));
-    let file = directory.open(upper, DiskFormat::Qcow2, OFlags::RDONLY).map_err(|errno| failed()(errno.into()))?;
+    let file = directory.open(upper, DiskFormat::Qcow2, OFlags::RDONLY).map_err(failed())?;
     mark(&file, IS_MERGED).map_err(failed())
 }
 
 /// Returns a failure if a layer is incomplete, so it cannot become a snapshot. Blocks.
 pub(crate) fn check_whole(directory: &Directory, layer: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
+    if directory.block().is_some() {
+        return Ok(());
+    }
     let failed = || WorkerError::io(format!("look at {layer}"));
-    let file = directory.open(layer, format, OFlags::RDONLY).map_err(|errno| failed()(errno.into()))?;
+    let file = directory.open(layer, format, OFlags::RDONLY).map_err(failed())?;
     if has(&file, IS_HOLLOW).map_err(failed())? { Err(WorkerError::Hollow(layer.clone())) } else { Ok(()) }
 }
 

@@ -20,6 +20,7 @@ use crate::worker::{
     directory::Directory,
     inventory,
     staged::StagedFile,
+    store::{Room, content_bytes, is_device},
     tool::{self, OutputFormat},
     volume::{self, check_free, check_owner, open_file, open_layers, stage},
 };
@@ -77,30 +78,28 @@ impl Worker {
         check_size(size)?;
         let mut staged = self.copy_layer(&directory, &layer).await?;
         staged.set_owner(request.owner);
-        let lengthen = move || {
-            staged.file().set_len(size.bytes()).map_err(WorkerError::io("set the disk's size")).map(|()| staged)
-        };
-        let staged = blocking(lengthen).await?;
+        let staged = blocking(move || staged.grow(size.bytes())).await?;
         self.put(self.change().await?, &directory, staged, place, DiskFormat::Raw).await
     }
 
     /// Copies the content of a labelled layer to a raw file.
     async fn copy_layer(&self, directory: &Directory, layer: &PoolFile) -> Result<StagedFile, WorkerError> {
-        let (chain, needed, _reading) = {
+        let (chain, needed, size, _reading) = {
             let _changing = self.change().await?;
             let _using = self.use_files().await?;
             let inventory = self.inventory(directory).await?;
             inventory.check_kept(layer)?;
             let chain = inventory.files.chain(layer)?;
             let (needed, reading) = (inventory.allocated(&chain), self.readers.begin([&chain].into_iter()));
-            (chain, needed, reading)
+            (chain, needed, inventory.info(layer)?.virtual_size_bytes, reading)
         };
         let staged = if chain.0[0].1 == DiskFormat::Raw {
             self.copy_raw(directory, &open_file(directory, layer, DiskFormat::Raw, OFlags::RDONLY).await?, needed)
                 .await?
         } else {
             self.check_space(directory, Some(needed)).await?;
-            let (layers, staged) = (open_layers(directory, &chain).await?, stage(directory).await?);
+            let (layers, staged) =
+                (open_layers(directory, &chain).await?, stage(directory, Room::Exact(size.0)).await?);
             tool::convert(layers, &staged, OutputFormat::Disk(DiskFormat::Raw), self.config.copy_limit(), drop).await?;
             staged
         };
@@ -134,8 +133,11 @@ impl Worker {
     async fn copy_raw(&self, directory: &Directory, file: &File, needed: ByteSize) -> Result<StagedFile, WorkerError> {
         let from = || file.try_clone().map(Into::into).map_err(WorkerError::io("duplicate a descriptor"));
         self.check_space(directory, None).await?;
-        let (staged, limit) = (stage(directory).await?, self.config.copy_limit());
-        if tool::copy(from()?, &staged, true, limit).await.is_err() {
+        let bytes = content_bytes(file, DiskFormat::Raw).map_err(WorkerError::io("read the size of the disk"))?;
+        let (staged, limit) = (stage(directory, Room::Exact(bytes)).await?, self.config.copy_limit());
+        if is_device(file) {
+            tool::copy_part(from()?, bytes, &staged, limit).await?;
+        } else if tool::copy(from()?, &staged, true, limit).await.is_err() {
             self.check_space(directory, Some(needed)).await?;
             tool::copy(from()?, &staged, false, limit).await?;
         }

@@ -22,10 +22,11 @@ use rustix::{fs::OFlags, io::Errno};
 
 use crate::worker::{
     Worker, WorkerError, blocking,
-    directory::Directory,
+    directory::{Directory, if_exists},
     inventory::{self, Inventory},
     sidecar::beside,
     staged::{StagedFile, check_until},
+    store::{Folder, is_device},
     volume::check_free,
 };
 
@@ -45,6 +46,8 @@ const TPM_MODE: u32 = 0o666;
 /// Beginning of a file of swtpm, and the size of its header. A file of at most that size has no keys.
 const TPM_MAGIC: &[u8] = b"nilmptws";
 const TPM_HEADER_BYTES: usize = 192;
+/// Size of the beginning of that header, and of each entry after it.
+const TPM_ENTRY_BYTES: usize = 12;
 
 /// Returns the extension of a file of a volume.
 pub(crate) const fn ending(file: FirmwareFile) -> &'static str {
@@ -77,7 +80,8 @@ impl StagedFirmware {
     ) -> Result<(), WorkerError> {
         for (file, staged) in self.0 {
             let name = beside(volume, ending(file));
-            if staged.is_none() && matches!(directory.open_named(volume, &name, OFlags::RDONLY), Err(Errno::NOENT)) {
+            if staged.is_none() && matches!(if_exists(directory.store().inspect((Folder::Volumes, &name), 0)), Ok(None))
+            {
                 continue;
             }
             check_until(until, volume)?;
@@ -93,7 +97,8 @@ impl StagedFirmware {
 fn stage(directory: &Directory, content: &FirmwareContent) -> Result<StagedFile, WorkerError> {
     let invalid =
         || WorkerError::Invalid(format!("the {} file of the disk is invalid or too large", ending(content.file)));
-    let staged = StagedFile::with_content(directory, &content.bytes().ok_or_else(invalid)?)?;
+    let room_bytes = if content.file == FirmwareFile::Tpm { FIRMWARE_FILE_BYTES_MAX } else { 0 };
+    let staged = StagedFile::with_content(directory, &content.bytes().ok_or_else(invalid)?, room_bytes)?;
     if content.file == FirmwareFile::Tpm {
         if !directory.is_private().map_err(WorkerError::errno("read the mode of the pool's directories"))? {
             let reason = "cannot store a TPM, because other users could read it: give the pool's directories mode 0700";
@@ -107,6 +112,16 @@ fn stage(directory: &Directory, content: &FirmwareContent) -> Result<StagedFile,
     staged.sync().map(|()| staged)
 }
 
+/// Returns the part of a volume that swtpm would have in a file: up to the end of its last section. Each entry of the header has the
+/// offset, the length of the data and the length of the section, with 32 bits each.
+fn used_part_of_tpm(volume: &[u8]) -> &[u8] {
+    let number = |bytes: &[u8]| bytes.iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte));
+    let entries = volume.get(TPM_ENTRY_BYTES..TPM_HEADER_BYTES).unwrap_or_default().chunks(TPM_ENTRY_BYTES);
+    let sections = entries.map(|entry| number(&entry[..4]) + number(&entry[8..]));
+    let data = volume.iter().rposition(|byte| *byte != 0).map_or(0, |last| (last + 1).max(TPM_HEADER_BYTES));
+    &volume[..sections.fold(data, usize::max).min(volume.len())]
+}
+
 impl Directory {
     /// Reads the firmware state of a volume or layer. Blocks.
     pub(crate) fn firmware(&self, place: &PoolFile) -> Result<Vec<FirmwareContent>, WorkerError> {
@@ -117,7 +132,8 @@ impl Directory {
                 .collect();
         }
         let Some(text) = self.read_beside(place, OF_LAYER, LAYER_BYTES_MAX)? else { return Ok(Vec::new()) };
-        serde_json::from_slice(&text)
+        // A copy between pools may end with the rest of a sector.
+        serde_json::from_slice(text.split(|byte| *byte == 0).next().unwrap_or_default())
             .map_err(|error| WorkerError::io(format!("read the firmware state of {place}"))(error.into()))
     }
 
@@ -126,12 +142,18 @@ impl Directory {
         for _attempt in 0..READS_MAX {
             let Some(bytes) = read()? else { return Ok(None) };
             if read()?.as_ref() == Some(&bytes) {
-                return Ok(Some(FirmwareContent::new(file, &bytes)));
+                let is_padded = file == FirmwareFile::Tpm && self.block().is_some();
+                return Ok(Some(FirmwareContent::new(file, if is_padded { used_part_of_tpm(&bytes) } else { &bytes })));
             }
         }
         Err(WorkerError::errno(format!("copy the {} file of {volume} while its guest writes to it", ending(file)))(
             Errno::BUSY,
         ))
+    }
+
+    /// Returns whether these bytes are from a volume that stands for an empty file.
+    fn is_blank(&self, bytes: &[u8]) -> bool {
+        self.block().is_some() && bytes.iter().all(|byte| *byte == 0)
     }
 
     /// Replaces the firmware state of a volume or layer, durably. Blocks.
@@ -148,7 +170,7 @@ impl Directory {
 
     /// Removes the state of layers that were merged, or have never appeared. Blocks.
     pub(crate) fn sweep_firmware(&self, inventory: &Inventory) -> Result<(), WorkerError> {
-        let names = self.volume_names()?;
+        let names = self.names(Folder::Volumes)?;
         let places =
             names.iter().filter_map(|name| PoolFile::of_volume(name.strip_suffix(OF_LAYER)?.strip_suffix('.')?));
         let mut gone = places.filter(|layer| inventory.files.get(layer).is_none() && !inventory.is_kept(layer));
@@ -161,6 +183,7 @@ impl Directory {
             && let Some(start) = self.read_beside(volume, ending(initial.file), TPM_HEADER_BYTES + 1)?
             && start.len() > TPM_HEADER_BYTES
             && !start.starts_with(TPM_MAGIC)
+            && !self.is_blank(&start)
         {
             return Err(WorkerError::Invalid(format!(
                 "the TPM of {volume} is damaged: revert to a snapshot or restore a backup; to start without its keys: \
@@ -169,11 +192,16 @@ impl Directory {
         }
         let name = beside(volume, ending(initial.file));
         let mut opened = self.open_named(volume, &name, OFlags::RDWR);
-        if matches!(opened, Err(Errno::NOENT)) {
+        if opened.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
             stage(self, initial)?.put_over(volume, &name)?;
             opened = self.open_named(volume, &name, OFlags::RDWR);
         }
-        opened.map_err(WorkerError::errno(format!("open {name}")))
+        let file = opened.map_err(WorkerError::io(format!("open {name}")))?;
+        if initial.file == FirmwareFile::Tpm && is_device(&file) {
+            // The mode of a device node lasts only while this node uses the volume.
+            file.set_permissions(Permissions::from_mode(TPM_MODE)).map_err(WorkerError::io("share the TPM's file"))?;
+        }
+        Ok(file)
     }
 }
 

@@ -34,6 +34,10 @@ impl Worker {
         if !self.has_room(&directory, inventory.length_of(place(at - 1))).await? {
             return Ok((FindMergeReply { merge: None }, Vec::new()));
         }
+        match directory.prepare_merge(place(at), inventory.length_of(place(at - 1))).await {
+            Err(WorkerError::InUseElsewhere(_)) => return Ok((FindMergeReply { merge: None }, Vec::new())),
+            claimed => drop(claimed?),
+        }
         let (pool, upper) = (directory.clone(), place(at - 1).clone());
         blocking(move || covered::begin_merge(&pool, &upper)).await?;
         // QEMU also rewrites the header of the file above both layers, without changing it. The topmost file is already open for writing.
@@ -41,10 +45,6 @@ impl Worker {
         let mut files = Vec::new();
         for written in std::iter::once(at).chain(above) {
             let file = volume::open_file(&directory, place(written), DiskFormat::Qcow2, OFlags::RDWR).await?;
-            if written == at {
-                self.make_room(&file, inventory.length_of(place(at - 1))).await?;
-            }
-            let file = self.device(file, DiskFormat::Qcow2).await?;
             lock::begin_writing(&file)?;
             files.push(file.into());
         }
@@ -72,12 +72,14 @@ impl Worker {
         if !are_layers || !is_alone {
             return Err(WorkerError::Invalid(format!("{upper} and {lower} are not two layers that can become one")));
         }
+        let until = merged.until_ms.map(BootInstant::from_millis);
+        let (until, _claimed) = directory.replace_lease(&inventory, &lower, until, true).await?;
         let file = volume::open_file(&directory, &lower, DiskFormat::Qcow2, OFlags::RDWR).await?;
         point("storage-worker.merge.online")?;
         blocking(move || {
             covered::inherit(&directory, &upper, &file)?;
             file.sync_all().map_err(WorkerError::io("write the merged layer"))?;
-            check_until(merged.until_ms.map(BootInstant::from_millis), &upper)?;
+            check_until(until, &upper)?;
             directory.replace(&lower, &upper, DiskFormat::Qcow2)
         })
         .await?;

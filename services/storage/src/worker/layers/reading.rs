@@ -21,7 +21,9 @@ use super::nbd;
 use crate::worker::{
     Worker, WorkerError,
     directory::Directory,
-    lock, tool,
+    lock,
+    store::Claim,
+    tool,
     volume::{self, open_file, open_layers},
 };
 
@@ -139,7 +141,9 @@ pub(crate) async fn check_unwritten<'a>(
 ) -> Result<(), WorkerError> {
     for (place, format) in chains.flat_map(|chain| &chain.0) {
         let file = open_file(directory, place, *format, OFlags::RDONLY).await?;
-        if lock::is_or_will_be_written(&file).await? {
+        if lock::is_or_will_be_written(&file).await?
+            || directory.is_written_elsewhere((place, *format), Claim::Quick).await?
+        {
             return Err(WorkerError::Written(place.clone()));
         }
     }

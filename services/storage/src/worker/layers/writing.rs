@@ -24,6 +24,7 @@ use crate::{
         directory::Directory,
         send::TransferFuture,
         staged::StagedFile,
+        store::Room,
         tool,
         volume::{self, open_layers, stage},
     },
@@ -96,7 +97,7 @@ impl Worker {
             let reading = self.readers.begin(chain.iter());
             (below, chain, reading)
         };
-        let mut staged = stage(&directory).await?;
+        let mut staged = stage(&directory, Room::Qcow2(size)).await?;
         staged.set_firmware(firmware);
         tool::create(&staged, size, chain.as_ref().and_then(|chain| chain.0.first())).await?;
         let mut layers = vec![(staged.descriptor()?, DiskFormat::Qcow2)];
