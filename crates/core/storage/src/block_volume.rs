@@ -90,7 +90,7 @@ pub const fn qcow2_spare_bytes(disk_bytes: u64) -> u64 {
 /// the tables that refer to the clusters. If they cannot be trusted, returns the size. `read` gets an offset and a length.
 ///
 /// # Errors
-/// Those of `read`.
+/// The first error of `read`.
 pub fn qcow2_length<E>(size: u64, read: impl Fn(u64, u64) -> Result<Vec<u8>, E>) -> Result<u64, E> {
     let head = read(0, 512)?;
     let Some(cluster) = cluster_bytes(&head) else { return Ok(size) };
