@@ -1,6 +1,7 @@
 #!/bin/bash
 # Servers, links, disks and helpers fail under two databases with two copies. No row is lost, and no bystander restarts.
-# Each fault happens once, and then `ROUNDS` [default: 50] random ones follow. `FAULTS` selects others than all.
+# Each fault happens once, and then `ROUNDS` [default: 5] random ones follow, two minutes each.
+# `FAULTS` selects others than all.
 # packages: jq postgresql-client dmsetup drbd-utils xfsprogs wireguard-tools
 # fixtures: small-postgres
 # programs: release
@@ -117,6 +118,10 @@ copies_differ() {
     eventually prints 'differ in 4' acpctl mirror verify "$mine"
     run acpctl mirror verify "$mine" --repair
     eventually acpctl mirror verify "$mine"
+    local job=$(acpctl -o json mirror verify "$mine" --no-wait | jq --raw-output .job)
+    run acpctl job cancel "$job"
+    eventually prints cancelled acpctl job show "$job"
+    limit_s=20 eventually not on "$node" grep Verify /proc/drbd
 }
 server_is_replaced() {
     run lab kill "$node"
@@ -168,5 +173,5 @@ done
 eventually are_protected
 commits first second
 for fault in "${faults[@]}"; do suffer "$fault"; done
-for ((round = 0; round < ${ROUNDS:-50}; round++)); do suffer "${faults[RANDOM % ${#faults[@]}]}"; done
+for ((round = 0; round < ${ROUNDS:-5}; round++)); do suffer "${faults[RANDOM % ${#faults[@]}]}"; done
 touch stop

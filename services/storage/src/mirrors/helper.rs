@@ -95,6 +95,7 @@ pub(super) enum Operation {
         is_alone: bool,
     },
     Verify,
+    StopVerifying,
     /// Creates the file system, unless there is one. A restored log can call a mirror new that has data.
     Format,
     /// Mounts the file system, with a directory for this user.
@@ -292,6 +293,7 @@ impl Devices {
                 .await
             }
             Operation::Verify => setup(&format!("verify {minor} --start=0")).await,
+            Operation::StopVerifying => setup(&format!("verify {minor} --stop=0")).await,
             Operation::Format if has_file_system(&self.device()).map_err(failed("read its device"))? => Ok(()),
             Operation::Format => tool(&format!("mkfs.xfs -f -q -K {}", self.device())).await,
             Operation::Mount { user } => self.mount(user).await,

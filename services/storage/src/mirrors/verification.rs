@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use acp_base::{ByteSize, Failure};
+use acp_base::{ByteSize, Code, Failure};
 use acp_io_jobs::JobHandle;
 use acp_io_rpc::Helper;
 use acp_wire_api::{jobs::StartedJob, storage::VerifyMirrorRequest};
@@ -69,7 +69,7 @@ fn begin(api: &Api, declared: &DeclaredMirror, repair: bool) -> Result<StartedJo
             "the copies of {name} are not both current; see: acpctl mirror list"
         )));
     }
-    let job = api.jobs.begin(VERIFY, Kind::Pool, mirror.pool.as_str(), json!(null), false)?;
+    let job = api.jobs.begin(VERIFY, Kind::Pool, mirror.pool.as_str(), json!(null), true)?;
     let (started, mut helper) = (StartedJob::new(job.id()), helper_of(api, mirror.uid, "verify"));
     api.context.spawn("verification of a mirror", async move {
         let result = verify(devices, &mut helper, &job, repair).await.and_then(|differing| match differing {
@@ -100,9 +100,14 @@ async fn verify(devices: Devices, helper: &mut Helper, job: &JobHandle, repairs:
         match devices.state() {
             device if !device.is_in_sync() => return Err(lost()),
             device if !device.is_verifying => break device.out_of_sync,
+            _verifying if job.is_cancelled() => {
+                devices.call(helper, Operation::StopVerifying).await?;
+                return Err(Failure::new(Code::Cancelled, "the comparison was cancelled"));
+            }
             _verifying => {}
         }
     };
+    job.set_cancellable(false);
     if repairs && differing.0 > 0 {
         job.step("copying the differences", None);
         // The next connection copies all blocks that are marked.
