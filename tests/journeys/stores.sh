@@ -42,8 +42,8 @@ suite() {
     rm lab/n2/run/failpoints/*
     has_lost_nothing restart
     step "Failover"
-    has_lost_nothing lab freeze n2
-    run lab thaw n2
+    # Locks on a local directory end only with their process.
+    if [ "$1" = block ]; then has_lost_nothing lab freeze n2; run lab thaw n2; else has_lost_nothing lab kill n2; run lab start n2; fi
     eventually on n2 acpctl volume create store/back --size 1MiB
     run acpctl system delete --force --purge scribe
     for volume in raw back; do run acpctl volume delete --purge store/$volume; done
