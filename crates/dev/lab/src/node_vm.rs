@@ -31,7 +31,7 @@ const DISK_BYTES: u64 = 16 << 30;
 /// Kernel parameters: the machine ends after a panic, and features that are slow on an emulated processor are off.
 const KERNEL: &str = "console=ttyS0 quiet panic=-1 nokaslr norandmaps mitigations=off tsc=reliable clocksource=tsc \
     init_on_alloc=0 randomize_kstack_offset=off nowatchdog rcupdate.rcu_expedited=1 rcutree.jiffies_till_first_fqs=25 \
-    rcutree.jiffies_till_next_fqs=25 intel_iommu=on iommu=pt";
+    rcutree.jiffies_till_next_fqs=25 intel_iommu=on iommu=pt possible_cpus=1";
 /// Processor without the features that slow an emulator down. With `erms`, memory is copied byte by byte.
 const PROCESSOR: &str = "max,erms=off,la57=off,smap=off,pku=off,mpx=off";
 /// Devices for passthrough: two NVMe disks, a card with two network interfaces, two cards in one IOMMU group, and two USB devices.
@@ -172,7 +172,9 @@ fn qemu(machines: &Machines, member: &Member, files: &Path) -> Command {
     let of = |name: &str| machines.boot.join(name);
     let mut command = Command::new("qemu-system-x86_64");
     // Use one processor: with two, a KVM guest inside the machine can stop one of them permanently.
-    command.args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-cpu", PROCESSOR, "-smp", "1"]);
+    command.args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-cpu", PROCESSOR]);
+    // Without room for a second one, QEMU 7.2 leaves out memory barriers. The machine then misses an answer of virtiofsd, and hangs.
+    command.args(["-smp", "1,maxcpus=2"]);
     // The default cache for translated code is full after half an hour, and the machine stalls while it is filled again.
     command
         .args(["-accel", "tcg,tb-size=2047", "-machine", "q35,memory-backend=memory", "-m"])

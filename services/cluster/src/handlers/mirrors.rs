@@ -42,9 +42,14 @@ pub(super) async fn list(app: Arc<App>, call: Call<ListMirrors>) -> Result<ListM
     }
     if !mirrors.is_empty() {
         let view = app.placer.view().await?.for_failover();
+        // Without a quorum, nobody records that a node is down, so its last report would count for ever.
+        let no_quorum = app.following.status().degraded;
         for mirror in mirrors.iter_mut().filter(|mirror| mirror.state == MirrorHealth::Protected) {
             let Some((system, partner)) = view.system(&mirror.system).zip(mirror.partner.as_ref()) else { continue };
-            if let Some(reason) = failover_obstacle(&view, system, partner) {
+            if !no_quorum.is_empty() {
+                mirror.state = MirrorHealth::Degraded;
+                mirror.detail = format!("it cannot fail over: {no_quorum}");
+            } else if let Some(reason) = failover_obstacle(&view, system, partner) {
                 mirror.state = MirrorHealth::Degraded;
                 mirror.detail = format!("both copies are current, but it cannot fail over: {partner} {reason}");
             }
