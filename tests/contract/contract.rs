@@ -113,7 +113,10 @@ const WITHOUT_PLAN: [(&str, &str); 9] = [
         storage.ReadVolume storage.UploadImage storage.UploadPart storage.WriteVolume vmm.AttachConsole vmm.AttachDisplay \
         vmm.AttachProgram vmm.Execute vmm.TransferFile network.OpenTunnel storage.ExportImage storage.ExportVolume telemetry.Send",
     ),
-    ("they change nothing", "backup.ListFiles hub.Backup hub.ExportKit orchestrator.CheckStack telemetry.TestPipeline"),
+    (
+        "they change nothing",
+        "backup.ListFiles framework.ReadHostReport hub.Backup hub.ExportKit orchestrator.CheckStack telemetry.TestPipeline",
+    ),
     (
         "they act on a job or a process",
         "daemon.SetLogLevel framework.RestartFramework framework.RestartUnit framework.StartUnit \

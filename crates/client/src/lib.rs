@@ -69,5 +69,5 @@ pub use pipelines::pipeline_patch;
 pub use projects::Project;
 pub use quorum::Quorum;
 pub use settled::{AppliedObject, PendingNode, in_words};
-pub use sign_of_life::sign_of_life;
+pub use sign_of_life::{read_console, sign_of_life};
 pub use systems::{ProgramOutput, Systems};

@@ -38,7 +38,7 @@ pub async fn sign_of_life(
     let (text, until, mut ticks) = (expect.unwrap_or(LOGIN), Instant::now() + within, interval(LOOK_EVERY));
     let steady = Instant::now() + STEADY;
     while ticks.tick().await < until {
-        let printed = console(acp, copy).await?;
+        let printed = read_console(acp, copy).await?;
         if printed.contains(text) {
             return Ok(format!("its guest printed {text:?}"));
         }
@@ -66,7 +66,11 @@ async fn is_container_running(acp: &Connection, copy: &Name) -> Result<bool, Fai
     Ok(system.spec["type"] == "container" && system.status_as().is_some_and(runs))
 }
 
-async fn console(acp: &Connection, copy: &Name) -> Result<String, Failure> {
+/// Returns the end of the console output of a running system.
+///
+/// # Errors
+/// If the system does not run, or its node does not answer.
+pub async fn read_console(acp: &Connection, copy: &Name) -> Result<String, Failure> {
     let mut replies = acp
         .systems()
         .monitor(copy)

@@ -61,7 +61,7 @@ pub use self::{
         TokenSource,
     },
     object::ObjectVerb,
-    people::{AccessVerb, ContextVerb, LoginArgs, ProposalVerb, UndoArgs, UserVerb},
+    people::{AccessVerb, ContextVerb, LoginArgs, ProposalVerb, ToolsVerb, UndoArgs, UserVerb},
     pipeline::{PipelineVerb, SourceVerb},
     stack::{StackArgs, StackVerb, UpArgs},
     storage::{DiskFormatArg, ImageBuild, ImageVerb, SystemAtSnapshot, VolumeName, VolumeVerb},
@@ -207,6 +207,23 @@ pub struct ListFilter {
 pub enum Command {
     /// Show the cluster's problems, their consequences, and the commands that fix them
     Health(HealthArgs),
+    /// Test nodes with small guests: boot, disks, network, container, snapshot, backup and migration
+    Selftest {
+        /// The nodes to test [default: all servers]
+        #[arg(value_name = "NODE")]
+        nodes: Vec<Name>,
+        /// Whether to wait.
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Write versions, health, specs, events and logs of all nodes to a file, without secrets
+    SupportBundle {
+        /// The new file, a tar archive with gzip
+        file: PathBuf,
+    },
+    /// Install the Terraform provider and the Ansible collection
+    #[command(subcommand)]
+    Tools(ToolsVerb),
     /// Connect Prometheus and Grafana
     #[command(subcommand)]
     Metrics(MetricsVerb),

@@ -34,6 +34,7 @@ mod recover;
 mod replica;
 mod repository;
 mod run;
+mod selftest;
 mod service;
 mod short_id;
 mod snapshot;
@@ -41,7 +42,9 @@ mod source;
 mod stack;
 mod status;
 mod summary;
+pub(crate) mod support_bundle;
 mod system;
+mod tools;
 mod top;
 mod trash;
 mod undo;
@@ -128,7 +131,9 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Object(verb) => object::run(session, verb).await,
         Command::Event(verb) => event::run(session, verb).await,
         Command::Ha(HaVerb::Status) => ha::run(session).await,
-        Command::Login(_) | Command::Logout | Command::Context(_) => {
+        Command::Selftest { nodes, wait } => selftest::run(session, nodes, wait).await,
+        Command::Tools(args::ToolsVerb::Install) => tools::install(session).await,
+        Command::Login(_) | Command::Logout | Command::Context(_) | Command::SupportBundle { .. } => {
             Err(Failure::internal("this command needs no session"))
         }
         Command::User(UserVerb::Reset { name, second_factor }) => user::reset(session, name, second_factor).await,

@@ -112,6 +112,9 @@ fn start(mut cli: Cli, parser: &clap::Command, slots: &[short_names::Slot]) -> R
         if let Some(done) = commands::login::run(&cli.global, &cli.command).await {
             return done;
         }
+        if let args::Command::SupportBundle { file } = &cli.command {
+            return commands::support_bundle::run(&cli.global, file).await;
+        }
         let is_local = contexts::selected(&cli.global)?.is_none();
         // The error says that nothing was changed. That is only true if the command has never reached a daemon.
         let is_down = is_local && absence::has_only_stale_sockets(&run_dir).await;

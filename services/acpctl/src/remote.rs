@@ -28,7 +28,11 @@ use rustls::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_tungstenite::{WebSocketStream, client_async, tungstenite::Message};
 
@@ -40,6 +44,9 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 const HEAD_START: Duration = Duration::from_millis(500);
 /// Time in milliseconds after which a connection fails if the server acknowledges nothing.
 const SILENCE_MS_MAX: u32 = 60_000;
+/// Maximum duration and size of a download.
+const DOWNLOAD_LIMIT: Duration = Duration::from_secs(600);
+const DOWNLOAD_BYTES_MAX: u64 = 256 << 20;
 
 /// A WebSocket to a server.
 pub(crate) type Socket = WebSocketStream<TlsStream<TcpStream>>;
@@ -79,21 +86,62 @@ impl Server {
 
     /// Opens a WebSocket.
     pub(crate) async fn connect(&self, path: &str) -> Result<Socket, Failure> {
+        self.try_connect(path).await?.map_err(|seen| self.refusal(&seen))
+    }
+
+    fn refusal(&self, seen: &str) -> Failure {
         let address = &self.address;
-        self.try_connect(path).await?.map_err(|seen| {
-            let reason = match self.fingerprint {
-                Some(_) => "is not the expected one; if the node has a new certificate",
-                None => "is not trusted; if it is the right one, set ACP_FINGERPRINT, or",
-            };
-            let text = format!(
-                "the certificate of {address}, with the fingerprint {seen}, {reason} log in: acpctl login {address}"
-            );
-            Failure::new(Code::PermissionDenied, text)
-        })
+        let reason = match self.fingerprint {
+            Some(_) => "is not the expected one; if the node has a new certificate",
+            None => "is not trusted; if it is the right one, set ACP_FINGERPRINT, or",
+        };
+        let text = format!(
+            "the certificate of {address}, with the fingerprint {seen}, {reason} log in: acpctl login {address}"
+        );
+        Failure::new(Code::PermissionDenied, text)
+    }
+
+    /// Downloads a file that needs no session.
+    pub(crate) async fn get(&self, path: &str) -> Result<Vec<u8>, Failure> {
+        let address = &self.address;
+        let failed = |reason: &dyn std::fmt::Display| {
+            Failure::precondition(format!("cannot fetch https://{address}{path}: {reason}"))
+        };
+        let (mut stream, mut response) =
+            (self.open(|stream| ready(Ok(stream))).await?.map_err(|seen| self.refusal(&seen))?, Vec::new());
+        // With HTTP/1.0, the body is not split into chunks.
+        let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.map_err(|error| failed(&error))?;
+        let read = timeout(DOWNLOAD_LIMIT, stream.take(DOWNLOAD_BYTES_MAX).read_to_end(&mut response)).await;
+        let end = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").map_or(0, |position| position + 4);
+        let (body, head) = (response.split_off(end), String::from_utf8_lossy(&response).to_ascii_lowercase());
+        match head.split(' ').nth(1) {
+            Some("200") if head.contains(&format!("\r\ncontent-length: {}\r\n", body.len())) => Ok(body),
+            Some("404") => Err(failed(&"the node lacks this file, which is a part of the Debian package")),
+            Some(status) if status != "200" => Err(failed(&format!("the status is {status}"))),
+            _ => {
+                Err(read.ok().and_then(Result::err).map_or_else(|| failed(&"it is incomplete"), |error| failed(&error)))
+            }
+        }
     }
 
     /// Opens a WebSocket, or returns the fingerprint of a certificate that is not accepted.
     pub(crate) async fn try_connect(&self, path: &str) -> Result<Result<Socket, String>, Failure> {
+        let url = format!("wss://{}{path}", self.address);
+        self.open(|stream| async move {
+            match client_async(url, stream).await {
+                Ok((socket, _response)) => Ok(socket),
+                Err(error) => Err(format!("it refuses a WebSocket: {error}")),
+            }
+        })
+        .await
+    }
+
+    /// Opens a TLS connection and prepares it, or returns the fingerprint of a certificate that is not accepted.
+    async fn open<T, F: Future<Output = Result<T, String>>>(
+        &self,
+        prepare: impl FnOnce(TlsStream<TcpStream>) -> F,
+    ) -> Result<Result<T, String>, Failure> {
         let address = &self.address;
         // Unlike a daemon that restarts, an unreachable host is not waited for.
         let failed = |error: &dyn std::fmt::Display| Failure {
@@ -116,14 +164,12 @@ impl Server {
             let stream = TcpStream::connect(address).await.map_err(|error| failed(&error))?;
             tune(&stream, SILENCE_MS_MAX).map_err(|error| failed(&error))?;
             let stream = connector.connect(name, stream).await.map_err(|error| failed(&error))?;
-            client_async(format!("wss://{address}{path}"), stream)
-                .await
-                .map_err(|error| failed(&format!("it refuses a WebSocket: {error}")))
+            prepare(stream).await.map_err(|reason| failed(&reason))
         };
         let connected = timeout(CONNECT_LIMIT, connect).await.map_err(|_late| failed(&"it does not answer"))?;
         match verifier.refused.get() {
             Some(seen) => Ok(Err(seen.clone())),
-            None => connected.map(|(socket, _response)| Ok(socket)),
+            None => connected.map(Ok),
         }
     }
 }
@@ -224,6 +270,11 @@ impl Servers {
     /// Returns the address of the node in use, or else of the first one.
     pub(crate) fn address(&self) -> Option<String> {
         self.chosen.lock().as_ref().or(self.all.first()).map(|server| server.address.clone())
+    }
+
+    /// Returns the node in use.
+    pub(crate) fn chosen(&self) -> Option<Server> {
+        self.chosen.lock().clone()
     }
 
     /// Connects to the node in use, or chooses one.

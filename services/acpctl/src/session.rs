@@ -224,6 +224,11 @@ impl Session {
         self.servers.as_ref()?.address()
     }
 
+    /// Returns the server that is in use, if the session is remote and has made a call.
+    pub(crate) fn chosen_server(&self) -> Option<crate::remote::Server> {
+        self.servers.as_ref()?.chosen()
+    }
+
     /// Returns whether the operator has agreed in advance.
     pub(crate) const fn is_agreed(&self) -> bool {
         self.is_agreed

@@ -10,9 +10,9 @@ use acp_wire_api::{
     framework::{
         BeginInstall, BootId, CreateDirectory, DelayShutdown, EraseUnit, FetchPackages, GetBootId, GetHost, GetInstall,
         GetUnit, ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, OpenOutput, PowerOffHost, PrepareRootKey,
-        ReadLog, ReadLogReply, RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, RootKeyReply,
-        SetCpuLimits, SetMemoryLimit, SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits,
-        WatchUnitsReply,
+        ReadHostReport, ReadLog, ReadLogReply, RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit,
+        RootKeyReply, SetCpuLimits, SetMemoryLimit, SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply,
+        WatchUnits, WatchUnitsReply,
     },
 };
 use rustix::process::{Signal, kill_process};
@@ -78,6 +78,7 @@ pub(crate) fn router(handle: &Handle, state_root: std::path::PathBuf) -> Router 
     routes.stream::<ReadLog, _>(|own, call, sink| own.read_log(call, sink));
     routes.once_fds::<OpenOutput, _>(|own, call| std::future::ready(own.open_output(&call.request.name)));
     routes.once::<GetHost, _>(|own, _call| std::future::ready(Ok(own.site.host())));
+    routes.once::<ReadHostReport, _>(|_own, call| crate::host_report::read(call.request));
     routes.once::<ListReplaced, _>(|own, _call| {
         std::future::ready(Ok(ListReplacedReply { processes: replaced::list(&own) }))
     });

@@ -23,6 +23,7 @@ mod grants;
 mod handlers;
 mod host;
 mod host_program;
+mod host_report;
 mod logs;
 mod metrics;
 mod node_assignment;

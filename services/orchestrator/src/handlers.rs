@@ -73,6 +73,10 @@ pub(crate) fn router(service: &Service) -> Router {
         let node = service.uploads.context.node();
         prepare_job(service, call, move |acp, request| import::archive::prepare(acp, node, request))
     });
+    routes.planned::<acp_wire_api::orchestrator::Selftest, _>(|service, call| {
+        let programs = service.uploads.context.paths.bin.clone();
+        prepare_job(service, call, move |acp, request| crate::procedures::selftest::prepare(acp, programs, request))
+    });
     routes.planned::<acp_wire_api::orchestrator::RecoverNode, _>(prepare_recovery);
     routes.upgrade::<UploadImportPart, _, _, _>(|service, mut call| {
         uploads::confine(&call.caller, &mut call.request.upload);

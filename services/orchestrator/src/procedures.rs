@@ -15,6 +15,7 @@ pub(crate) mod recover;
 pub(crate) mod recover_mirrors;
 pub(crate) mod recover_site;
 pub(crate) mod schedule_run;
+pub(crate) mod selftest;
 pub(crate) mod stack;
 pub(crate) mod undo_restart;
 pub(crate) mod update;

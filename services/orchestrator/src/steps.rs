@@ -21,6 +21,7 @@ use crate::{
         recover::{self, Recovery},
         recover_site,
         schedule_run::ScheduleRun,
+        selftest::SelftestStep,
         stack::StackStep,
         update::{KEPT, Update},
     },
@@ -66,6 +67,7 @@ pub(crate) enum Step {
     DeleteUpload(Name),
     PruneImages(Vec<Name>),
     Batch(BatchStep),
+    Selftest(SelftestStep),
     Stop(acp_base::Uid),
     /// Reverses the log entry with this index.
     Undo(u64),
@@ -105,6 +107,7 @@ impl fmt::Display for Step {
             Self::Protect(_) => "protect",
             Self::Undo(_) => "undo",
             Self::Batch(step) => step.name(),
+            Self::Selftest(step) => return f.write_str(&step.name()),
             Self::PruneImages(_) => "delete images",
             Self::Migrate(migration) => return write!(f, "migrate {} to {}", migration.name, migration.to),
         })
@@ -133,6 +136,7 @@ impl Step {
             Self::FinishUpdate(update) => update.finish(calls).await,
             Self::Stack(step) => return step.run(calls).await,
             Self::Batch(step) => step.run(calls).await,
+            Self::Selftest(step) => Box::pin(step.run(calls)).await,
             Self::Undo(index) => crate::procedures::undo_restart::undo(calls, *index).await,
             Self::Stop(system) => calls.stop(*system).await,
             Self::Summarize(text) => {
@@ -174,6 +178,7 @@ impl Step {
             Self::ReplaceDisk(rebuild) => rebuild.undo(calls).await,
             Self::Stack(step) => return step.undo(calls).await,
             Self::Batch(step) => return step.undo(calls).await,
+            Self::Selftest(step) => return step.undo(calls).await,
             Self::SnapshotForUpdate(_) | Self::SetImage(_) if calls.is_marked(KEPT) => return Ok(false),
             Self::StopForUpdate(update) => update.start_again(calls).await,
             Self::SnapshotForUpdate(update) => update.delete_snapshot(calls).await,

@@ -19,6 +19,7 @@ pub(crate) struct App {
     pub(crate) has_configured_certificate: bool,
     /// Directory of the manual.
     pub(crate) docs_dir: PathBuf,
+    pub(crate) tools_dir: PathBuf,
     pub(crate) sessions: Sessions,
     pub(crate) devices: Devices,
     /// Connections of `acpctl` by their addresses.
@@ -40,6 +41,7 @@ impl App {
             has_configured_certificate: config.certificate.is_some(),
             assets,
             docs_dir: config.docs_dir.clone(),
+            tools_dir: context.paths.bin.join("tools"),
             sessions: Sessions::default(),
             devices: Devices::default(),
             remotes: Quota::default(),

@@ -162,6 +162,12 @@ fn make(certificate: &Path, key: &Path, node: &str) -> Result<(), Fatal> {
     let broken = |error: &dyn std::fmt::Display| Fatal::temporary(format!("cannot make a certificate: {error}"));
     let pair = KeyPair::generate().map_err(|error| broken(&error))?;
     let mut names = vec![node.to_owned(), "localhost".to_owned()];
+    // Terraform checks the name of its mirror.
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
+    let words = hosts.lines().flat_map(|line| line.split('#').next().unwrap_or_default().split_whitespace().skip(1));
+    let is_full = |name: &&str| name.is_ascii() && name.strip_prefix(node).is_some_and(|rest| rest.starts_with('.'));
+    names.extend(words.chain([host.trim()]).filter(is_full).map(str::to_owned).collect::<BTreeSet<_>>());
     names.extend(addresses().iter().map(IpAddr::to_string));
     let mut params = CertificateParams::new(names).map_err(|error| broken(&error))?;
     params.distinguished_name = DistinguishedName::new();

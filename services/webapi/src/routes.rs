@@ -18,9 +18,9 @@ use hyper::body::Incoming;
 
 use crate::{
     app::App,
-    console, downloads, draining_body,
+    console, downloads, draining_body, files,
     limits::{FRAME_BYTES_MAX, PART_BYTES_MAX},
-    manual, messages, remote, rest,
+    messages, remote, rest,
     session::Key,
     sign_in, socket,
     upstream::{FORWARDED_FOR, problem, problem_with},
@@ -114,7 +114,12 @@ async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
                 None => rest::forward(app, &parts, body).await,
             }
         }
-        (&Method::GET | &Method::HEAD, path) if manual::is_manual(path) => manual::answer(&app.docs_dir, path).await,
+        (&Method::GET | &Method::HEAD, path) if files::MANUAL.has(path) => {
+            files::MANUAL.answer(&app.docs_dir, path).await
+        }
+        (&Method::GET | &Method::HEAD, path) if files::TOOLS.has(path) => {
+            files::TOOLS.answer(&app.tools_dir, path).await
+        }
         (&Method::GET | &Method::HEAD, path) => app.assets.answer(path),
         _other => refuse(StatusCode::METHOD_NOT_ALLOWED, "there is nothing to do this with"),
     }

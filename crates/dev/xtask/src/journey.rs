@@ -69,6 +69,7 @@ pub(crate) fn prepare(script: &Path) -> Result<Command> {
         python::interpreter()?;
     }
     image::step()?;
+    image::install(&build.dir())?;
     for fixture in text.lines().filter_map(|line| line.strip_prefix("# fixtures:")).flat_map(str::split_whitespace) {
         recipe::build(fixture)?;
     }

@@ -8,7 +8,6 @@
 mod bench;
 mod check;
 mod compose_corpus;
-mod dist;
 mod docs;
 mod journey;
 mod lab;
@@ -20,6 +19,7 @@ mod node_programs;
 mod package_tests;
 mod peers;
 mod promises;
+mod release;
 mod test;
 mod tidy;
 mod ui;
@@ -57,8 +57,8 @@ enum Action {
     Web(web::Web),
     /// Builds the optimised programs of a node in target/release.
     Build,
-    /// Builds the Debian package target/dist/acp_VERSION_amd64.deb.
-    Dist(dist::Dist),
+    /// Makes a release: the Debian packages, a signed apt repository, the tools, the manual and signed checksums.
+    Release(release::Release),
     /// Builds the manual in target/book, and checks its links.
     ///
     /// Installs mdBook and lychee below target/tools, unless they are in the search path.
@@ -137,7 +137,7 @@ fn dispatch(action: Action) -> Result<ExitCode> {
         Action::Down(options) => up::down(&options),
         Action::Web(options) => web::web(&options),
         Action::Build => programs::release().map(drop),
-        Action::Dist(options) => dist::dist(&options),
+        Action::Release(options) => release::release(&options),
         Action::Docs { pictures } => docs::docs(pictures),
         Action::Test(options) => test::test(&options),
         Action::ComposeCorpus { directory } => compose_corpus::count(&directory),

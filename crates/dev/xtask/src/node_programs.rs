@@ -41,7 +41,8 @@ impl Programs {
     /// Adds everything for containers, backups, ingresses, UEFI and TPMs.
     pub(crate) fn complete(&self) -> Result<()> {
         let step = "the rest: backups, containers, ingresses, UEFI and TPMs";
-        self.build_beside(step, &[BACKUP_WORKER], packages::install_features)
+        self.build_beside(step, &[BACKUP_WORKER], packages::install_features)?;
+        if self.bin_dir.is_none() { crate::image::install(&self.dir()?) } else { Ok(()) }
     }
 
     fn build_beside<T: Send>(&self, step: &str, names: &[&str], rest: impl FnOnce() -> Result<T> + Send) -> Result<T> {

@@ -13,6 +13,7 @@ pub const LIFETIME_MS: u64 = 7 * 24 * 3_600_000;
 /// Methods that the orchestrator may call with the rights of a caller.
 pub const DELEGABLE_METHODS: &[&str] = &[
     backup::CreateBackup::NAME,
+    backup::DeleteBackup::NAME,
     backup::FetchBackup::NAME,
     backup::ListBackups::NAME,
     backup::ListSeries::NAME,
@@ -26,6 +27,7 @@ pub const DELEGABLE_METHODS: &[&str] = &[
     cluster::FindMigrations::NAME,
     cluster::Get::NAME,
     cluster::GetAt::NAME,
+    cluster::GetDomain::NAME,
     cluster::GetStatus::NAME,
     cluster::List::NAME,
     cluster::ListMirrors::NAME,
@@ -54,6 +56,7 @@ pub const DELEGABLE_METHODS: &[&str] = &[
     jobs::Cancel::NAME,
     jobs::List::NAME,
     jobs::Watch::NAME,
+    crate::network::ProbeHostFirewall::NAME,
     crate::orchestrator::BuildImage::NAME,
     storage::DeleteImage::NAME,
     storage::DeleteSnapshot::NAME,

@@ -10,7 +10,11 @@ use acp_wire_model::{
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::{Empty, daemons::OWNERS};
+use crate::{
+    Empty,
+    daemons::OWNERS,
+    host_report::{HostReport, HostReportRequest},
+};
 
 interface! {
     /// Process supervisor of a node. A unit is named `<template>` or `<template>@<instance>`.
@@ -59,6 +63,8 @@ interface! {
     Stream ReadLog(ReadLogRequest) -> ReadLogReply, Operate, ["hypervisor", "ingress"], service name;
     /// Returns properties of the host that were detected at the start.
     Once GetHost(Empty) -> Host, Read, [], node;
+    /// Returns the output of a fixed command that describes the host, for a support bundle.
+    Once ReadHostReport(HostReportRequest) -> HostReport, Admin, [], node;
     /// Returns the processes whose program was replaced on disk since they started, in start order. After an upgrade,
     /// these must be restarted.
     Once ListReplaced(Empty) -> ListReplacedReply, Read, [], node;

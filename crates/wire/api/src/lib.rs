@@ -19,6 +19,7 @@ pub mod daemons;
 pub mod delegation;
 pub mod error;
 pub mod framework;
+pub mod host_report;
 pub mod hub;
 pub mod hypervisor;
 pub mod jobs;

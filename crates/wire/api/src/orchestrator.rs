@@ -100,6 +100,9 @@ interface! {
     /// Runs a schedule for backups or replicas now, on all nodes. It fails if any part fails.
     Once RunSchedule(crate::backup::RunScheduleRequest) -> StartedJob | Empty, Write, [], schedule name
         => POST runSchedule "/schedules/{name}/run";
+    /// Tests nodes with small guests, which are always deleted. The result of the job has `nodes` with hardware and versions, and
+    /// `checks`, each with `name`, `node`, `result` (`pass`, `warn`, `fail` or `skip`) and `detail`. It fails if a check fails.
+    Once Selftest(SelftestRequest) -> StartedJob | Empty, Admin, [], cluster => POST selftest "/selftest";
     /// Stores a part of a file to import, whose bytes follow. The last message is an `ImportPartEnd` in JSON.
     Upgrade UploadImportPart(ImportPartRequest) -> Empty, Write, [], node;
     /// Creates a system from an uploaded virtual machine: an OVA, a backup of Proxmox VE, or a disk file. The upload is deleted
@@ -165,6 +168,16 @@ impl LaunchSystemRequest {
                 .map_err(|error| acp_base::Failure::invalid(format!("name: {error}"))),
         }
     }
+}
+
+/// See [`Selftest`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SelftestRequest {
+    /// The nodes to test. Default: all servers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<Name>,
 }
 
 /// See [`ImportArchive`].

@@ -25,10 +25,13 @@ pub(crate) const GROUPS: [(&str, &str); 9] = [
     ("Data", "snapshot backup recover export import protect unprotect trash repository schedule replica mirror"),
     ("Storage and images", "image registry template template-list pool volume share device mapping"),
     ("Networks", "network firewall zone ingress issuer certificate"),
-    ("Monitoring", "health top history metrics why what-if alarm mute rule element pipeline source event job"),
+    (
+        "Monitoring",
+        "health selftest support-bundle top history metrics why what-if alarm mute rule element pipeline source event job",
+    ),
     ("Cluster", "status cluster node role hub domain ha lease primary service upgrade window"),
     ("Users and access", "web login logout whoami context user grant project provider session key access"),
-    ("Automation", "stack apply undo proposal manifest object completion"),
+    ("Automation", "stack apply tools undo proposal manifest object completion"),
 ];
 
 /// Options of systems in the short help, in this order.

@@ -85,3 +85,10 @@ pub enum ProposalVerb {
         name: Name,
     },
 }
+
+/// Commands of `acpctl tools`.
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub enum ToolsVerb {
+    /// Fetch the provider and the collection of the cluster's version, and install them for this user
+    Install,
+}

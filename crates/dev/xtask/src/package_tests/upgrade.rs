@@ -15,8 +15,9 @@ use super::{
 };
 use crate::{
     command::workspace,
-    dist, image, out,
+    image, out,
     programs::{self, BACKUP_WORKER, Build},
+    release,
 };
 
 /// The program that the faulty package replaces. It is the guard, so the whole node fails.
@@ -55,7 +56,9 @@ pub(crate) fn test(release: &str) -> Result<()> {
     let repository = workspace().join("target/dist/test-repository");
     let mut files = out::step("packages and their repository", |_note| {
         drop(fs::remove_dir_all(&repository));
-        dist::publish(&pack(programs, &programs.join(SHIM), "0.1.0~test2")?, &repository, &keys())?;
+        fs::create_dir_all(&repository)?;
+        fs::copy(pack(programs, &programs.join(SHIM), "0.1.0~test2")?, repository.join("acp_0.1.0~test2_amd64.deb"))?;
+        release::sign_repository(&repository, &keys())?;
         let faulty = pack(programs, Path::new("/usr/bin/false"), "0.1.0~test3")?;
         Ok(vec![pack(earlier, &earlier.join(SHIM), "0.1.0~test1")?, faulty])
     })?;
@@ -74,7 +77,8 @@ pub(super) fn pack(programs: &Path, shim: &Path, version: &str) -> Result<PathBu
         fs::copy(from.join(program), dir.join(program))?;
     }
     fs::copy(shim, dir.join(SHIM))?;
-    dist::pack(&dir, None, version, &keys())
+    release::check_keys(&keys(), true)?;
+    release::package::pack(&dir, None, version, &keys())
 }
 
 fn story(machine: &Machine) -> Result<()> {

@@ -1,6 +1,6 @@
-//! `dist`: builds the Debian package of a node.
+//! Packs the Debian packages of a node and of a witness.
 //!
-//! The command copies the files into a directory tree and packs that with `dpkg-deb`. The installation scripts are in
+//! The module copies the files into a directory tree and packs that with `dpkg-deb`. The installation scripts are in
 //! `deploy/debian`.
 //!
 //! **Invariant**: the package does not need a newer C library than the machine that linked its programs.
@@ -13,30 +13,16 @@ use std::{
 
 use acp_dev_testkit::signing;
 use anyhow::{Context as _, Result};
-use clap::Args;
 
+use super::{remove, reproducible};
 use crate::{
-    command::{command, output, run, workspace},
-    docs, out, packages,
-    programs::{self, BACKUP_WORKER, Build, EVERYTHING},
+    command::{command, output, workspace},
+    image, packages,
+    programs::{self, BACKUP_WORKER},
 };
 
-/// Options of `dist`.
-#[derive(Args, Debug)]
-pub(crate) struct Dist {
-    /// Packs the debug build in target/debug, because an optimised build takes long.
-    #[arg(long)]
-    debug: bool,
-    /// Version of the package [default: that of the workspace]
-    #[arg(long)]
-    version: Option<String>,
-    /// Directory with the keys that sign packages; they are created at the first run [default: ~/.config/acp/signing]
-    #[arg(long, value_name = "DIR")]
-    keys: Option<PathBuf>,
-    /// Also adds the package to a signed apt repository in this directory, for any web server.
-    #[arg(long, value_name = "DIR")]
-    repository: Option<PathBuf>,
-}
+/// File with the key for nodes, in the directory of the keys.
+pub(super) const KEY: &str = "package.key";
 
 /// Programs and their installation directories.
 const PROGRAMS: [(&str, &str); 4] = [
@@ -64,15 +50,19 @@ const FILES: [(&str, &str); 17] = [
     ("deploy/needrestart.conf.d/acp.conf", "usr/lib/acp/original/etc/needrestart/conf.d/acp.conf"),
     ("deploy/framework.toml", "usr/lib/acp/original/etc/acp/framework.toml"),
     ("config/framework.toml", "usr/share/doc/acp/framework.toml"),
-    ("deploy/debian/copyright", "usr/share/doc/acp/copyright"),
+    ("deploy/debian/lintian-overrides", "usr/share/lintian/overrides/acp"),
     ("deploy/debian/conffiles", "DEBIAN/conffiles"),
 ];
 
 /// Dependencies that a witness does not need.
 const SERVER_PACKAGES: [&str; 3] = ["qemu-system-x86", "qemu-utils", "dnsmasq-base"];
 
-/// Directory of the manual, which `webapi` serves by default.
-const MANUAL: &str = "usr/share/doc/acp/html";
+/// Files that are copied from the release: path there, path on the host. `webapi` serves the two directories.
+const RELEASE_FILES: [(&str, &str); 3] = [
+    ("docs", "usr/share/doc/acp/html"),
+    ("tools", "usr/lib/acp/tools"),
+    ("sbom.cdx.json", "usr/share/doc/acp/sbom.cdx.json"),
+];
 
 /// Maintainer scripts, which run when the package is installed or removed.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
@@ -84,61 +74,13 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("fish", "usr/share/fish/vendor_completions.d/acpctl.fish"),
 ];
 
-/// Builds the programs and packs them.
-pub(crate) fn dist(options: &Dist) -> Result<()> {
-    let version = env!("CARGO_PKG_VERSION");
-    let (programs, version) = if options.debug {
-        Build::Debug.run()?;
-        (Build::Debug.dir(), format!("{version}~debug"))
-    } else {
-        let mut build = programs::optimised("dist");
-        build.args(EVERYTHING).args(programs::PROGRAMS.iter().flat_map(|program| ["--bin", program]));
-        out::noisy_step("optimised programs", |_note| run(&mut build))?;
-        (workspace().join("target/dist"), version.to_owned())
-    };
-    let own_keys = || Some(std::env::home_dir()?.join(".config/acp/signing"));
-    let keys = options.keys.clone().or_else(own_keys).context("there is no home directory; use --keys")?;
-    let (keys, version) = (std::path::absolute(keys)?, options.version.clone().unwrap_or(version));
-    let book = docs::build(&programs)?;
-    let package = out::step("package", |_note| pack(&programs, Some(book.as_path()), &version, &keys))?;
-    out::line(format_args!("keep {}: upgrades accept only packages that are signed with its keys", keys.display()));
-    let witness = pack_witness(&version)?;
-    if let Some(repository) = &options.repository {
-        out::step("repository", |_note| {
-            [&witness, &package].iter().try_for_each(|one| publish(one, repository, &keys))
-        })?;
-    }
-    out::line(format_args!("install it with: apt install {}", package.display()));
-    out::line(format_args!("on a witness, add: {}", witness.display()));
-    Ok(())
-}
-
-/// Adds a package to a flat apt repository, and signs its index. The public key is stored there as `acp.gpg`.
-pub(crate) fn publish(package: &Path, repository: &Path, keys: &Path) -> Result<()> {
-    packages::ensure(&["apt-utils", "gpg", "gpg-agent"])?;
-    fs::create_dir_all(repository).with_context(|| format!("cannot make {}", repository.display()))?;
-    fs::copy(package, repository.join(package.file_name().context("a package has a name")?))?;
-    let script = "trap 'gpgconf --kill gpg-agent' EXIT
-        gpg --list-secret-keys 'ACP packages' ||
-            gpg --batch --passphrase '' --quick-generate-key 'ACP packages' ed25519 sign never
-        gpg --export 'ACP packages' >acp.gpg
-        apt-ftparchive packages . >Packages
-        rm -f InRelease
-        release=$(apt-ftparchive release .)
-        echo \"$release\" | gpg --batch --clearsign --output InRelease";
-    output(command("sh", &["-ec", script]).env("GNUPGHOME", keys).current_dir(repository)).map(drop)
-}
-
 /// Creates a package of this version with the programs in a directory, signed with the key in `keys`. Returns its path.
-/// The packages of tests have no `book`, so that tests need no mdBook.
-pub(crate) fn pack(programs: &Path, book: Option<&Path>, version: &str, keys: &Path) -> Result<PathBuf> {
-    packages::ensure(&["openssl"])?;
-    let key = keys.join("package.key");
+/// `release` contains the manual, the tools and the list of components. The packages of tests lack those.
+pub(crate) fn pack(programs: &Path, release: Option<&Path>, version: &str, keys: &Path) -> Result<PathBuf> {
+    let key = keys.join(KEY);
     let dir = workspace().join("target/dist");
     let tree = dir.join("tree");
-    if tree.exists() {
-        fs::remove_dir_all(&tree).with_context(|| format!("cannot remove {}", tree.display()))?;
-    }
+    remove(&tree)?;
     for (program, place) in PROGRAMS {
         let place = made(&tree, place)?;
         output(command("strip", &["-o"]).arg(place).arg(programs.join(program)))?;
@@ -151,8 +93,13 @@ pub(crate) fn pack(programs: &Path, book: Option<&Path>, version: &str, keys: &P
     for (from, to) in FILES {
         fs::copy(workspace().join(from), made(&tree, to)?).with_context(|| format!("cannot copy {from}"))?;
     }
-    if let Some(book) = book {
-        output(command("cp", &["--recursive"]).arg(book).arg(made(&tree, MANUAL)?))?;
+    image::install(&tree.join("usr/lib/acp"))?;
+    if let Some(release) = release {
+        for (from, to) in RELEASE_FILES {
+            output(command("cp", &["--recursive"]).arg(release.join(from)).arg(made(&tree, to)?))?;
+        }
+        let client = tree.join("usr/lib/acp/tools/acpctl/linux_amd64/acpctl");
+        fs::remove_file(&client).and_then(|()| std::os::unix::fs::symlink("../../../../../bin/acpctl", &client))?;
     }
     fs::write(made(&tree, "usr/lib/acp/package-keys")?, signing::public_key(&key)? + "\n")?;
     secure_boot_variables(&made(&tree, "usr/share/acp/secure-boot.fd")?)?;
@@ -167,12 +114,25 @@ pub(crate) fn pack(programs: &Path, book: Option<&Path>, version: &str, keys: &P
     let manual = made(&tree, "usr/share/man/man1/acpctl.1")?;
     let manual = manual.parent().context("a manual page has a parent directory")?;
     output(Command::new(&acpctl).arg("manual").arg(manual))?;
+    output(command("gzip", &["-9", "--no-name", "--recursive"]).arg(manual))?;
+    describe(&tree, "acp", version)?;
+    fs::copy(workspace().join("CHANGELOG.md"), tree.join("usr/share/doc/acp/CHANGELOG.md"))?;
     fs::write(tree.join("DEBIAN/control"), control(&tree, version)?)?;
     let package = dir.join(format!("acp_{version}_amd64.deb"));
-    output(command("dpkg-deb", &["--root-owner-group", "-Zzstd", "--build"]).arg(&tree).arg(&package))?;
+    output(reproducible("dpkg-deb", &["--root-owner-group", "-Zxz", "-z2", "--build"]).arg(&tree).arg(&package))?;
     signing::sign(&package, &key)?;
     fs::remove_dir_all(&tree)?;
     Ok(package)
+}
+
+/// Adds the licence, and the changelog in the format that Debian requires.
+fn describe(tree: &Path, package: &str, version: &str) -> Result<()> {
+    let directory = format!("usr/share/doc/{package}");
+    fs::copy(workspace().join("deploy/debian/copyright"), made(tree, &format!("{directory}/copyright"))?)?;
+    let script = r#"printf '%s (%s) stable; urgency=medium\n\n  * See /usr/share/doc/acp/CHANGELOG.md.\n\n -- %s  %s\n' "$0" "$1" \
+        "$(sed -n 's/^Maintainer: //p' "$2")" "$(date --rfc-email --date @$SOURCE_DATE_EPOCH)" | gzip -9 --no-name >changelog.gz"#;
+    let mut shell = reproducible("sh", &["-ec", script, package, version]);
+    output(shell.arg(workspace().join("deploy/debian/control")).current_dir(tree.join(directory))).map(drop)
 }
 
 /// Writes Debian's UEFI variables for Secure Boot, and adds Microsoft's certificates of 2023. Newer installers are signed
@@ -201,25 +161,27 @@ fn control(tree: &Path, version: &str) -> Result<String> {
     let size = size.split_whitespace().next().context("du prints a size")?;
     let libc = output(&mut command("dpkg-query", &["--show", "--showformat=${Version}", "libc6"]))?;
     let libc = libc.split('-').next().unwrap_or_default();
-    let text = fs::read_to_string(workspace().join("deploy/debian/control"))?;
+    let text = fs::read_to_string(workspace().join("deploy/debian/control"))?.replace(",\n ", ", ");
     // So servers and witnesses get the same file in an upgrade.
     let or_witness = |package: &&str| match SERVER_PACKAGES.contains(package) {
         true => format!("{package} | acp-witness"),
         false => (*package).to_owned(),
     };
-    let node = packages::NODE.iter().map(or_witness).collect::<Vec<_>>().join(", ");
+    let is_optional = |package: &&&str| **package != "util-linux";
+    let node = packages::NODE.iter().filter(is_optional).map(or_witness).collect::<Vec<_>>().join(", ");
     let known = [("{version}", version), ("{size}", size), ("{libc}", libc), ("{node}", &node)];
     Ok(known.into_iter().fold(text, |text, (word, value)| text.replace(word, value)))
 }
 
 /// Creates the package `acp-witness`. Its only file tells the node that the host is no server.
-fn pack_witness(version: &str) -> Result<PathBuf> {
+pub(super) fn pack_witness(version: &str) -> Result<PathBuf> {
     let dir = workspace().join("target/dist");
     let (tree, package) = (dir.join("witness"), dir.join(format!("acp-witness_{version}_all.deb")));
     let control = fs::read_to_string(workspace().join("deploy/debian/control-witness"))?;
     fs::write(made(&tree, "DEBIAN/control")?, control.replace("{version}", version))?;
     fs::write(made(&tree, "usr/lib/acp/witness")?, "")?;
-    output(command("dpkg-deb", &["--root-owner-group", "--build"]).arg(&tree).arg(&package))?;
+    describe(&tree, "acp-witness", version)?;
+    output(reproducible("dpkg-deb", &["--root-owner-group", "--build"]).arg(&tree).arg(&package))?;
     fs::remove_dir_all(&tree)?;
     Ok(package)
 }

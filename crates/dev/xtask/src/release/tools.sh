@@ -1,0 +1,41 @@
+# Fills the current directory with the tools. The environment has `version`, `programs` and `checkout`.
+work=$(mktemp -d)
+trap 'rm -r "$work"' EXIT
+platform=linux_amd64
+mirror=terraform/acp.internal/acp/acp
+mkdir -p acpctl/$platform ansible $mirror
+strip -o acpctl/$platform/acpctl "$programs/acpctl"
+
+provider=$work/terraform-provider-acp_v$version
+archive=terraform-provider-acp_${version}_$platform.zip
+strip -o "$provider" "$programs/terraform-provider-acp"
+touch --date "@$SOURCE_DATE_EPOCH" "$provider"
+zip --quiet --junk-paths -X "$mirror/$archive" "$provider"
+# Terraform's hash of a package is that of the list of its files.
+hash=$(cd "$work" && sha256sum "${provider##*/}" | openssl dgst -sha256 -binary | base64)
+echo "{\"versions\": {\"$version\": {}}}" >$mirror/index.json
+echo "{\"archives\": {\"$platform\": {\"url\": \"$archive\", \"hashes\": [\"h1:$hash\"]}}}" >"$mirror/$version.json"
+
+# Ansible's own archive has the time of its creation, and lists the files in the order of the file system.
+mkdir "$work/source" "$work/collection"
+tar --create --directory "$checkout/tools/ansible" --exclude __pycache__ . | tar --extract --directory "$work/source"
+sed -i "s/^version: .*/version: $version/" "$work/source/galaxy.yml"
+/usr/bin/ansible-galaxy collection build --output-path "$work" "$work/source" </dev/null >"$work/log" 2>&1 || { cat "$work/log" >&2; exit 1; }
+tar --extract --file "$work"/acp-cluster-*.tar.gz --directory "$work/collection"
+(cd "$work/collection" && tar --create --sort=name --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" -- * | gzip --no-name) >ansible/acp-cluster.tar.gz
+
+cat >index.html <<END
+<!doctype html>
+<html lang="en">
+<meta name="viewport" content="width=device-width">
+<meta name="color-scheme" content="light dark">
+<title>Tools for ACP $version</title>
+<body style="font-family: sans-serif; line-height: 1.5; max-width: 44em; margin: 2em auto; padding: 0 1em">
+<h1>Tools for ACP $version</h1>
+<p>Download <a href="acpctl/$platform/acpctl" download>acpctl for Linux on amd64</a>, make it executable, and run:</p>
+<pre>acpctl login NODE
+acpctl tools install</pre>
+<p>That installs the provider for Terraform and OpenTofu, and the <a href="ansible/acp-cluster.tar.gz">collection for Ansible</a>.
+If your machine trusts the certificate of this server, Terraform can also use <code>terraform/</code> below this address as a network mirror.</p>
+</html>
+END

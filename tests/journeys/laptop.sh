@@ -1,0 +1,80 @@
+#!/bin/bash
+# A maintainer makes a release, which Debian's tools accept. Two colleagues get their tools from a node, and share a lock file.
+# packages: jq lintian gpgv ansible-core
+# programs: terraform-provider-acp
+. "$(dirname "$0")/lib.sh"
+
+release() { (cd "$journeys/../.." && run "$xtask" release --debug --out "$work/site" --keys "$work/keys" "$@"); }
+apt_get() { apt-get -o Dir::Etc::SourceList="$work/sources.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$work/lists" -o Dir::Cache="$work" "$@"; }
+program=$(command -v tofu || command -v terraform)
+# as USER COMMAND...: Ansible refuses streams that do not block.
+as() {
+    show "${@:2}"
+    on n1 env --ignore-environment --chdir "$work/$1" HOME="$work/$1" PATH="$work/$1:/usr/bin" LC_ALL=C.UTF-8 TF_CLI_ARGS=-no-color \
+        CHECKPOINT_DISABLE=1 "${@:2}" 2> >(cat >&2) | cat
+}
+
+step "A release needs its keys"
+run prints 'lacks the signing keys' release
+run test ! -e site -a ! -e keys
+release --new-keys
+cp site/acp_*.deb first.deb
+release
+run cmp first.deb site/acp_*.deb
+
+step "Debian's tools accept it, and reject a changed package"
+run gpgv --keyring "$work/site/apt/acp.gpg" site/SHA256SUMS.asc site/SHA256SUMS
+run env --chdir site sha256sum --check --quiet SHA256SUMS
+run not grep --recursive --files-with-matches --file <(sed -n 2p keys/package.key) site
+run lintian --allow-root --fail-on error site/*.deb
+python3 -m venv venv && venv/bin/pip install --quiet 'cyclonedx-python-lib[json-validation]'
+run venv/bin/python -c 'import sys; from cyclonedx.validation.json import JsonStrictValidator; from cyclonedx.schema import SchemaVersion
+sys.exit(JsonStrictValidator(SchemaVersion.V1_5).validate_str(sys.stdin.read()))' <site/sbom.cdx.json
+mkdir -p lists/partial
+echo "deb [signed-by=$work/site/apt/acp.gpg] copy:$work/site/apt ./" >sources.list
+run apt_get update --error-on=any
+run apt_get download acp acp-witness
+rm acp-witness_*.deb
+printf x | dd of="$(echo site/apt/acp-witness_*.deb)" bs=1 seek=200 conv=notrunc status=none
+run prints 'Hash Sum mismatch' apt_get download acp-witness
+
+step "A node runs the programs of the package, and serves its tools"
+dpkg-deb --extract acp_*.deb root
+ln -s ../../bin/acpctl root/usr/lib/acp/acpctl
+rm root/usr/lib/acp/host
+run lab up --nodes 1 --bin-dir "$work/root/usr/lib/acp"
+fingerprint=$(acpctl -o json web | jq --exit-status --raw-output .fingerprint)
+for user in anna ben; do
+    mkdir $user
+    install -m 600 <(acpctl key create $user --scope write) $user/key
+    as $user curl --fail --silent --show-error --insecure --remote-name https://10.200.1.1:9943/tools/acpctl/linux_amd64/acpctl
+    chmod +x $user/acpctl
+    as $user acpctl --key-file key login 10.200.1.1 --fingerprint "$fingerprint"
+    as $user acpctl -o json tools install | tee $user/installed.json
+done
+
+step "Ben uses the lock file of Anna"
+cat >anna/main.tf <<'END'
+terraform {
+  required_providers {
+    acp = { source = "acp.internal/acp/acp" }
+  }
+}
+resource "acp_firewall" "office" { name = "office" }
+END
+as anna "$program" init
+as anna "$program" $(jq --raw-output '.lock | ltrimstr("tofu ")' anna/installed.json)
+cp anna/main.tf anna/.terraform.lock.hcl ben
+as ben "$program" init -lockfile=readonly
+as ben "$program" apply -auto-approve
+run acpctl firewall show office
+
+step "The node is a network mirror with the same checksums"
+mkdir carl && cp anna/main.tf anna/.terraform.lock.hcl carl
+on n1 openssl s_client -connect 10.200.1.1:9943 2>/dev/null | openssl x509 >carl/node.pem
+printf 'provider_installation {\n  network_mirror { url = "https://10.200.1.1:9943/tools/terraform/" }\n}\n' >carl/.terraformrc
+as carl env SSL_CERT_FILE=node.pem "$program" init -lockfile=readonly
+
+step "Debian's Ansible finds the collection"
+as ben ansible localhost --module-name acp.cluster.object --args 'kind=firewall name=office state=absent'
+run not acpctl firewall show office
