@@ -2,7 +2,7 @@
 //!
 //! mdBook reads a copy of `docs`, to which the generated pages and the pages from other directories are added.
 //!
-//! **Invariant**: only `docs` and `dist` install mdBook, and only `docs` installs lychee.
+//! **Invariant**: only `docs` and `release` install mdBook, and only `docs` installs lychee.
 
 mod configuration;
 mod pages;
