@@ -2,4 +2,5 @@
 
 mod debian;
 pub(crate) mod install;
+pub(crate) mod san;
 pub(crate) mod upgrade;

@@ -23,15 +23,17 @@ use crate::{
 };
 
 /// Packages of the virtual machine besides those of a node.
-const SYSTEM: [&str; 9] = [
+const SYSTEM: [&str; 11] = [
     "linux-image-cloud-amd64",
     "systemd-sysv",
     "systemd-timesyncd",
     "bash-completion",
     "dbus",
     "kmod",
+    "lvm2-lockd",
     "openssh-server",
     "procps",
+    "sanlock",
     "udev",
 ];
 /// Configuration files: name, network connection to this host, and KVM with the processor extensions that QEMU
@@ -45,6 +47,8 @@ const FILES: [(&str, &str); 4] = [
 ];
 /// Size of the sparse disk
 const DISK_BYTES: u64 = 8 << 30;
+/// World wide name of an empty SCSI disk of the same size.
+pub(super) const LUN: &str = "0x5000000000000001";
 /// The node takes 100 MB, its guest 400. The rest caches the packages. With 3 GiB and without `la57`, a nested guest has
 /// crashed the kernel under QEMU 7.2.
 const MEMORY_MIB: u32 = 2_048;
@@ -122,6 +126,7 @@ impl Machine {
         }
         filled_disk(&dir.join("brought"), bytes, &brought)?;
         fs::remove_dir_all(&brought)?;
+        File::create(dir.join("lun"))?.set_len(DISK_BYTES)?;
         output(
             command("qemu-img", &["create", "-q", "-f", "qcow2", "-F", "raw", "-b", "disk"]).arg(&own).current_dir(dir),
         )?;
@@ -136,6 +141,8 @@ impl Machine {
             qemu.arg("-drive").arg(format!("file={file},format={format},if=none,id={file},cache=unsafe"));
             qemu.arg("-device").arg(format!("{device},drive={file}"));
         }
+        qemu.args(["-drive", "file=lun,format=raw,if=none,id=lun,cache=unsafe,discard=unmap"]);
+        qemu.args(["-device", "virtio-scsi-pci", "-device", &format!("scsi-hd,drive=lun,wwn={LUN}")]);
         qemu.args(["-device", "virtio-rng-pci", "-device", "virtio-net-pci,netdev=line", "-netdev"]);
         qemu.arg(format!("user,id=line,restrict=on,hostfwd=tcp:127.0.0.1:{port}-10.0.2.15:22"));
         qemu.current_dir(dir).stdin(Stdio::null()).stdout(Stdio::null());

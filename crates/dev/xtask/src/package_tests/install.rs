@@ -26,10 +26,10 @@ const HANDY: &str = r#"test -s /usr/share/man/man1/acpctl-system-create.1
     curl --silent --show-error --fail -H @/root/key http://127.0.0.1:9933/v1/systems"#;
 
 /// Reboots the host through ACP.
-const REBOOT: &str = "acpctl --yes node reboot --no-wait \"$(hostname -s)\"";
+pub(super) const REBOOT: &str = "acpctl --yes node reboot --no-wait \"$(hostname -s)\"";
 
 /// Succeeds when the maintenance has ended without a failure.
-const REBOOTED: &str = "acpctl -o json object list node >/root/nodes; not grep maintenance /root/nodes";
+pub(super) const REBOOTED: &str = "acpctl -o json object list node >/root/nodes; not grep maintenance /root/nodes";
 
 /// Checks that removing the package has stopped all processes and kept the node's state.
 const REMOVED: &str = "not pgrep --list-full 'acp-|qemu|dnsmasq'

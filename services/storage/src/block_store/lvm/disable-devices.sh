@@ -3,6 +3,12 @@
 # It makes all I/O to the volumes fail. Unless it succeeds within 40 s, the watchdog resets the host.
 set -eu
 PATH=/usr/sbin:/usr/bin:/sbin:/bin
+# Multipath may keep writes until a path returns. They must fail, because another host may own their volume by then.
+lun=$(dmsetup deps --options devname "$1-lvmlock" | sed 's/.*(\(.*\)).*/\1/')
+if dmsetup table "$lun" 2>/dev/null | grep -q queue_if_no_path; then
+    trap 'multipathd restorequeueing map "$lun" || :' EXIT
+    multipathd disablequeueing map "$lun" || :
+fi
 devices=$(dmsetup info --columns --noheadings --options name --select "name=~^acp[.]$1[.] || vgname=$1 && lvname!=lvmlock")
 for device in $devices; do
     # The command waits for the writes in progress. The device may have been removed meanwhile.
