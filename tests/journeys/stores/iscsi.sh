@@ -29,7 +29,9 @@ start_target() {
     daemons+=($!)
     eventually tgtadm --op new --mode target --tid 1 --targetname $iqn
     tgtadm --op new --mode logicalunit --tid 1 --lun 1 --backing-store "$work/lun"
-    tgtadm --op update --mode logicalunit --tid 1 --lun 1 --params thin_provisioning=1
+    # With physical sectors of 4 KiB, sanlock reads eight times as much, which takes an emulated machine seconds for each lock.
+    tgtadm --op update --mode logicalunit --tid 1 --lun 1 --params thin_provisioning=1,lbppbe=0
+    tgtadm --op update --mode target --tid 1 --name MaxRecvDataSegmentLength --value 262144
     tgtadm --op bind --mode target --tid 1 --initiator-address ALL
     connect n1 & connect n2; wait $!
     lun=$(on n1 sh -c 'cd /dev/disk/by-id; echo wwn-*')

@@ -142,7 +142,12 @@ impl Machine {
             qemu.arg("-device").arg(format!("{device},drive={file}"));
         }
         qemu.args(["-drive", "file=lun,format=raw,if=none,id=lun,cache=unsafe,discard=unmap"]);
-        qemu.args(["-device", "virtio-scsi-pci", "-device", &format!("scsi-hd,drive=lun,wwn={LUN}")]);
+        qemu.args([
+            "-device",
+            "virtio-scsi-pci",
+            "-device",
+            &format!("scsi-hd,drive=lun,physical_block_size=4096,wwn={LUN}"),
+        ]);
         qemu.args(["-device", "virtio-rng-pci", "-device", "virtio-net-pci,netdev=line", "-netdev"]);
         qemu.arg(format!("user,id=line,restrict=on,hostfwd=tcp:127.0.0.1:{port}-10.0.2.15:22"));
         qemu.current_dir(dir).stdin(Stdio::null()).stdout(Stdio::null());
