@@ -3,7 +3,7 @@
 use std::{io, path::Path, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
-use acp_io_rpc::{CallTrace, Client, ServiceClient, key_file, remote::Remote};
+use acp_io_rpc::{CallTrace, Client, DEADLINE_DEFAULT, ServiceClient, default_deadline, key_file, remote::Remote};
 use acp_wire_api::{
     Empty, Method, agent, cluster,
     routing::{Placement, placement},
@@ -117,7 +117,8 @@ impl Connection {
     pub fn service(&self, noun: &str) -> Result<ServiceClient, Failure> {
         let is_here = self.node.is_none() && !self.has_key && placement(noun) != Some(Placement::Single);
         self.check_socket(if is_here { noun } else { "agent" })?;
-        Ok(self.client.service(noun).deadline(self.timeout))
+        let timeout = if self.timeout == DEADLINE_DEFAULT { default_deadline(noun) } else { self.timeout };
+        Ok(self.client.service(noun).deadline(timeout))
     }
 
     /// Returns a client for one instance of a daemon that has several instances on a node, like the monitor of a

@@ -171,7 +171,7 @@ impl Api {
     pub(crate) fn worker(&self, pool: &Name) -> ServiceClient {
         let worker = self.look(|view| view.pools.get(pool).map(|pool| (pool.kept.driver, pool.uid.simple())));
         let (driver, instance) = worker.unwrap_or_else(|| (PoolDriver::default(), pool.to_string()));
-        self.client.instance(template(driver), &instance).deadline(self.config.call_limit())
+        self.client.instance(template(driver), &instance).deadline(self.config.call_limit(driver))
     }
 
     /// Returns a client for the cluster service.

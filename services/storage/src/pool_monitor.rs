@@ -251,7 +251,7 @@ impl PoolMonitor {
             self.view.borrow().pools.get(&id(self.pool.uid)).is_some_and(|pool| !pool.deleted.volumes.is_empty());
         let thin_free_bytes = thin.as_ref().map(|thin| thin.free_bytes).or_else(|| self.space_below_mirror());
         let request = ScanRequest { thin_free_bytes, reserved, has_trash };
-        let scanned = worker.deadline(self.config.scan_limit()).call::<Scan>(request).await;
+        let scanned = worker.deadline(self.config.scan_limit(self.pool.driver)).call::<Scan>(request).await;
         let failure = match scanned {
             Ok(scan) => {
                 self.records.set_prepared(self.pool.uid);
@@ -337,7 +337,7 @@ impl PoolMonitor {
 
     /// Describes a problem for the status of the pool.
     fn sentence(&self, problem: &ScanError) -> String {
-        let limit = self.config.scan_limit_s;
+        let limit = self.config.scan_limit(self.pool.driver).as_secs();
         match problem {
             ScanError::Unstarted(failure) => format!("its worker cannot be started: {failure}"),
             ScanError::Refused(failure) => failure.message.clone(),

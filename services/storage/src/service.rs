@@ -395,7 +395,7 @@ impl Service {
         for (pool, order) in orders {
             let Some(PoolView { uid, kept, .. }) = self.state.pools.get(&pool) else { continue };
             let worker = self.context.client.instance(template(kept.driver), &uid.simple());
-            let worker = worker.deadline(self.config.call_limit());
+            let worker = worker.deadline(self.config.call_limit(kept.driver));
             self.context.tasks.spawn("interrupted snapshot", async move {
                 let (volume, layer, is_whole) = (order.volume.clone(), order.layer, order.label.is_some());
                 match worker.call::<Keep>(order).await {
@@ -416,7 +416,7 @@ impl Service {
         for (pool, order) in replicas::adopt(&self.state) {
             let Some(PoolView { uid, kept, monitor, .. }) = self.state.pools.get(&pool) else { continue };
             let worker = self.context.client.instance(template(kept.driver), &uid.simple());
-            let (worker, monitor) = (worker.deadline(self.config.call_limit()), monitor.clone());
+            let (worker, monitor) = (worker.deadline(self.config.call_limit(kept.driver)), monitor.clone());
             self.context.tasks.spawn("replica", async move {
                 match worker.call::<Keep>(order).await {
                     Ok(_done) => monitor.suspect(),

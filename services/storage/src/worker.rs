@@ -182,7 +182,7 @@ impl Worker {
                 context.drain.clone(),
                 node,
                 pool.reserve_bytes.0,
-                config.lock_limit(),
+                config.lock_limit(pool.driver),
             ))
         });
         let pool =

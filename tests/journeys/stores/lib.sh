@@ -22,10 +22,9 @@ start_machines() {
 }
 prepare_machine() {
     install -m 644 "$journeys/../../deploy/udev/59-acp.rules" "$1.rules"
-    on "$1" sh -ec "etc=$work/lab/$1/etc; mkdir -p \$etc /etc/udev/rules.d; cp $work/$1.rules /etc/udev/rules.d/59-acp.rules
-        printf 'scan_limit_s = 60\ncall_limit_s = 120\n' >\$etc/storage.toml; echo 'lock_limit_s = 100' >\$etc/storage-worker.toml
+    on "$1" sh -ec "mkdir -p /etc/udev/rules.d; cp $work/$1.rules /etc/udev/rules.d/59-acp.rules
         /lib/systemd/systemd-udevd --daemon >/dev/null 2>&1
-        for unit in monitor telemetry dns ingress webapi; do acpctl --yes service stop \$unit; done; acpctl --yes service restart storage"
+        for unit in monitor telemetry dns ingress webapi; do acpctl --yes service stop \$unit; done"
 }
 
 # Servers of storage, which ignore SIGTERM. They end after the nodes, whose processes could wait for them.

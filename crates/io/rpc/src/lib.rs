@@ -42,6 +42,6 @@ pub use mirror::{Change, Mirror};
 pub use pair::socket_pair;
 pub use replies::Replies;
 pub use reporter::Reporter;
-pub use service::{DEADLINE_DEFAULT, ServiceClient};
+pub use service::{DEADLINE_DEFAULT, ServiceClient, default_deadline};
 pub use trace::CallTrace;
 pub use unit::Unit;

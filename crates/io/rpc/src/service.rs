@@ -30,6 +30,12 @@ type ReplyFuture<'a> = Pin<Box<dyn Future<Output = Result<(IncomingReply, Vec<Ow
 /// Default time limit of a call.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
 
+/// Returns the default time limit of calls to a service. A change of a shared pool waits for the changes of other nodes, so `storage`
+/// has longer. That service limits the wait for each pool itself.
+pub fn default_deadline(noun: &str) -> Duration {
+    if noun == "storage" { Duration::from_secs(180) } else { DEADLINE_DEFAULT }
+}
+
 /// Delays before a call is sent again because its service or agent disconnected.
 pub(crate) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -59,7 +65,8 @@ impl ServiceClient {
     pub(crate) fn new(client: Client, route: Route) -> Self {
         let socket = route.socket(client.run_dir());
         let peer = route.peer(route.node.as_ref().map(acp_base::Name::as_str));
-        Self { client, route: Arc::new(route), socket, peer, deadline: DEADLINE_DEFAULT, by: String::new() }
+        let deadline = default_deadline(&route.service);
+        Self { client, route: Arc::new(route), socket, peer, deadline, by: String::new() }
     }
 
     /// Sets the time limit of each call. The limit includes the time to connect to the service.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use acp_wire_model::pool::PoolDriver;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,7 @@ pub struct WorkerConfig {
     /// Time limit for connecting to the server of a download.
     pub connect_limit_s: u64,
     /// Time for which a change of a shared pool waits for changes by other nodes. Keep it below `call_limit_s` in `storage.toml`.
+    /// Pools on a SAN or on RBD have six times as long.
     pub lock_limit_s: u64,
     /// Maximum number of redirects that a download follows.
     pub redirects_max: u32,
@@ -55,8 +57,8 @@ impl WorkerConfig {
         Duration::from_secs(self.download_limit_s)
     }
 
-    pub(super) const fn lock_limit(&self) -> Duration {
-        Duration::from_secs(self.lock_limit_s)
+    pub(super) const fn lock_limit(&self, driver: PoolDriver) -> Duration {
+        crate::config::limit_for(driver, self.lock_limit_s)
     }
 
     pub(super) const fn stall_limit(&self) -> Duration {
