@@ -133,7 +133,9 @@ fn settings(world: &World) -> Result<()> {
     let dir = world.scratch("settings")?;
     shell(&dir, SETTINGS_SCRIPT, world.image_text()?)?;
     let import = |file: &str, options: &[&str]| {
-        world.node.run(&[&["system", "import", &dir.join(file).display().to_string(), "--untouched"], options].concat())
+        world.node.run(
+            &[&["system", "import", &dir.join(file).display().to_string(), "--keep-guest-unchanged"], options].concat(),
+        )
     };
     import("win11.conf", &[])?;
     let spec = world.show("win11")?.spec;

@@ -52,7 +52,7 @@ run has_data
 
 step "A slow guest gets its time to stop"
 run ssh sudo systemd-run --quiet --property=ExecStop='"sleep 240"' --property=TimeoutStopSec=300 --remain-after-exit true
-run acpctl set db --stop-time 10m
+run acpctl set db --stop-timeout 10m
 begun=$SECONDS
 run acpctl stop db
 run test $((SECONDS - begun)) -ge 240

@@ -64,7 +64,7 @@ rm down
 
 step "One machine is imported, although a connection is cut"
 touch cut
-time run import "$esx/ha-data/old 1" data --shutdown --untouched
+time run import "$esx/ha-data/old 1" data --shutdown --keep-guest-unchanged
 run test ! -e cut
 run prints 'old 1 +poweredOff' import $esx
 run acpctl volume download default/data-root "$work/copy.qcow2"

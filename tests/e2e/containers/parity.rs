@@ -210,7 +210,7 @@ fn hold(world: &World) -> Result<()> {
     let bench = Bench::new(world)?;
     let program = "--command \"sh -c 'echo ran > /note; exec busybox sleep 1000'\"";
     bench.run("system create held --image box --firmware uefi", 64, "vm.firmware: containers do not support")?;
-    bench.run(&format!("system create held --image box {program} --apart group --stop-time 2s"), 0, "")?;
+    bench.run(&format!("system create held --image box {program} --anti-affinity group --stop-timeout 2s"), 0, "")?;
     let version = || Ok::<_, anyhow::Error>(world.node.json(&["system", "show", "held"])?["version"].clone());
     let declared = version()?;
     bench.run("system start held --hold", 0, "")?;

@@ -171,27 +171,6 @@ fn long_name(name: &str, field: &Field<'_>) -> String {
     }
 }
 
-/// Options that were renamed, with their former names. Those stay as hidden aliases until the first release.
-const RENAMED: [(&str, &str); 17] = [
-    ("affinity", "together"),
-    ("anti-affinity", "apart"),
-    ("check-interval", "check-every"),
-    ("check-start-interval", "check-start-every"),
-    ("condition", "when"),
-    ("dependent-nodes", "serves"),
-    ("filter", "only"),
-    ("heartbeat", "alive"),
-    ("inputs", "takes"),
-    ("location", "place"),
-    ("node-selector", "only"),
-    ("notified", "told"),
-    ("object-kind", "of"),
-    ("output-type", "gives"),
-    ("stale-after", "silent"),
-    ("stop-timeout", "stop-time"),
-    ("tasks", "does"),
-];
-
 /// Returns the help text of a field. Options accept times and sizes with any unit, so it does not name the unit.
 pub(super) fn help(field: &Field<'_>) -> String {
     let about: Vec<&str> = field.comments().map(|comment| comment.text().trim()).collect();
@@ -220,8 +199,7 @@ fn named_flag(id: String, field: &'static Field<'static>, is_new: bool, limits: 
         help.push_str(&format!(" [{least} to {most}]"));
     }
     let long = long_name(&id, field);
-    let former = RENAMED.iter().filter(|(new, _old)| *new == long).map(|(_new, old)| *old);
-    let arg = Arg::new(id.clone()).long(long.clone()).aliases(former).value_name(value_name(&id, ty)).help(help);
+    let arg = Arg::new(id.clone()).long(long.clone()).value_name(value_name(&id, ty)).help(help);
     let arg = match ty {
         Type::Bool => arg.num_args(0..=1).require_equals(true).default_missing_value("yes"),
         Type::Array(_) | Type::Map(_) => arg.action(ArgAction::Append),

@@ -63,7 +63,7 @@ pub struct ImportArgs {
     #[arg(long)]
     pub new_macs: bool,
     /// Do not change the disks [default: the guest gets virtio drivers, and a udev rule that keeps the names of its interfaces]
-    #[arg(long, alias = "untouched")]
+    #[arg(long)]
     pub keep_guest_unchanged: bool,
     /// ISO image or directory with the virtio drivers for Windows [default: /usr/share/virtio-win]
     #[arg(long, value_name = "FILE", conflicts_with_all = ["keep_guest_unchanged", "virtio"])]

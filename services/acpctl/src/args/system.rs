@@ -23,7 +23,7 @@ pub struct UpdateArgs {
     #[arg(long, conflicts_with = "conditions")]
     pub image: Option<String>,
     /// Return to the image and the disks from before the last update, within 7 days
-    #[arg(long, alias = "back", conflicts_with = "image")]
+    #[arg(long, conflicts_with = "image")]
     pub rollback: bool,
     /// Whether to wait.
     #[command(flatten)]
