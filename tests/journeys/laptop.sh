@@ -1,10 +1,10 @@
 #!/bin/bash
-# A maintainer makes a release, which Debian's tools accept. Two colleagues get their tools from a node, and share a lock file.
-# packages: jq lintian gpgv ansible-core
+# A maintainer makes a release, which Debian's tools accept. Two colleagues get their tools from a node, and share a lock file. The clients for arm64 and Windows work.
+# packages: jq lintian gpgv ansible-core qemu-user libc6-arm64-cross wine wine64 file
 # programs: terraform-provider-acp
 . "$(dirname "$0")/lib.sh"
 
-release() { (cd "$journeys/../.." && run "$xtask" release --debug --out "$work/site" --keys "$work/keys" "$@"); }
+release() { (cd "$journeys/../.." && run "$xtask" release --debug --all-platforms --out "$work/site" --keys "$work/keys" "$@"); }
 apt_get() { apt-get -o Dir::Etc::SourceList="$work/sources.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$work/lists" -o Dir::Cache="$work" "$@"; }
 program=$(command -v tofu || command -v terraform)
 # as USER COMMAND...: Ansible refuses streams that do not block.
@@ -78,3 +78,38 @@ as carl env SSL_CERT_FILE=node.pem "$program" init -lockfile=readonly
 step "Debian's Ansible finds the collection"
 as ben ansible localhost --module-name acp.cluster.object --args 'kind=firewall name=office state=absent'
 run not acpctl firewall show office
+
+# use_client USER PLATFORM/PROGRAM RUNNER...: a user of another platform does a day's work.
+use_client() {
+    local user=$1 client=("${@:3}" "./${2#*/}")
+    mkdir -p "$user/site"
+    install -m 600 <(acpctl key create "$user" --scope write) "$user/key"
+    as "$user" curl --fail --silent --show-error --insecure --remote-name "https://10.200.1.1:9943/tools/acpctl/$2"
+    chmod +x "$user/${2#*/}"
+    as "$user" "${client[@]}" --key-file key login 10.200.1.1 --fingerprint "$fingerprint"
+    cp root/usr/lib/acp/demo.tar "$user"
+    as "$user" "${client[@]}" run ./demo.tar "$user" --network none --command 'sleep 3600'
+    head -c 3M /dev/urandom >"$user/site/page"
+    as "$user" "${client[@]}" cp site "$user:/"
+    run prints "^$(md5sum <"$user/site/page" | cut -c -32)" as "$user" "${client[@]}" exec "$user" -- md5sum /site/page
+    run not as "$user" "${client[@]}" exec "$user" -- false
+    as "$user" "${client[@]}" cp "$user:/site" back
+    run cmp "$user/site/page" "$user/back/page"
+    printf 'kind: firewall\r\nname: %s\r\nspec: {}\r\n' "$user" >"$user/site.yaml"
+    as "$user" "${client[@]}" apply -f site.yaml
+    run acpctl firewall show "$user"
+}
+
+step "The client for arm64"
+use_client dora linux_arm64/acpctl qemu-aarch64 -L /usr/aarch64-linux-gnu
+
+step "The client for Windows"
+# Debian 12's Wine lacks this library of Windows 10.
+mkdir emil
+echo 'int SystemFunction036(void *, unsigned); __declspec(dllexport) int ProcessPrng(void *to, unsigned long long size) { return SystemFunction036(to, size) & 255; }' >random.c
+"$target/cross/zig/bin/python" -m ziglang cc -target x86_64-windows-gnu -shared -o emil/bcryptprimitives.dll random.c -ladvapi32
+use_client emil windows_amd64/acpctl.exe env WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml=' wine
+run prints 'only the client for Linux' as emil env WINEDEBUG=-all wine ./acpctl.exe import site.yaml
+
+step "The client for macOS is only linked"
+run prints 'Mach-O 64-bit arm64 executable' file site/tools/acpctl/darwin_arm64/acpctl

@@ -1,10 +1,10 @@
 //! Detection of a node on which ACP is not running. Calls normally wait for a daemon that is restarting, which would be
 //! pointless there.
 
-use std::{future::pending, io::ErrorKind, path::Path, time::Duration};
+use std::{future::pending, path::Path, time::Duration};
 
 use acp_base::Failure;
-use tokio::{net::UnixStream, time::sleep};
+use tokio::time::sleep;
 
 /// Commands that start ACP on an installed system and in a source tree.
 pub(crate) const START: &str = "systemctl start acp, or in a source tree cargo xtask up";
@@ -25,15 +25,23 @@ pub(crate) async fn wait_until_detected(run_dir: &Path) -> Failure {
     Failure::unavailable(format!("ACP does not run on this node; start it: {START}"))
 }
 
+/// Windows has no sockets of a node.
+#[cfg(windows)]
+#[expect(clippy::unused_async, reason = "other systems have to wait")]
+pub(crate) async fn has_only_stale_sockets(_run_dir: &Path) -> bool {
+    false
+}
+
 /// Returns whether there are sockets, but no daemon listens on any of them.
+#[cfg(unix)]
 pub(crate) async fn has_only_stale_sockets(run_dir: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(run_dir) else { return false };
     let mut is_any = false;
     for path in
         entries.flatten().map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|end| end == "sock"))
     {
-        match UnixStream::connect(path).await {
-            Err(error) if error.kind() == ErrorKind::ConnectionRefused => is_any = true,
+        match tokio::net::UnixStream::connect(path).await {
+            Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => is_any = true,
             Ok(_) | Err(_) => return false,
         }
     }

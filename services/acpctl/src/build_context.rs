@@ -5,11 +5,11 @@ mod ignore;
 use std::{
     fs::{self, File},
     io::{self, Read, Write},
-    os::unix::fs::{FileExt as _, MetadataExt as _},
     path::{Path, PathBuf},
 };
 
 use acp_base::{ByteSize, Failure, Name, to_hex};
+use acp_io_platform::{FileExt as _, MetadataExt as _};
 use acp_wire_api::orchestrator::{
     ORCHESTRATOR, UploadImportPart,
     import::{ImportPartEnd, ImportPartRequest},

@@ -17,6 +17,7 @@ mod health;
 mod history;
 mod hub;
 mod image;
+#[cfg(target_os = "linux")]
 mod import;
 mod in_turn;
 mod job;
@@ -44,7 +45,7 @@ mod status;
 mod summary;
 pub(crate) mod support_bundle;
 mod system;
-mod tools;
+pub(crate) mod tools;
 mod top;
 mod trash;
 mod undo;

@@ -7,6 +7,7 @@ use std::{ops::ControlFlow, time::Duration};
 
 use acp_base::{Code, Failure, Name};
 use acp_client::{Connection, ServiceClient, UpgradedStream};
+use acp_io_platform::Signals;
 use acp_wire_api::vmm::{AttachConsole, AttachConsoleRequest, ScreenRequest};
 use acp_wire_model::{
     Kind, Object,
@@ -14,7 +15,6 @@ use acp_wire_model::{
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    signal::unix::{Signal, SignalKind, signal},
     time::{sleep, timeout},
 };
 
@@ -140,7 +140,7 @@ struct Console {
     /// Connection before the session switched to the system's node.
     asked: (Connection, bool),
     keyboard: Keyboard,
-    signals: [Signal; 4],
+    signals: Signals,
     /// Position after the last byte shown.
     position: u64,
 }
@@ -148,13 +148,7 @@ struct Console {
 impl Console {
     fn new(name: Name, system: Object, asked: (Connection, bool)) -> Result<Self, Failure> {
         let broken = |error: std::io::Error| Failure::internal(format!("cannot use the terminal: {error}"));
-        let watch = |kind| signal(kind).map_err(broken);
-        let signals = [
-            watch(SignalKind::terminate())?,
-            watch(SignalKind::hangup())?,
-            watch(SignalKind::interrupt())?,
-            watch(SignalKind::quit())?,
-        ];
+        let signals = Signals::ending().map_err(broken)?;
         Ok(Self { name, system, asked, keyboard: Keyboard::open().map_err(broken)?, signals, position: 0 })
     }
 
@@ -210,7 +204,7 @@ impl Console {
                         return Ok(DisconnectReason::Left);
                     }
                 },
-                name = ended(&mut self.signals) => return Err(Failure::new(Code::Cancelled, format!("ended by {name}"))),
+                name = self.signals.next() => return Err(Failure::new(Code::Cancelled, format!("ended by {name}"))),
             }
         }
     }
@@ -263,7 +257,7 @@ impl Console {
                 result?;
                 return Ok(ControlFlow::Break(()));
             }
-            name = ended(&mut self.signals) => return Err(Failure::new(Code::Cancelled, format!("ended by {name}"))),
+            name = self.signals.next() => return Err(Failure::new(Code::Cancelled, format!("ended by {name}"))),
         };
         match result {
             Ok((reply, io)) => {
@@ -321,16 +315,6 @@ async fn wait_for_leave(keyboard: &mut Keyboard) -> Result<(), Failure> {
             InputEvent::Bytes(_) => {}
             InputEvent::Leave(_) | InputEvent::End => return Ok(()),
         }
-    }
-}
-
-async fn ended(signals: &mut [Signal; 4]) -> &'static str {
-    let [terminate, hangup, interrupt, quit] = signals;
-    tokio::select! {
-        _terminate = terminate.recv() => "SIGTERM",
-        _hangup = hangup.recv() => "SIGHUP",
-        _interrupt = interrupt.recv() => "SIGINT",
-        _quit = quit.recv() => "SIGQUIT",
     }
 }
 

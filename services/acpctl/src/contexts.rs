@@ -1,14 +1,14 @@
-//! Contexts: the clusters that this user has logged in to, in `~/.config/acp/contexts.toml`.
+//! Contexts: the clusters that this user has logged in to, in `~/.config/acp/contexts.toml`, or below `%APPDATA%` on Windows.
 
 use std::{
     collections::BTreeMap,
     env, fs, io,
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
     path::{Path, PathBuf},
 };
 
 use acp_base::Failure;
 use acp_client::{RUN_DIR, key_file};
+use acp_io_platform::{DirBuilderExt as _, MetadataExt as _};
 use acp_wire_model::resource::Secret;
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +68,7 @@ impl Contexts {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
                 return Ok(Self::default());
             }
-            Ok(file) if file.mode() & 0o077 != 0 => {
+            Ok(file) if cfg!(unix) && file.mode() & 0o077 != 0 => {
                 return Err(broken(&"other users can read it; it must have the mode 0600"));
             }
             Ok(_) | Err(_) => {}
@@ -98,7 +98,8 @@ impl Contexts {
 /// Returns the directory with the contexts, the SSH key and the known hosts of this user.
 pub(crate) fn directory() -> Option<PathBuf> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    Some(variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?.join("acp"))
+    let usual = || if cfg!(windows) { variable("APPDATA") } else { Some(variable("HOME")?.join(".config")) };
+    Some(variable("XDG_CONFIG_HOME").or_else(usual)?.join("acp"))
 }
 
 fn path() -> Option<PathBuf> {

@@ -10,6 +10,7 @@ mod confirm;
 mod console;
 mod contexts;
 mod error;
+mod interruption;
 mod output;
 mod plan;
 mod private_file;
@@ -116,6 +117,9 @@ fn start(mut cli: Cli, parser: &clap::Command, slots: &[short_names::Slot]) -> R
             return commands::support_bundle::run(&cli.global, file).await;
         }
         let is_local = contexts::selected(&cli.global)?.is_none();
+        if is_local && cfg!(not(target_os = "linux")) {
+            return Err(Failure::precondition("this machine is not a node; log in to one: acpctl login NODE"));
+        }
         // The error says that nothing was changed. That is only true if the command has never reached a daemon.
         let is_down = is_local && absence::has_only_stale_sockets(&run_dir).await;
         let work = async {
@@ -127,7 +131,13 @@ fn start(mut cli: Cli, parser: &clap::Command, slots: &[short_names::Slot]) -> R
                 let read = parser.clone().try_get_matches_from(words).and_then(|mut matches| Cli::read(&mut matches));
                 cli.command = read.map_err(|error| Failure::invalid(error.to_string()))?.command;
             }
-            let result = commands::run(&mut session, cli.command).await;
+            let mut result = commands::run(&mut session, cli.command).await;
+            if let (Err(failure), Some(server)) = (&mut result, session.chosen_server())
+                && failure.code == acp_base::Code::Unimplemented
+                && let Some(hint) = commands::tools::other_version(session.acp(), &server.address).await
+            {
+                failure.message = format!("{}; {hint}", failure.message);
+            }
             plan::show_if_made(&mut session, result)
         };
         tokio::select! {

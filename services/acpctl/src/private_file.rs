@@ -5,13 +5,12 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, File, OpenOptions},
+    fs::{self, OpenOptions},
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use acp_io_platform::{OpenOptionsExt as _, rename_new, sync_directory};
 
 /// Behaviour if the file already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +32,7 @@ pub(crate) fn write(path: &Path, content: &[u8], existing: IfExists) -> io::Resu
     }
     placed?;
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(directory)?.sync_all()
+    sync_directory(directory)
 }
 
 /// Returns the path of the temporary file.
@@ -46,7 +45,7 @@ fn temporary_path(path: &Path) -> PathBuf {
 fn place(aside: &Path, path: &Path, existing: IfExists) -> io::Result<()> {
     match existing {
         IfExists::Replace => fs::rename(aside, path),
-        IfExists::Keep => Ok(renameat_with(CWD, aside, CWD, path, RenameFlags::NOREPLACE)?),
+        IfExists::Keep => rename_new(aside, path),
     }
 }
 

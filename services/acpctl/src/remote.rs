@@ -5,12 +5,12 @@
 
 use std::{
     future::ready,
-    os::fd::OwnedFd,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use acp_base::{Code, Failure, Mutex, Retry, to_hex};
+use acp_io_platform::{OwnedFd, close, trusted_certificates};
 use acp_io_rpc::{
     remote::{End, Remote, carry, tune},
     socket_pair,
@@ -195,7 +195,7 @@ impl ServerCertVerifier for Verifier {
         let seen = to_hex(&Sha256::digest(leaf));
         let is_trusted = || {
             let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            roots.add_parsable_certificates(trusted_certificates());
             let usual =
                 WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&self.provider)).build();
             usual.is_ok_and(|usual| usual.verify_server_cert(leaf, chain, name, ocsp, now).is_ok())
@@ -319,7 +319,7 @@ impl Remote for Servers {
         Box::pin(async move {
             let mut socket = self.connect().await?;
             send(&mut socket, &request).await?;
-            let (reply, (near, far)) = (receive(&mut socket).await?, socket_pair()?);
+            let (reply, (mut near, far)) = (receive(&mut socket).await?, socket_pair()?);
             let (output, input) = socket.split();
             let input = input.take_while(|frame| ready(matches!(frame, Ok(frame) if !frame.is_close())));
             let input = input.filter_map(|frame| {
@@ -328,7 +328,10 @@ impl Remote for Servers {
             let output = output
                 .with(|bytes: Vec<u8>| ready(Ok::<_, tokio_tungstenite::tungstenite::Error>(Message::binary(bytes))));
             #[expect(clippy::disallowed_methods, reason = "the task ends with its connection, or with this program")]
-            tokio::spawn(carry(End::Client, near, input, output));
+            tokio::spawn(async move {
+                carry(End::Client, &mut near, input, output).await;
+                close(near).await;
+            });
             Ok((reply, far))
         })
     }

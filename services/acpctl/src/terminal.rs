@@ -6,10 +6,11 @@
 use std::{io, sync::Once};
 
 use acp_base::Mutex;
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use acp_io_platform::TerminalMode;
+use terminal_size::terminal_size_of;
 
 /// Settings of the terminal before raw mode.
-static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);
+static BEFORE: Mutex<Option<TerminalMode>> = Mutex::new(None);
 
 /// Guard that keeps the terminal of standard input in raw mode until it is dropped.
 #[derive(Debug)]
@@ -19,25 +20,23 @@ impl RawMode {
     /// Switches the terminal to raw mode.
     pub(crate) fn enter() -> io::Result<Self> {
         restore_on_panic();
-        let before = tcgetattr(io::stdin())?;
-        let mut raw = before.clone();
-        raw.make_raw();
-        *BEFORE.lock() = Some(before);
-        tcsetattr(io::stdin(), OptionalActions::Drain, &raw)?;
+        let before = TerminalMode::current()?;
+        *BEFORE.lock() = Some(before.clone());
+        before.raw().apply()?;
         Ok(Self(()))
     }
 }
 
 /// Returns the lines and columns of the terminal of standard input, if available.
 pub(crate) fn size() -> Option<(u16, u16)> {
-    let size = tcgetwinsize(io::stdin()).ok()?;
-    (size.ws_row > 0 && size.ws_col > 0).then_some((size.ws_row, size.ws_col))
+    // On Windows, only the output of a console has a size.
+    let size = if cfg!(windows) { terminal_size_of(io::stdout()) } else { terminal_size_of(io::stdin()) };
+    size.map(|(columns, lines)| (lines.0, columns.0))
 }
 
 /// Returns the columns of the terminal of standard output, if available.
 pub(crate) fn width() -> Option<usize> {
-    let size = tcgetwinsize(io::stdout()).ok()?;
-    (size.ws_col > 0).then_some(size.ws_col.into())
+    terminal_size_of(io::stdout()).map(|(columns, _lines)| columns.0.into())
 }
 
 impl Drop for RawMode {
@@ -48,7 +47,7 @@ impl Drop for RawMode {
 
 fn restore() {
     let before = BEFORE.lock().take();
-    let restored = before.map_or(Ok(()), |before| tcsetattr(io::stdin(), OptionalActions::Drain, &before));
+    let restored = before.map_or(Ok(()), |before| before.apply());
     if let Err(error) = restored {
         crate::error::say(&format!("the terminal could not be restored ({error}): type reset"));
     }

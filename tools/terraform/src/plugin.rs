@@ -3,7 +3,7 @@
 //! Terraform passes its certificate in the environment. The plugin prints one line with its socket and its own
 //! certificate. Each side accepts only the other's certificate.
 
-use std::{convert::Infallible, error::Error, io::Write as _, sync::Arc, time::Duration};
+use std::{convert::Infallible, error::Error, io::Write as _, path::Path, sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use bytes::Bytes;
@@ -16,11 +16,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::{
-    net::UnixListener,
-    signal::unix::{SignalKind, signal},
-    time::timeout,
-};
+use tokio::time::timeout;
 
 use crate::{provider::Provider, tls};
 
@@ -50,11 +46,10 @@ pub(crate) async fn serve(provider: Provider) -> Result<(), Box<dyn Error>> {
     let client = client.or(Err("this is a plugin: Terraform or OpenTofu starts it, with TLS between them enabled"))?;
     let (acceptor, certificate) = tls::acceptor(&client)?;
     // Ctrl-C also reaches this process. Terraform needs the results of running calls for its state.
-    let _ignored = signal(SignalKind::interrupt())?;
+    let _ignored = acp_io_platform::Signals::interrupt()?;
     let directory = tempfile::tempdir()?;
-    let socket = directory.path().join("acp.sock");
-    let listener = UnixListener::bind(&socket)?;
-    writeln!(std::io::stdout(), "1|6|unix|{}|grpc|{}", socket.display(), STANDARD_NO_PAD.encode(certificate))?;
+    let (listener, address) = listen(directory.path())?;
+    writeln!(std::io::stdout(), "1|6|{address}|grpc|{}", STANDARD_NO_PAD.encode(certificate))?;
     let accept = async { acceptor.accept(listener.accept().await?.0).await };
     let stream = timeout(CONNECT_MAX, accept).await.or(Err("Terraform has not connected"))??;
     drop(directory);
@@ -64,6 +59,21 @@ pub(crate) async fn serve(provider: Provider) -> Result<(), Box<dyn Error>> {
     // Terraform closes the connection without a goodbye, which is no error here.
     drop(server.max_concurrent_streams(CALLS_MAX).serve_connection(TokioIo::new(stream), service).await);
     Ok(())
+}
+
+/// Returns a listener, and its network and address as the handshake has them.
+#[cfg(unix)]
+fn listen(directory: &Path) -> std::io::Result<(tokio::net::UnixListener, String)> {
+    let socket = directory.join("acp.sock");
+    Ok((tokio::net::UnixListener::bind(&socket)?, format!("unix|{}", socket.display())))
+}
+
+#[cfg(windows)]
+fn listen(_directory: &Path) -> std::io::Result<(tokio::net::TcpListener, String)> {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let address = format!("tcp|{}", listener.local_addr()?);
+    listener.set_nonblocking(true)?;
+    Ok((tokio::net::TcpListener::from_std(listener)?, address))
 }
 
 async fn respond(provider: Arc<Provider>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {

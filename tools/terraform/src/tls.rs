@@ -133,7 +133,7 @@ pub(crate) fn verifying_connector(ca_file: Option<&str>) -> Result<TlsConnector,
             return Err(format!("ca_file: {ca_file} contains no certificate in the format PEM"));
         }
     } else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        roots.add_parsable_certificates(acp_io_platform::trusted_certificates());
     }
     Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()).into())
 }

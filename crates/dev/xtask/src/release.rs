@@ -41,12 +41,15 @@ pub(crate) struct Release {
     /// Creates the keys if they are missing. Nodes accept upgrades only with the keys of their installed package.
     #[arg(long)]
     new_keys: bool,
-    /// Packs the checkout as it is, for your own hosts: without a tag, a changelog entry or recorded tests.
+    /// Packs the checkout as it is, for your own hosts: without other platforms, a tag, a changelog entry or recorded tests.
     #[arg(long)]
     host_only: bool,
     /// Like --host-only, with the debug build, because an optimised build takes long.
     #[arg(long)]
     debug: bool,
+    /// With --host-only or --debug, also builds the client and the provider for arm64, Windows and macOS.
+    #[arg(long)]
+    all_platforms: bool,
     /// Version of the package, with --host-only or --debug [default: that of the workspace]
     #[arg(long)]
     version: Option<String>,
@@ -77,6 +80,8 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     check_keys(&keys, options.new_keys)?;
 
     let programs = build(options.debug)?;
+    let profile = if options.debug { "dev" } else { "dist" };
+    let others = (is_tagged || options.all_platforms).then(|| tools::build_for_others(profile)).transpose()?;
     // For dpkg, a tilde makes a release candidate older than its release.
     let own_version = VERSION.replace('-', "~") + if options.debug { "~debug" } else { "" };
     let version = options.version.clone().unwrap_or(own_version);
@@ -84,7 +89,7 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     ensure!(!new.exists() || new.join("apt").exists(), "{} is in the way: move it", new.display());
     remove(&new)?;
     fs::create_dir_all(new.join("apt")).with_context(|| format!("cannot make {}", new.display()))?;
-    let made = fill(&new, &out, &programs, &version, &keys).and_then(|()| replace(&out, &new));
+    let made = fill(&new, &out, &programs, others.as_deref(), &version, &keys).and_then(|()| replace(&out, &new));
     remove(&new).and(made)?;
     if is_tagged {
         git(&workspace(), &["tag", "--annotate", "--message", &format!("ACP {VERSION}"), &format!("v{VERSION}")])?;
@@ -109,11 +114,11 @@ fn build(is_debug: bool) -> Result<PathBuf> {
 }
 
 /// Writes all files into `new`. `earlier` may contain the previous release.
-fn fill(new: &Path, earlier: &Path, programs: &Path, version: &str, keys: &Path) -> Result<()> {
+fn fill(new: &Path, earlier: &Path, programs: &Path, others: Option<&Path>, version: &str, keys: &Path) -> Result<()> {
     let copy = |from: &Path, to: &str| output(command("cp", &["--recursive"]).arg(from).arg(new.join(to)));
     copy(&docs::build(programs)?, "docs")?;
     copy(&workspace().join("CHANGELOG.md"), "CHANGELOG.md")?;
-    out::step("tools", |_note| tools::pack(programs, &new.join("tools")))?;
+    out::step("tools", |_note| tools::pack(programs, others, &new.join("tools")))?;
     out::step("list of components", |_note| sbom::write(&new.join("sbom.cdx.json")))?;
     let made = out::step("packages", |_note| {
         Ok([package::pack(programs, Some(new), version, keys)?, package::pack_witness(version)?])

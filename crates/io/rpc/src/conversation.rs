@@ -1,13 +1,9 @@
 //! A connection to one socket, which carries one call at a time.
 
-use std::{
-    io,
-    os::fd::{AsFd, OwnedFd},
-    path::Path,
-    time::Duration,
-};
+use std::{io, path::Path, time::Duration};
 
 use acp_base::{Change, Code, Failure};
+use acp_io_platform::{AsFd, OwnedFd};
 use acp_io_varlink::{CallContext, IncomingReply, OutgoingCall, ReadError, Reader, Trace, UpgradedStream, Writer};
 use acp_wire_api::{Flavor, Method, agent::Hop, error};
 use serde_json::value::RawValue;
@@ -85,7 +81,7 @@ impl Conversation {
 
     /// Uses a connected socket.
     pub(crate) fn over(socket: OwnedFd) -> Result<Self, Failure> {
-        let prepared = rustix::io::ioctl_fionbio(&socket, true).map_err(io::Error::from);
+        let prepared = socket2::SockRef::from(&socket).set_nonblocking(true);
         let halves = prepared.and_then(|()| acp_io_varlink::split(socket, REPLY_BYTES_MAX, None));
         let (reader, writer) = halves.map_err(|error| Failure::internal(format!("cannot use a socket: {error}")))?;
         Ok(Self { reader, writer, peer: String::new(), way: None, trace: None })

@@ -1,14 +1,14 @@
 //! Helpers: units that perform the privileged steps of a service. They answer one line of JSON with another one, and end
 //! when their connection closes.
 
-use std::{io, os::fd::OwnedFd, time::Duration};
+use std::{io, time::Duration};
 
 use acp_base::{Code, Failure};
+use acp_io_platform::{OwnedFd, Socket};
 use acp_wire_api::framework::SpawnUnitRequest;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
-    net::UnixStream,
     time::timeout,
 };
 
@@ -19,11 +19,11 @@ const LINE_BYTES_MAX: u64 = 4 << 20;
 
 /// One end of the connection between a service and its helper.
 #[derive(Debug)]
-pub struct HelperChannel(BufReader<UnixStream>);
+pub struct HelperChannel(BufReader<Socket>);
 
 impl HelperChannel {
     /// Uses a connected socket.
-    pub fn new(socket: UnixStream) -> Self {
+    pub fn new(socket: Socket) -> Self {
         Self(BufReader::new(socket))
     }
 

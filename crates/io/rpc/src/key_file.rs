@@ -3,13 +3,13 @@
 //! **Invariant**: a file that other users can read or write is not accepted. The content of a file never appears in
 //! messages.
 
-use std::{fs::File, io::Read, os::unix::fs::MetadataExt, path::Path};
+use std::{
+    io::{self, Read},
+    path::Path,
+};
 
 use acp_base::{Code, Failure};
-use rustix::{
-    fs::{Mode, OFlags, open},
-    io::Errno,
-};
+use acp_io_platform::{is_private, open_plain};
 
 /// Prefix of a key. It is followed by 64 hexadecimal digits.
 pub const PREFIX: &str = "acpk.";
@@ -17,8 +17,6 @@ pub const PREFIX: &str = "acpk.";
 const DIGITS: usize = 64;
 /// Maximum number of bytes that are read. A key file contains only one line.
 const BYTES_MAX: u64 = 1024;
-/// Permission bits of group and others, which must be clear.
-const OTHERS: u32 = 0o077;
 
 /// Reads the secret from the file. Returns `None` if the file does not exist.
 ///
@@ -26,15 +24,13 @@ const OTHERS: u32 = 0o077;
 /// `PermissionDenied` if the caller may not read the file. `FailedPrecondition` if it is a symbolic link, belongs to
 /// another user, is readable or writable by other users, or contains no key.
 pub fn read(path: &Path) -> Result<Option<String>, Failure> {
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = match open(path, flags, Mode::empty()) {
-        Ok(file) => File::from(file),
-        Err(Errno::NOENT) => return Ok(None),
-        Err(error) => return Err(unreadable(path, error)),
+    let file = match open_plain(path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(unreadable(path, &error)),
     };
     let metadata = file.metadata().map_err(|error| broken(path, &error))?;
-    let is_own = metadata.uid() == rustix::process::geteuid().as_raw();
-    if !metadata.is_file() || !is_own || metadata.mode() & OTHERS != 0 {
+    if !metadata.is_file() || !is_private(&metadata) {
         let text = format!("{} is not a private file: it must belong to you and have the mode 0600", path.display());
         return Err(Failure::precondition(text));
     }
@@ -56,14 +52,13 @@ fn is_key(text: &str) -> bool {
     digits.len() == DIGITS && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-fn unreadable(path: &Path, error: Errno) -> Failure {
+fn unreadable(path: &Path, error: &io::Error) -> Failure {
     let code =
-        if matches!(error, Errno::ACCESS | Errno::PERM) { Code::PermissionDenied } else { Code::FailedPrecondition };
-    let reason = if error == Errno::LOOP { "it is a symbolic link".to_owned() } else { error.to_string() };
-    Failure::new(code, format!("cannot open the key file {}: {reason}", path.display()))
+        if error.kind() == io::ErrorKind::PermissionDenied { Code::PermissionDenied } else { Code::FailedPrecondition };
+    Failure::new(code, format!("cannot open the key file {}: {error}", path.display()))
 }
 
-fn broken(path: &Path, error: &std::io::Error) -> Failure {
+fn broken(path: &Path, error: &io::Error) -> Failure {
     Failure::precondition(format!("cannot read the key file {}: {error}", path.display()))
 }
 

@@ -1,11 +1,12 @@
 //! Calls from outside the cluster: the interface of the transport, and the forwarding that both of its ends need.
 
-use std::{fmt, future::pending, os::fd::OwnedFd, pin::pin, time::Duration};
+use std::{fmt, future::pending, pin::pin, time::Duration};
 
 use acp_base::Failure;
+use acp_io_platform::OwnedFd;
 use acp_wire_api::{agent::OpenReply, webapi::RemoteOpen};
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _, future::BoxFuture};
-use rustix::net::sockopt;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     net::TcpStream,
@@ -31,10 +32,13 @@ pub trait Remote: fmt::Debug + Send + Sync {
 /// Probes keep an idle console open through NAT, and detect a laptop that has left the network.
 pub fn tune(stream: &TcpStream, silence_ms: u32) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, PROBE_PAUSE)?;
-    sockopt::set_tcp_keepintvl(stream, PROBE_PAUSE)?;
-    Ok(sockopt::set_tcp_user_timeout(stream, silence_ms)?)
+    let (socket, silence) = (SockRef::from(stream), Duration::from_millis(silence_ms.into()));
+    let probes = TcpKeepalive::new().with_time(PROBE_PAUSE).with_interval(PROBE_PAUSE);
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(silence))?;
+    #[cfg(not(target_os = "linux"))]
+    let probes = probes.with_retries(u32::try_from(silence.as_secs() / PROBE_PAUSE.as_secs()).unwrap_or(1).max(1));
+    socket.set_tcp_keepalive(&probes)
 }
 
 /// One end of a remote connection.

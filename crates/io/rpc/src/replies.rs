@@ -1,8 +1,9 @@
 //! Stream of replies to a call.
 
-use std::{marker::PhantomData, os::fd::OwnedFd};
+use std::marker::PhantomData;
 
 use acp_base::{Code, Failure};
+use acp_io_platform::OwnedFd;
 use acp_io_varlink::IncomingReply;
 use acp_wire_api::Method;
 use serde_json::value::RawValue;

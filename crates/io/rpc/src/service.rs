@@ -1,8 +1,9 @@
 //! Calls to one service.
 
-use std::{os::fd::OwnedFd, path::PathBuf, pin::Pin, sync::Arc, time::Duration};
+use std::{path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 
 use acp_base::{Change, Code, Failure};
+use acp_io_platform::OwnedFd;
 use acp_io_varlink::{CallContext, IncomingReply, UpgradedStream};
 use acp_wire_api::{
     Method, MethodDescription,

@@ -1,8 +1,9 @@
 //! Units that a service keeps running through the framework of its node.
 
-use std::{os::fd::OwnedFd, time::Duration};
+use std::time::Duration;
 
 use acp_base::{Code, Failure};
+use acp_io_platform::OwnedFd;
 use acp_wire_api::framework::{
     EraseUnit, GetUnit, RemoveUnit, SignalUnit, SignalUnitRequest, SpawnUnit, SpawnUnitRequest, Unit as WireUnit,
     UnitRequest,

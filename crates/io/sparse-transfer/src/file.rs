@@ -1,11 +1,8 @@
 //! Sends and receives files.
 
-use std::{fs::File, io, os::fd::AsFd, os::unix::fs::FileExt, sync::Arc, time::Duration};
+use std::{fs::File, io, sync::Arc, time::Duration};
 
-use rustix::{
-    fs::{SeekFrom, seek},
-    io::Errno,
-};
+use acp_io_platform::FileExt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use crate::{PIECE_BYTES, PieceHeader, read_piece};
@@ -15,13 +12,24 @@ pub(crate) const ZEROS_READ_MAX: u32 = 256;
 
 /// Returns the position of the next data in a file of this length. If the file system does not support this, returns
 /// `position`.
-pub fn next_data(file: impl AsFd, position: u64, length: u64) -> u64 {
+#[cfg(target_os = "linux")]
+pub fn next_data(file: impl std::os::fd::AsFd, position: u64, length: u64) -> u64 {
+    use rustix::{
+        fs::{SeekFrom, seek},
+        io::Errno,
+    };
     match seek(file, SeekFrom::Data(position)) {
         Ok(data) => data,
         // The rest of the file is a hole.
         Err(Errno::NXIO) => length,
         Err(_) => position,
     }
+}
+
+/// Returns `position`, because only Linux is asked for holes.
+#[cfg(not(target_os = "linux"))]
+pub fn next_data(_file: &File, position: u64, _length: u64) -> u64 {
+    position
 }
 
 /// Sends a file from a position to its end. `on_sent` receives the current position.

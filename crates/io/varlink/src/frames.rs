@@ -3,7 +3,9 @@
 //! **Invariant**: the buffer never exceeds the maximum size of one message. The memory of a large message is released
 //! when the message was taken.
 
-use std::{collections::VecDeque, ffi::CStr, ops::Range, os::fd::OwnedFd};
+use std::{collections::VecDeque, ffi::CStr, ops::Range};
+
+use acp_io_platform::OwnedFd;
 
 /// Initial size of the buffer in bytes. Most calls and replies fit, and idle connections need little memory.
 const FIRST_BYTES: usize = 1024;

@@ -12,6 +12,7 @@ mod message;
 mod reader;
 mod request_id;
 mod socket;
+#[cfg_attr(not(target_os = "linux"), path = "portable_stream.rs")]
 mod stream;
 mod upgraded;
 mod writer;
@@ -23,7 +24,8 @@ pub use message::{
 };
 pub use reader::{ReadError, Reader};
 pub use request_id::{current_request, for_request};
-pub use socket::{Peer, connect, split};
-pub use stream::Listener;
+pub use socket::{connect, split};
 pub use upgraded::UpgradedStream;
-pub use writer::{Writer, limit_send_buffer};
+pub use writer::Writer;
+#[cfg(target_os = "linux")]
+pub use {socket::Peer, stream::Listener, writer::limit_send_buffer};

@@ -1,7 +1,8 @@
 //! Receiving half of a connection.
 
-use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
+use acp_io_platform::OwnedFd;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{

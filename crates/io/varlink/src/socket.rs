@@ -1,17 +1,13 @@
 //! Splits a connected socket into a reader and a writer.
 
-use std::{
-    io,
-    os::fd::{AsFd, OwnedFd},
-    path::Path,
-    sync::Arc,
-};
+use std::{io, path::Path, sync::Arc};
 
-use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use acp_io_platform::OwnedFd;
 
 use crate::{Account, Purpose, Reader, Writer, stream::Stream};
 
 /// Process at the other end of a socket, as reported by the kernel.
+#[cfg(target_os = "linux")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peer {
     /// User ID when the connection was opened.
@@ -20,9 +16,11 @@ pub struct Peer {
     pub pid: u32,
 }
 
+#[cfg(target_os = "linux")]
 impl Peer {
     /// Returns the process at the other end of this socket.
-    pub fn of(socket: &impl AsFd) -> io::Result<Self> {
+    pub fn of(socket: &impl std::os::fd::AsFd) -> io::Result<Self> {
+        use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
         let credentials = getsockopt(socket, PeerCredentials)?;
         Ok(Self { uid: credentials.uid(), pid: u32::try_from(credentials.pid()).unwrap_or(0) })
     }

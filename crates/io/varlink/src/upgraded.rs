@@ -2,7 +2,6 @@
 
 use std::{
     io,
-    os::fd::OwnedFd,
     pin::Pin,
     task::{Context, Poll},
 };
@@ -25,7 +24,8 @@ impl UpgradedStream {
     }
 
     /// Returns the bytes that were received but not read yet, and the socket, which is non-blocking.
-    pub fn into_parts(mut self) -> (Vec<u8>, OwnedFd) {
+    #[cfg(target_os = "linux")]
+    pub fn into_parts(mut self) -> (Vec<u8>, std::os::fd::OwnedFd) {
         (self.early.split_off(self.taken), self.stream.into_socket())
     }
 
@@ -33,6 +33,7 @@ impl UpgradedStream {
     ///
     /// # Errors
     /// The runtime has no resources for it.
+    #[cfg(target_os = "linux")]
     pub fn register_here(self) -> io::Result<Self> {
         let (early, socket) = self.into_parts();
         Ok(Self::new(early, Stream::new(socket)?))

@@ -1,12 +1,8 @@
 //! Sending half of a connection.
 
-use std::{
-    future::poll_fn,
-    io,
-    os::fd::{AsFd, BorrowedFd},
-    sync::Arc,
-};
+use std::{future::poll_fn, io, sync::Arc};
 
+use acp_io_platform::BorrowedFd;
 use serde::Serialize;
 
 use crate::{socket::MemoryUse, stream::Stream};
@@ -30,7 +26,8 @@ const WRITE_BUFFER_KEPT_MAX: usize = 4 * 1024;
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Limits the kernel's send buffer. The default is several times as large, and counts as memory of the sender.
-pub fn limit_send_buffer(socket: &impl AsFd) -> io::Result<()> {
+#[cfg(target_os = "linux")]
+pub fn limit_send_buffer(socket: &impl std::os::fd::AsFd) -> io::Result<()> {
     // The kernel doubles the value for its own overhead.
     Ok(rustix::net::sockopt::set_socket_send_buffer_size(socket, SEND_BUFFER_BYTES / 2)?)
 }

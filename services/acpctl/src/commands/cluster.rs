@@ -53,7 +53,7 @@ pub(super) fn root_key_of(session: &Session, status: &AgentStatus) -> Result<Opt
 
 /// Returns whether this program may store root's key on the node that it manages.
 pub(super) fn is_root_here(session: &Session) -> bool {
-    !session.is_elsewhere() && rustix::process::geteuid().is_root()
+    !session.is_elsewhere() && acp_io_platform::is_root()
 }
 
 /// Prints that the node is now in a cluster, and whether root of this node has rights on the others.

@@ -2,10 +2,10 @@
 
 use acp_base::{Code, Failure};
 use acp_client::{Event, EventStart, home::CLUSTER};
+use acp_io_platform::Signals;
 use acp_wire_api::{Empty, cluster::GetStatus};
 use acp_wire_model::entry::Action;
 use serde_json::{Value, json};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     args::{EventVerb, StartArg},
@@ -69,8 +69,7 @@ async fn follow(session: &mut Session, from: Option<StartArg>) -> Result<u8, Fai
         None => from_now_on(session).await?,
     };
     let broken = |error: std::io::Error| Failure::internal(format!("cannot wait for signals: {error}"));
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(broken)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(broken)?;
+    let mut signals = Signals::interrupt_or_terminate().map_err(broken)?;
     // If no daemon is running, fail at once. If they are only restarting, the watch waits for them.
     session.service(CLUSTER)?;
     let mut watch = session.acp().events().follow(start);
@@ -79,8 +78,7 @@ async fn follow(session: &mut Session, from: Option<StartArg>) -> Result<u8, Fai
     loop {
         let news = tokio::select! {
             news = watch.next() => news,
-            _signal = interrupt.recv() => break,
-            _signal = terminate.recv() => break,
+            _signal = signals.next() => break,
         };
         match news {
             Ok(events) => {

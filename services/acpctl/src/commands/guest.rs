@@ -85,12 +85,12 @@ pub(super) async fn execute(
                 return tokio::time::timeout(within, ssh.status())
                     .await
                     .map_err(late)?
-                    .map(ssh::status)
+                    .map(acp_io_platform::exit_code)
                     .map_err(ssh::not_started);
             }
             let ended = tokio::time::timeout(within, ssh.output()).await.map_err(late)?.map_err(ssh::not_started)?;
             acp_client::ProgramOutput {
-                status: ssh::status(ended.status).into(),
+                status: acp_io_platform::exit_code(ended.status).into(),
                 output: ended.stdout,
                 errors: ended.stderr,
                 is_cut: false,

@@ -82,7 +82,7 @@ fn add_root_keys(spec: &mut Value) {
 
 /// Returns the files `~/.ssh/*.pub`.
 pub(super) fn key_files() -> Vec<PathBuf> {
-    let folder = env::var_os("HOME").map(|home| PathBuf::from(home).join(".ssh"));
+    let folder = env::home_dir().map(|home| home.join(".ssh"));
     let entries = folder.and_then(|folder| fs::read_dir(folder).ok()).into_iter().flatten().flatten();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     files.retain(|path| {

@@ -5,7 +5,6 @@ mod containers;
 use std::{
     fs::File,
     io::{self, BufRead as _, Read as _},
-    os::fd::OwnedFd,
     path::Path,
     sync::Arc,
     time::Duration,
@@ -73,19 +72,19 @@ pub(super) async fn run(session: &mut Session, verb: ImageVerb) -> Result<u8, Fa
         }
         ImageVerb::Import { name, from, pool, checksum, allow_local, wait } => {
             let done = format!("image {name} is imported");
-            let (url, source, fds) = match from.as_deref() {
-                None => (None, None, Vec::new()),
+            let (url, source, file) = match from.as_deref() {
+                None => (None, None, None),
                 Some(STDIN) => address_from_stdin()?,
                 Some(from) => open(from)?,
             };
-            if !fds.is_empty() && !session.acp().is_direct().await? {
+            if file.is_some() && !session.acp().is_direct().await? {
                 // An open file can only be passed between processes of one node, and not through an agent.
-                let (file, source) = (fds.into_iter().next().map(File::from), source.unwrap_or_default());
-                upload(session, file, name, pool, source, checksum).await?;
+                upload(session, file, name, pool, source.unwrap_or_default(), checksum).await?;
                 session.out.done(&done, &json!({ "job": null }))?;
                 return Ok(crate::DONE);
             }
             let request = ImportImageRequest { name, pool, url, volume: None, source, checksum, allow_local };
+            let fds = file.and_then(acp_io_platform::descriptor).into_iter().collect();
             let (started, _none) = session.service("storage")?.call_fds::<ImportImage>(request, fds).await?;
             wait::conclude(session, "storage", started, wait, &done).await
         }
@@ -121,7 +120,7 @@ async fn follow_copies(session: &Session, name: &Name, nodes: &[Name]) -> Result
     Ok(())
 }
 
-type Source = (Option<String>, Option<String>, Vec<OwnedFd>);
+type Source = (Option<String>, Option<String>, Option<File>);
 
 /// Value that means that the URL is read from standard input, so that it does not appear in the process list.
 const STDIN: &str = "-";
@@ -146,7 +145,7 @@ fn address_from_stdin() -> Result<Source, Failure> {
     read.map_err(|error| Failure::invalid(format!("cannot read a URL from standard input: {error}")))?;
     let address = line.trim();
     if is_address(address) {
-        return Ok((Some(address.to_owned()), None, Vec::new()));
+        return Ok((Some(address.to_owned()), None, None));
     }
     Err(Failure::invalid(
         "the first line of standard input is not a URL that begins with http://, https:// or docker://",
@@ -163,7 +162,7 @@ fn open(from: &str) -> Result<Source, Failure> {
         ));
     }
     if is_address(from) {
-        return Ok((Some(from.to_owned()), None, Vec::new()));
+        return Ok((Some(from.to_owned()), None, None));
     }
     if let Some((scheme, _)) = from.split_once("://") {
         return Err(Failure::invalid(format!(
@@ -177,7 +176,7 @@ fn open(from: &str) -> Result<Source, Failure> {
         return Err(Failure::invalid(format!("{from} is a directory, not an image file")));
     }
     let source = std::path::absolute(path).map_or_else(|_| from.to_owned(), |path| path.to_string_lossy().into_owned());
-    Ok((None, Some(source), vec![file.into()]))
+    Ok((None, Some(source), Some(file)))
 }
 
 /// Sends a file to the node that imports it.
@@ -204,12 +203,12 @@ async fn upload(
 
 /// Imports a local file, and waits for that.
 pub(super) async fn import_file(session: &Session, name: Name, path: &str) -> Result<(), Failure> {
-    let (_url, source, fds) = open(path)?;
+    let (_url, source, file) = open(path)?;
     if session.is_plan() {
         let plan = acp_wire_api::plan::Plan::effect(format!("{path} is imported as image {name} first"));
         return Err(plan.without_checking("the image, and the spec that depends on it").into_interruption());
     }
-    upload(session, fds.into_iter().next().map(File::from), name, None, source.unwrap_or_default(), None).await
+    upload(session, file, name, None, source.unwrap_or_default(), None).await
 }
 
 /// Deletes an image that a command has imported before it failed, and returns the failure. An image that is in use stays.
@@ -240,10 +239,10 @@ mod tests {
         let file = folder.path().join("disk.img");
         std::fs::write(&file, "x").expect("written");
         let name = file.to_str().expect("UTF-8");
-        let (url, source, fds) = open(name).expect("opened");
-        assert_eq!((url, source.as_deref(), fds.len()), (None, Some(name), 1));
-        let (url, source, fds) = open("https://host/disk.img").expect("passed on");
-        assert_eq!((url.as_deref(), source, fds.len()), (Some("https://host/disk.img"), None, 0));
+        let (url, source, file) = open(name).expect("opened");
+        assert_eq!((url, source.as_deref(), file.is_some()), (None, Some(name), true));
+        let (url, source, file) = open("https://host/disk.img").expect("passed on");
+        assert_eq!((url.as_deref(), source, file.is_some()), (Some("https://host/disk.img"), None, false));
         let code = |from: &str| open(from).expect_err(from).code;
         assert_eq!(code("/no/such/file"), Code::NotFound);
         assert_eq!(code(folder.path().to_str().expect("UTF-8")), Code::InvalidArgument);

@@ -19,7 +19,6 @@ use acp_io_import::{OpenMachine, RemoteMachine, Scratch, Vsphere};
 use acp_wire_api::{
     Empty,
     hypervisor::{GetNode, StartSystem},
-    jobs::{Cancel, JobRequest},
     orchestrator::{
         ImportConverted, ORCHESTRATOR,
         import::{ImportConvertedRequest, ImportPlan},
@@ -27,13 +26,17 @@ use acp_wire_api::{
 };
 use acp_wire_model::{Kind, job::JobState, system::Clock};
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::procedure;
-use crate::{args::ImportArgs, output::to_value, progress::Progress, session::Session};
+use crate::{
+    args::ImportArgs,
+    interruption::{INTERRUPTED, interruption},
+    output::to_value,
+    progress::Progress,
+    session::Session,
+};
 
 const VSPHERE: &str = "vsphere://";
-const INTERRUPTED: &str = "interrupted";
 
 pub(super) async fn run(session: &mut Session, args: ImportArgs) -> Result<u8, Failure> {
     let result = match args.file.to_str().and_then(|file| file.strip_prefix(VSPHERE)) {
@@ -274,18 +277,8 @@ async fn send(
     drop(progress);
     match sent {
         Ok(()) => Ok(()),
-        Err(failure) => Err(cancel(session, job, failure).await),
+        Err(failure) => Err(procedure::cancel_import(session, job, failure).await),
     }
-}
-
-/// Cancels the job of an import whose disks could not be sent, and returns the failure.
-pub(super) async fn cancel(session: &Session, job: Uid, failure: Failure) -> Failure {
-    let acp = session.acp();
-    let is_undone = acp.call::<Cancel>(ORCHESTRATOR, JobRequest { id: job }).await.is_ok()
-        && procedure::follow(session, acp, job).await.is_ok_and(|job| job.state == JobState::Cancelled);
-    let state =
-        if is_undone { "nothing was imported".to_owned() } else { format!("to see the result: acpctl job show {job}") };
-    Failure { message: format!("{}; {state}", failure.message), ..failure }
 }
 
 /// Returns the plan for people.
@@ -336,20 +329,6 @@ fn settings(plan: &ImportPlan) -> Option<String> {
         _ => key.clone(),
     };
     (!all.is_empty()).then(|| format!("  also kept: {}", all.iter().map(word).collect::<Vec<_>>().join(", ")))
-}
-
-/// Returns when the program is asked to end.
-pub(super) async fn interruption() -> Failure {
-    match [SignalKind::interrupt(), SignalKind::terminate()].map(signal) {
-        [Ok(mut interrupt), Ok(mut terminate)] => {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-            }
-            Failure::unavailable(format!("the command was {INTERRUPTED}"))
-        }
-        _ => Failure::internal("cannot install the signal handlers"),
-    }
 }
 
 impl acp_io_import::Progress for Progress {

@@ -63,6 +63,9 @@ async fn login(global: &Global, arguments: &LoginArgs, out: &mut Output) -> Resu
     let acp = connection(&context)?;
     let agent = acp.nodes().status().await?;
     context.servers.extend(other_servers(&acp).await.into_iter().filter(|other| other.address != server.address));
+    if let Some(hint) = super::tools::other_version(&acp, &server.address).await {
+        error::say(&hint);
+    }
     let cluster = agent.cluster.map_or(agent.name, |cluster| cluster.name).to_string();
     let who = match session(&context) {
         Some(session) => {
@@ -133,7 +136,7 @@ async fn trusted(server: Server, known: &Contexts) -> Result<Server, Failure> {
 }
 
 async fn sign_in(server: &Server, user: Option<&str>) -> Result<Secret, Failure> {
-    let program = format!("{} on {}", env!("CARGO_PKG_NAME"), rustix::system::uname().nodename().to_string_lossy());
+    let program = format!("{} on {}", env!("CARGO_PKG_NAME"), acp_io_platform::host_name());
     let password =
         user.map(|user| secret::line("Password: ").map(|password| (user.to_owned(), password.into()))).transpose()?;
     let mut request = LoginRequest { program, password, code: None };

@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use acp_base::{Code, Failure, Uid};
 use acp_client::{Connection, JobNews, until_end};
-use acp_wire_api::{Method, jobs::StartedJob, orchestrator::ORCHESTRATOR};
+use acp_wire_api::{
+    Method,
+    jobs::{Cancel, JobRequest, StartedJob},
+    orchestrator::ORCHESTRATOR,
+};
 use acp_wire_model::job::{Job, JobState};
 use serde_json::{Value, json};
 
@@ -116,4 +120,14 @@ pub(super) fn output<'a>(job: &'a Job, key: &str) -> &'a Value {
 /// Returns the sentence that describes the result of a job.
 pub(super) fn summary(job: &Job) -> &str {
     output(job, "summary").as_str().unwrap_or_default()
+}
+
+/// Cancels the job of an import whose disks could not be sent, and returns the failure.
+pub(super) async fn cancel_import(session: &Session, job: Uid, failure: Failure) -> Failure {
+    let acp = session.acp();
+    let is_undone = acp.call::<Cancel>(ORCHESTRATOR, JobRequest { id: job }).await.is_ok()
+        && follow(session, acp, job).await.is_ok_and(|job| job.state == JobState::Cancelled);
+    let state =
+        if is_undone { "nothing was imported".to_owned() } else { format!("to see the result: acpctl job show {job}") };
+    Failure { message: format!("{}; {state}", failure.message), ..failure }
 }

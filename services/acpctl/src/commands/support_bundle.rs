@@ -3,7 +3,7 @@
 //! **Invariant**: a bundle contains only what this module and [`host_report`] list. What cannot be read is named in `missing.txt`.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{self, Read as _, Seek as _},
     path::{Path, PathBuf},
     process::Stdio,
@@ -21,7 +21,6 @@ use acp_wire_api::{
 use acp_wire_model::{Kind, resource::conceal};
 use flate2::{Compression, write::GzEncoder};
 use futures_util::{StreamExt as _, future::join_all, stream};
-use rustix::fs::{Mode, OFlags};
 use serde_json::{Value, json};
 
 use crate::{
@@ -243,8 +242,7 @@ async fn of_this_host() -> Vec<Part> {
 }
 
 fn read_end(path: &Path) -> io::Result<String> {
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let (mut file, mut bytes) = (File::from(rustix::fs::open(path, flags, Mode::empty())?), Vec::new());
+    let (mut file, mut bytes) = (acp_io_platform::open_plain(path)?, Vec::new());
     file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(FILE_BYTES_MAX as u64)))?;
     file.take(FILE_BYTES_MAX as u64).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())

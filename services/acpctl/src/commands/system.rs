@@ -14,9 +14,7 @@ use acp_wire_model::{Kind, Object, job::Job, program::Program, system::SystemSta
 use anstream::adapter::StripStr;
 use serde_json::{Map, Value, json};
 
-use super::{
-    archive, container, declare, guest, guest_login, import, in_turn, method, per_node, procedure, service, why,
-};
+use super::{archive, container, declare, guest, guest_login, in_turn, method, per_node, procedure, service, why};
 use crate::{
     args::{FIRST, MethodCalls, ServiceVerb, StopArgs, SystemVerb, UnitArg, Verb, Wait},
     console, error,
@@ -110,7 +108,12 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
         SystemVerb::Export(args) => archive::export::run(session, args).await,
         SystemVerb::Import(args) if archive::is_one(&args.file) => archive::import::run(session, *args).await,
         SystemVerb::Import(args) if args.trust => Err(Failure::invalid("--trust is only for an exported system")),
-        SystemVerb::Import(args) => import::run(session, *args).await,
+        #[cfg(target_os = "linux")]
+        SystemVerb::Import(args) => super::import::run(session, *args).await,
+        #[cfg(not(target_os = "linux"))]
+        SystemVerb::Import(_) => Err(Failure::precondition(
+            "only the client for Linux converts machines of other platforms: upload the files in the web interface, or run this command on a node",
+        )),
         SystemVerb::Console { name, screen: true, .. } => console::print(session, &name).await,
         SystemVerb::Console { name, backlog, .. } => console::run(session, &name, backlog).await,
         SystemVerb::Exec { name, within, user, workdir, command } => {

@@ -3,7 +3,8 @@
 use std::{fs, io, path::Path};
 
 use acp_base::Failure;
-use acp_wire_api::{Empty, webapi::GetEndpoint};
+use acp_client::Connection;
+use acp_wire_api::{Empty, daemon::GetHealth, webapi::GetEndpoint};
 use flate2::read::GzDecoder;
 use serde_json::{Value, json};
 
@@ -47,6 +48,15 @@ pub(super) async fn install(session: &mut Session) -> Result<u8, Failure> {
         .out
         .done(&sentence, &json!({ "version": version, "platforms": platforms, "lock": lock }))
         .map(|()| crate::DONE)
+}
+
+/// Returns a sentence with the download of the right client, if the node at this address has another version.
+pub(crate) async fn other_version(acp: &Connection, address: &str) -> Option<String> {
+    let (own, health) = (env!("CARGO_PKG_VERSION"), acp.call::<GetHealth>("webapi", Empty {}).await.ok()?);
+    let version = health.version.replace(char::is_control, "");
+    (version != own).then(|| {
+        format!("this client has version {own}; the node has {version}, and its client at https://{address}/tools/")
+    })
 }
 
 /// Returns the HTTPS server of the session's node.

@@ -38,7 +38,7 @@ async fn link(session: &Session, name: &Name) -> Result<String, Failure> {
     let mut origin = web::origin(session).await?;
     if !session.acp().is_remote() {
         // The link is for somebody on another machine.
-        origin = origin.replace("localhost", &rustix::system::uname().nodename().to_string_lossy());
+        origin = origin.replace("localhost", &acp_io_platform::host_name());
     }
     let reply = session.call::<ResetUser>(AUTH, ResetUserRequest { name: name.clone(), second_factor: false }).await?;
     Ok(format!("{origin}/#setup={}", reply.secret.reveal()))

@@ -1,8 +1,9 @@
 //! `acpctl volume`: copies, uploads and downloads volumes.
 
-use std::{fs::File, io, os::unix::fs::OpenOptionsExt as _, path::Path, sync::Arc, time::Duration};
+use std::{fs::File, io, path::Path, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Failure, Name};
+use acp_io_platform::OpenOptionsExt as _;
 use acp_io_rpc::UpgradedStream;
 use acp_io_sparse_transfer::{TransferError, deliver, send, take};
 use acp_wire_api::storage::{

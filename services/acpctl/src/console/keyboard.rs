@@ -77,16 +77,9 @@ fn pass_on(chunks: &mpsc::Sender<io::Result<Vec<u8>>>) {
 /// Reads the next bytes. Returns none at the end of the input.
 fn read() -> io::Result<Vec<u8>> {
     let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        let count = match rustix::io::read(io::stdin(), &mut chunk) {
-            Err(rustix::io::Errno::INTR) => continue,
-            // The terminal was hung up.
-            Err(rustix::io::Errno::IO) => 0,
-            result => result?,
-        };
-        chunk.truncate(count);
-        return Ok(chunk);
-    }
+    let count = acp_io_platform::read_input(&mut chunk)?;
+    chunk.truncate(count);
+    Ok(chunk)
 }
 
 fn sort(mut bytes: Vec<u8>, is_terminal: bool) -> InputEvent {

@@ -7,16 +7,14 @@ use std::{
 
 use acp_base::{Code, Failure, Name};
 use acp_client::UpgradedStream;
+use acp_io_platform::Signals;
 use acp_wire_api::{Empty, Scope, auth::GetCaller, vmm::AttachProgram};
 use acp_wire_model::{
     Kind, Object,
     program::{Frame, Program, TerminalSize},
     user::AUTH,
 };
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    signal::unix::{SignalKind, signal},
-};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{CHUNK_BYTES, USUAL_SIZE, keyboard_failure, monitor};
 use crate::{
@@ -71,7 +69,7 @@ async fn converse(session: &mut Session, io: UpgradedStream) -> Result<u8, Failu
     let (mut output, mut input) = tokio::io::split(io);
     let broken = |error: std::io::Error| Failure::internal(format!("cannot use the terminal: {error}"));
     let mut keyboard = Keyboard::open_whole().map_err(broken)?;
-    let mut resized = signal(SignalKind::window_change()).map_err(broken)?;
+    let (mut resized, mut known) = (Signals::resize().map_err(broken)?, size());
     let (mut buffer, mut chunk, mut is_typing) = (Vec::new(), vec![0; CHUNK_BYTES], true);
     // Send input and read output at the same time: the program may stop reading until its output has been read.
     let mut outgoing = Vec::new();
@@ -99,7 +97,12 @@ async fn converse(session: &mut Session, io: UpgradedStream) -> Result<u8, Failu
                     Frame::InputEnds
                 }
             },
-            _resized = resized.recv() => Frame::Size(size()),
+            _hint = resized.next() => {
+                if std::mem::replace(&mut known, size()) == known {
+                    continue;
+                }
+                Frame::Size(known)
+            }
         };
         outgoing.extend(said.encode());
     }

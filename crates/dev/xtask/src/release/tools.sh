@@ -1,20 +1,31 @@
-# Fills the current directory with the tools. The environment has `version`, `programs` and `checkout`.
+# Fills the current directory with the tools. The environment has `version`, `programs`, `others` and `checkout`.
 work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
-platform=linux_amd64
 mirror=terraform/acp.internal/acp/acp
-mkdir -p acpctl/$platform ansible $mirror
-strip -o acpctl/$platform/acpctl "$programs/acpctl"
-
-provider=$work/terraform-provider-acp_v$version
-archive=terraform-provider-acp_${version}_$platform.zip
-strip -o "$provider" "$programs/terraform-provider-acp"
-touch --date "@$SOURCE_DATE_EPOCH" "$provider"
-zip --quiet --junk-paths -X "$mirror/$archive" "$provider"
-# Terraform's hash of a package is that of the list of its files.
-hash=$(cd "$work" && sha256sum "${provider##*/}" | openssl dgst -sha256 -binary | base64)
+mkdir -p ansible $mirror "$work/linux_amd64"
+for program in acpctl terraform-provider-acp; do strip -o "$work/linux_amd64/$program" "$programs/$program"; done
+archives= links=
+for directory in "$work/linux_amd64" ${others:+"$others"/*}; do
+    platform=${directory##*/} ending= remark=
+    case $platform in
+    linux_amd64) name='Linux on amd64' ;;
+    linux_arm64) name='Linux on arm64' ;;
+    windows_amd64) name=Windows ending=.exe remark=' (tested only with Wine)' ;;
+    darwin_arm64) name='macOS on Apple silicon' remark=' (never run: it was only compiled)' ;;
+    esac
+    install -D -t acpctl/$platform "$directory/acpctl$ending"
+    links="$links<li><a href=\"acpctl/$platform/acpctl$ending\" download>$name</a>$remark</li>"
+    provider=$work/terraform-provider-acp_v$version$ending
+    archive=terraform-provider-acp_${version}_$platform.zip
+    install "$directory/terraform-provider-acp$ending" "$provider"
+    touch --date "@$SOURCE_DATE_EPOCH" "$provider"
+    zip --quiet --junk-paths -X "$mirror/$archive" "$provider"
+    # Terraform's hash of a package is that of the list of its files.
+    hash=$(cd "$work" && sha256sum "${provider##*/}" | openssl dgst -sha256 -binary | base64)
+    archives="$archives${archives:+, }\"$platform\": {\"url\": \"$archive\", \"hashes\": [\"h1:$hash\"]}"
+done
 echo "{\"versions\": {\"$version\": {}}}" >$mirror/index.json
-echo "{\"archives\": {\"$platform\": {\"url\": \"$archive\", \"hashes\": [\"h1:$hash\"]}}}" >"$mirror/$version.json"
+echo "{\"archives\": {$archives}}" >"$mirror/$version.json"
 
 # Ansible's own archive has the time of its creation, and lists the files in the order of the file system.
 mkdir "$work/source" "$work/collection"
@@ -32,7 +43,9 @@ cat >index.html <<END
 <title>Tools for ACP $version</title>
 <body style="font-family: sans-serif; line-height: 1.5; max-width: 44em; margin: 2em auto; padding: 0 1em">
 <h1>Tools for ACP $version</h1>
-<p>Download <a href="acpctl/$platform/acpctl" download>acpctl for Linux on amd64</a>, make it executable, and run:</p>
+<p>Download the client <code>acpctl</code>:</p>
+<ul>$links</ul>
+<p>Make it executable, put it into your <code>PATH</code>, and run:</p>
 <pre>acpctl login NODE
 acpctl tools install</pre>
 <p>That installs the provider for Terraform and OpenTofu, and the <a href="ansible/acp-cluster.tar.gz">collection for Ansible</a>.

@@ -6,7 +6,6 @@
 use std::{
     fs::File,
     io::{self, Write},
-    os::fd::AsRawFd as _,
     path::Path,
     time::Duration,
 };
@@ -21,15 +20,15 @@ use acp_wire_api::{
     },
 };
 use acp_wire_model::{Kind, Object, snapshot::SnapshotStatus, system::SystemSpec};
-use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::{BLOCK_BYTES, IMAGE, SUMS, SYSTEM, disk_member, firmware_member, hex};
 use crate::{
     args::ExportArgs,
-    commands::{guest, import::interruption, summary},
+    commands::{guest, summary},
     error,
+    interruption::interruption,
     output::{age, now_ms, yaml},
     progress::Progress,
     session::Session,
@@ -100,7 +99,7 @@ pub(crate) async fn run(session: &mut Session, ExportArgs { name, file, snapshot
     written.map_err(|failure| failure.context(format!("cannot export {name}")))?;
     let stored = temporary.persist(&file);
     let length = stored
-        .and_then(|stored| File::open(directory)?.sync_all().and(stored.metadata()))
+        .and_then(|stored| acp_io_platform::sync_directory(directory).and(stored.metadata()))
         .map_err(|error| unwritable(&file, &error))?
         .len();
     if !spec.shares.is_empty() && session.out.is_for_people() {
@@ -145,6 +144,7 @@ async fn check_rights(session: &Session, spec: &SystemSpec, unused: &Name) -> Re
 
 /// A file with mode 0600 that disappears with this process, unless it gets a name.
 enum UnnamedFile {
+    #[cfg(target_os = "linux")]
     Anonymous(File),
     /// For file systems without `O_TMPFILE`, such as NFS. It remains if the process is killed.
     Hidden(tempfile::NamedTempFile),
@@ -152,16 +152,21 @@ enum UnnamedFile {
 
 impl UnnamedFile {
     fn create(directory: &Path) -> io::Result<Self> {
-        match rustix::fs::open(directory, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR) {
-            Ok(file) => Ok(Self::Anonymous(file.into())),
-            Err(_unsupported) => {
-                tempfile::Builder::new().prefix(".acp-export.").tempfile_in(directory).map(Self::Hidden)
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::fs::{Mode, OFlags, open};
+            if let Ok(file) =
+                open(directory, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)
+            {
+                return Ok(Self::Anonymous(file.into()));
             }
         }
+        tempfile::Builder::new().prefix(".acp-export.").tempfile_in(directory).map(Self::Hidden)
     }
 
     fn as_file(&self) -> &File {
         match self {
+            #[cfg(target_os = "linux")]
             Self::Anonymous(file) => file,
             Self::Hidden(file) => file.as_file(),
         }
@@ -171,14 +176,12 @@ impl UnnamedFile {
     fn persist(self, path: &Path) -> io::Result<File> {
         self.as_file().sync_all()?;
         match self {
+            #[cfg(target_os = "linux")]
             Self::Anonymous(file) => {
-                rustix::fs::linkat(
-                    CWD,
-                    format!("/proc/self/fd/{}", file.as_raw_fd()),
-                    CWD,
-                    path,
-                    AtFlags::SYMLINK_FOLLOW,
-                )?;
+                use std::os::fd::AsRawFd as _;
+
+                use rustix::fs::{AtFlags, CWD, linkat};
+                linkat(CWD, format!("/proc/self/fd/{}", file.as_raw_fd()), CWD, path, AtFlags::SYMLINK_FOLLOW)?;
                 Ok(file)
             }
             Self::Hidden(file) => file.persist_noclobber(path).map_err(|error| error.error),

@@ -7,12 +7,12 @@ use std::{
     collections::BTreeMap,
     fs::File,
     io::{self, Read, Seek, SeekFrom},
-    os::unix::fs::FileExt,
     time::Duration,
 };
 
 use acp_base::{ByteSize, Failure, Name, Uid};
 use acp_core_storage::{Content, HEAD_BYTES, inspect};
+use acp_io_platform::FileExt as _;
 use acp_io_rpc::UpgradedStream;
 use acp_io_sparse_transfer::{cut, deliver};
 use acp_wire_api::{
@@ -31,7 +31,7 @@ use tokio::io::AsyncReadExt;
 use super::{IMAGE, SUMS, SYSTEM, disk_member, firmware_member, hex};
 use crate::{
     args::ImportArgs,
-    commands::{apply::files, image, import, procedure, run::free_name},
+    commands::{apply::files, image, procedure, run::free_name},
     error,
     progress::Progress,
     session::Session,
@@ -131,11 +131,11 @@ async fn create(
     let job = job.ok_or_else(|| Failure::internal("the import has started no job"))?;
     let sent = tokio::select! {
         biased;
-        failure = import::interruption() => Err(failure),
+        failure = crate::interruption::interruption() => Err(failure),
         sent = archive.send_disks(session, &request) => sent,
     };
     if let Err(failure) = sent {
-        return Err(import::cancel(session, job, failure).await);
+        return Err(procedure::cancel_import(session, job, failure).await);
     }
     procedure::succeeded(procedure::follow(session, session.acp(), job).await?)?;
     plan.warnings.iter().for_each(|note| error::say(&format!("note: {note}")));

@@ -3,12 +3,12 @@
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
     path::Path,
     time::Duration,
 };
 
 use acp_base::{ByteSize, Failure};
+use acp_io_platform::OpenOptionsExt as _;
 use acp_io_rpc::UpgradedStream;
 use acp_io_sparse_transfer::read_change;
 use acp_wire_api::backup::{FilesRequest, ListFiles, ReadFiles};

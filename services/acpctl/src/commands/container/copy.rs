@@ -5,19 +5,19 @@
 
 use std::{
     io::{self, BufWriter},
-    os::unix::net::UnixStream,
     path::{Path, PathBuf},
 };
 
 use acp_base::{Change, Failure, Name};
 use acp_client::UpgradedStream;
+use acp_io_platform::{BlockingSocket, socket_pair};
 use acp_wire_api::vmm::AttachProgram;
 use acp_wire_model::{
     Kind,
     program::{FRAME_BYTES_MAX, FileCopy, Frame, Program},
 };
 use serde_json::json;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
 use super::spec_of;
 use crate::{
@@ -96,7 +96,7 @@ async fn download(session: &mut Session, name: &Name, path: &str, to: &Path) -> 
     place_at(&directory.path().join(top), &target).map_err(unwritable)
 }
 
-fn pack(from: &Path, mut archive: UnixStream) -> io::Result<()> {
+fn pack(from: &Path, mut archive: BlockingSocket) -> io::Result<()> {
     if from == Path::new(STREAM) {
         return pump(io::stdin(), &mut archive);
     }
@@ -115,7 +115,7 @@ fn pack(from: &Path, mut archive: UnixStream) -> io::Result<()> {
 }
 
 /// Unpacks an archive in a new directory on the file system of `to`.
-fn unpack(mut archive: UnixStream, to: &Path) -> io::Result<Option<tempfile::TempDir>> {
+fn unpack(mut archive: BlockingSocket, to: &Path) -> io::Result<Option<tempfile::TempDir>> {
     if to == Path::new(STREAM) {
         return pump(&mut archive, io::stdout()).map(|()| None);
     }
@@ -133,7 +133,7 @@ async fn transfer<T: Send + 'static>(
     session: &mut Session,
     name: &Name,
     copy: FileCopy,
-    work: impl FnOnce(UnixStream) -> io::Result<T> + Send + 'static,
+    work: impl FnOnce(BlockingSocket) -> io::Result<T> + Send + 'static,
 ) -> Result<(io::Result<T>, Result<(), Failure>), Failure> {
     session.go_to_system(name).await?;
     let system = session.get(Kind::System, name.as_str()).await?;
@@ -152,13 +152,10 @@ async fn transfer<T: Send + 'static>(
 pub(crate) async fn exchange<T: Send + 'static>(
     name: &Name,
     stream: UpgradedStream,
-    work: impl FnOnce(UnixStream) -> io::Result<T> + Send + 'static,
+    work: impl FnOnce(BlockingSocket) -> io::Result<T> + Send + 'static,
 ) -> Result<(io::Result<T>, Result<(), Failure>), Failure> {
-    let pair = UnixStream::pair().and_then(|(near, far)| {
-        near.set_nonblocking(true)?;
-        Ok((tokio::net::UnixStream::from_std(near)?, far))
-    });
-    let (mut near, far) = pair.map_err(|error| Failure::internal(format!("cannot create a socket: {error}")))?;
+    let (mut near, far) =
+        socket_pair().map_err(|error| Failure::internal(format!("cannot create a socket: {error}")))?;
     let local = tokio::task::spawn_blocking(move || work(far));
     let ((from_container, to_container), (from_work, to_work)) = (tokio::io::split(stream), near.split());
     let remote = tokio::select! {
@@ -172,7 +169,7 @@ pub(crate) async fn exchange<T: Send + 'static>(
 
 /// Sends the archive. The result of the copy arrives in the other direction, so this never returns.
 async fn send(
-    mut archive: tokio::net::unix::ReadHalf<'_>,
+    mut archive: impl AsyncRead + Unpin,
     mut container: WriteHalf<UpgradedStream>,
 ) -> std::convert::Infallible {
     let mut chunk = vec![0; FRAME_BYTES_MAX];
@@ -186,10 +183,7 @@ async fn send(
 }
 
 /// Receives the archive, if there is one, and the result.
-async fn receive(
-    mut container: ReadHalf<UpgradedStream>,
-    mut archive: tokio::net::unix::WriteHalf<'_>,
-) -> Result<(), Failure> {
+async fn receive(mut container: ReadHalf<UpgradedStream>, mut archive: impl AsyncWrite + Unpin) -> Result<(), Failure> {
     let (mut buffer, mut chunk, mut errors) = (Vec::new(), vec![0; FRAME_BYTES_MAX], Vec::new());
     loop {
         match Frame::take(&mut buffer).map_err(|error| Failure::internal(error.to_string()))? {

@@ -4,29 +4,19 @@
 //! are written.
 
 use std::{
-    fs::{self, File, Permissions},
-    io::{self, BufRead, BufReader, BufWriter, Read, Write},
-    os::{
-        fd::OwnedFd,
-        unix::{
-            fs::{MetadataExt, PermissionsExt},
-            net::UnixStream,
-        },
-    },
+    fs::{self, File},
+    io::{self, BufRead, BufReader, BufWriter, PipeReader, PipeWriter, Read, Write},
     path::{Path, PathBuf},
     process::Stdio,
 };
 
 use acp_base::{Code, Failure, Name};
+use acp_io_platform::{BlockingSocket, MetadataExt as _, set_mode};
 use acp_wire_api::vmm::{TransferFile, TransferFileRequest};
 use acp_wire_model::{Object, system::SystemSpec};
 
 use super::{PROGRAM_LIMIT, needs_ssh, ssh};
-use crate::{
-    commands::{container::copy::exchange, import::interruption},
-    console,
-    session::Session,
-};
+use crate::{commands::container::copy::exchange, console, interruption::interruption, session::Session};
 
 const UPLOAD: &str = include_str!("upload.sh");
 const DOWNLOAD: &str = include_str!("download.sh");
@@ -74,12 +64,14 @@ impl<'a> Machine<'a> {
         let script =
             |step: &str, stage: &str| words(UPLOAD, &[step, to, &name, &mode, &file.len().to_string(), &owners, stage]);
         let top = name.clone();
-        let work = move |stream| pack(&source, &top, stream);
         let (local, remote) = match self.execute(script("begin", "")).await {
-            Err(failure) if needs_ssh(&failure, &self.spec) => self.over_ssh(&script("all", ""), true, work).await?,
+            Err(failure) if needs_ssh(&failure, &self.spec) => {
+                self.over_ssh(&script("all", ""), true, move |_input, output| pack(&source, &top, output)).await?
+            }
             stage => {
                 let stage = stage?.trim_end_matches('\n').to_owned();
-                let (local, remote) = self.over_agent(format!("{stage}/data"), true, work).await;
+                let (local, remote) =
+                    self.over_agent(format!("{stage}/data"), true, move |stream| pack(&source, &top, stream)).await;
                 if local.is_err() || remote.is_err() {
                     self.remove(&stage).await;
                     (local, remote)
@@ -118,7 +110,8 @@ impl<'a> Machine<'a> {
         let (data, place) = (stage.path().join("data"), stage.path().join("data"));
         let (local, remote) = match self.execute(words(DOWNLOAD, &["begin", from])).await {
             Err(failure) if needs_ssh(&failure, &self.spec) => {
-                self.over_ssh(&words(DOWNLOAD, &["all", from]), false, move |stream| unpack(stream, &place)).await?
+                self.over_ssh(&words(DOWNLOAD, &["all", from]), false, move |input, _output| unpack(input, &place))
+                    .await?
             }
             said => {
                 let said = said?;
@@ -170,7 +163,7 @@ impl<'a> Machine<'a> {
         &self,
         path: String,
         is_upload: bool,
-        work: impl FnOnce(UnixStream) -> io::Result<()> + Send + 'static,
+        work: impl FnOnce(BlockingSocket) -> io::Result<()> + Send + 'static,
     ) -> Sides {
         let transferred = async {
             let monitor = console::monitor(self.session, &self.system)?.bulk();
@@ -188,16 +181,16 @@ impl<'a> Machine<'a> {
         &self,
         words: &[String],
         is_upload: bool,
-        work: impl FnOnce(UnixStream) -> io::Result<()> + Send + 'static,
+        work: impl FnOnce(PipeReader, PipeWriter) -> io::Result<()> + Send + 'static,
     ) -> Result<Sides, Failure> {
         let mut ssh = ssh::Login::wait(self.session, &self.system, None).await?.as_root(words);
-        let (near, far) =
-            UnixStream::pair().map_err(|error| Failure::internal(format!("cannot create a socket: {error}")))?;
-        let far = Stdio::from(OwnedFd::from(far));
-        let (input, output) = if is_upload { (far, Stdio::null()) } else { (Stdio::null(), far) };
+        let pipe = || io::pipe().map_err(|error| Failure::internal(format!("cannot create a pipe: {error}")));
+        let ((input, to_ssh), (from_ssh, output)) = (pipe()?, pipe()?);
+        let (input, output): (Stdio, Stdio) =
+            if is_upload { (input.into(), Stdio::null()) } else { (Stdio::null(), output.into()) };
         let child = ssh.stdin(input).stdout(output).stderr(Stdio::piped()).spawn().map_err(ssh::not_started)?;
         drop(ssh);
-        let local = tokio::task::spawn_blocking(move || work(near));
+        let local = tokio::task::spawn_blocking(move || work(from_ssh, to_ssh));
         let remote = tokio::select! {
             ended = child.wait_with_output() => {
                 ended.map_err(ssh::not_started).and_then(|ended| if ended.status.success() { Ok(()) } else { Err(self.refusal(&ended.stderr)) })
@@ -215,7 +208,7 @@ fn words(script: &str, arguments: &[&str]) -> Vec<String> {
     ["sh", "-c", script, "sh"].iter().chain(arguments).map(|word| (*word).to_owned()).collect()
 }
 
-fn pack(from: &Path, name: &str, mut stream: UnixStream) -> io::Result<()> {
+fn pack(from: &Path, name: &str, mut stream: impl Write) -> io::Result<()> {
     if !from.is_dir() {
         return super::pump(File::open(from)?, &mut stream);
     }
@@ -243,7 +236,7 @@ fn unpack(stream: impl Read, place: &Path) -> io::Result<()> {
         u32::from_str_radix(head.trim_end(), 8).map_err(|_error| io::Error::other("the guest has sent no file"))?;
     let mut file = File::create_new(place)?;
     super::pump(&mut stream, &mut file)?;
-    file.set_permissions(Permissions::from_mode(mode & 0o777))
+    set_mode(&file, mode & 0o777)
 }
 
 /// Moves a file or a directory to its place. Directories are merged, but never through a link.

@@ -1,17 +1,9 @@
 //! Runs OpenSSH with `acpctl tunnel` as its proxy, so that it reaches a guest behind NAT from any machine.
 
-use std::{
-    fs, io,
-    os::unix::{
-        fs::DirBuilderExt,
-        process::{CommandExt, ExitStatusExt},
-    },
-    path::PathBuf,
-    process::{ExitStatus, Stdio},
-    time::Duration,
-};
+use std::{fs, io, path::PathBuf, process::Stdio, time::Duration};
 
 use acp_base::{Code, Failure, Name};
+use acp_io_platform::{DirBuilderExt as _, exit_code, hand_over};
 use acp_wire_model::{
     Kind, Object,
     system::{SystemSpec, SystemState, SystemStatus},
@@ -85,18 +77,13 @@ pub(super) fn not_started(error: io::Error) -> Failure {
     Failure::precondition(format!("cannot run OpenSSH: {error}; install the package openssh-client"))
 }
 
-/// Returns an exit status as a shell reports it.
-pub(super) fn status(status: ExitStatus) -> u8 {
-    u8::try_from(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default())).unwrap_or(u8::MAX)
-}
-
 /// Returns the public key next to the contexts. It is created if it is missing.
 pub(crate) async fn own_key() -> Result<String, Failure> {
     let (directory, public) = (directory()?, format!("{KEY_FILE}.pub"));
     let failed =
         |error: io::Error| Failure::precondition(format!("cannot create a key in {}: {error}", directory.display()));
     // Several commands may need the first key at the same time.
-    let lock = fs::File::open(&directory).map_err(failed)?;
+    let lock = fs::File::create(directory.join("lock")).map_err(failed)?;
     lock.lock().map_err(failed)?;
     if !directory.join(&public).exists() {
         let mut keygen = Command::new("ssh-keygen");
@@ -209,7 +196,7 @@ impl Login {
 
     /// Replaces this process with OpenSSH.
     pub(super) fn interact(&self, words: &[String]) -> Result<u8, Failure> {
-        Err(not_started(self.command(&[]).args(words).as_std_mut().exec()))
+        hand_over(self.command(&[]).args(words).as_std_mut()).map(exit_code).map_err(not_started)
     }
 }
 
@@ -236,6 +223,7 @@ fn options(session: &Session, system: &Object, spec: &SystemSpec) -> Result<Vec<
         std::env::current_exe().map_err(|error| Failure::internal(format!("cannot find this program: {error}")))?;
     let tunnel = ["tunnel".to_owned(), system.uid.to_string(), "22".to_owned()];
     let words = [program.display().to_string()].into_iter().chain(session.options().iter().cloned()).chain(tunnel);
-    options.push(("ProxyCommand", words.map(|word| quoted(&word).replace('%', "%%")).collect::<Vec<_>>().join(" ")));
+    let quote = |word: String| if cfg!(windows) { format!("\"{word}\"") } else { quoted(&word) };
+    options.push(("ProxyCommand", words.map(|word| quote(word).replace('%', "%%")).collect::<Vec<_>>().join(" ")));
     Ok(options)
 }

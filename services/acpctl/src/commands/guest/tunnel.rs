@@ -6,11 +6,11 @@
 use std::{
     io,
     net::{IpAddr, Ipv4Addr},
-    os::unix::net::UnixStream,
     time::Duration,
 };
 
 use acp_base::{Code, Failure, Name};
+use acp_io_platform::{socket_pair, unbuffered_output};
 use acp_wire_api::network::{OpenTunnel, OpenTunnelRequest};
 use acp_wire_model::Kind;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -133,14 +133,13 @@ fn broken(error: io::Error) -> Failure {
 async fn use_standard_streams(guest: Box<dyn Stream>) -> Result<u8, Failure> {
     let (from_guest, mut to_guest) = tokio::io::split(guest);
     // Standard input and output may be files, which only threads can wait for.
-    let (near, far) = UnixStream::pair().map_err(broken)?;
+    let (mut near, far) = socket_pair().map_err(broken)?;
     let (mut input, mut output) = (far.try_clone().map_err(broken)?, far);
-    let mut near = near.set_nonblocking(true).and_then(|()| tokio::net::UnixStream::from_std(near)).map_err(broken)?;
     std::thread::spawn(move || {
         drop(pump(io::stdin().lock(), &mut input));
         drop(input.shutdown(std::net::Shutdown::Write));
     });
-    let mut stdout = std::fs::File::from(std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned().map_err(broken)?);
+    let mut stdout = unbuffered_output().map_err(broken)?;
     let printing = tokio::task::spawn_blocking(move || {
         let copied = pump(&mut output, &mut stdout);
         drop(output.shutdown(std::net::Shutdown::Read));

@@ -5,11 +5,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
 use acp_base::{ByteSize, Failure, Name};
+use acp_io_platform::MetadataExt as _;
 use acp_wire_api::orchestrator::{
     CheckStack, ORCHESTRATOR,
     stack::{BuildContext, CheckStackRequest, LocalFile, StackReport, StackSource},
@@ -282,7 +282,7 @@ pub(super) fn measure(directory: &Path) -> (String, ByteSize) {
         entries.sort_by_key(fs::DirEntry::file_name);
         let size = |entry: &fs::DirEntry| {
             let Ok(found) = entry.metadata() else { return 0 };
-            let of_file = (!found.is_dir()).then(|| (found.len(), found.mtime(), found.mtime_nsec()));
+            let of_file = (!found.is_dir()).then(|| (found.len(), found.modified().ok()));
             hash.update(format!("{:?}", (depth, entry.file_name(), found.mode(), of_file)));
             found.len().next_multiple_of(4096)
                 + if found.is_dir() && depth > 0 { add(&entry.path(), depth - 1, hash) } else { 0 }
