@@ -25,12 +25,12 @@ ceph auth caps client.acp mon 'profile rbd' osd 'profile rbd pool=vms namespace=
 in_lab rbd namespace create vms/acp
 eventually is_ready store
 
+firmware_in_machines
 volumes
 start_scribe 4
 snapshots
 backups /run/disk/backups
 containers
-firmware
 
 step "A frozen host loses its guest, and can never write through its old devices"
 on n2 sh -c 'for device in /dev/rbd[0-9]*; do setsid sleep 3600 3<>$device </dev/null >/dev/null 2>&1 & echo /proc/$!/fd/3; done >/run/held'

@@ -19,12 +19,12 @@ run on n1 wipefs --all "/dev/disk/by-id/$lun"
 eventually is_ready store
 run prints 'too little space.*enlarge the LUN' acpctl volume create store/huge --size 8GiB
 
+firmware_in_machines
 volumes
 start_scribe 4
 snapshots
 backups /run/disk/backups
 containers
-firmware
 
 step "A frozen host loses its guest, and its watchdog resets it when it wakes up"
 # A process that ACP does not know keeps writing to the LUN from n2.

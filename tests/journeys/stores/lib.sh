@@ -123,13 +123,26 @@ firmware() {
     step "UEFI variables, a TPM and a disc"
     run on n1 sh -ec 'head -c 1M /dev/zero >/run/disc.iso; printf "\1CD001" | dd of=/run/disc.iso bs=32k seek=1 conv=notrunc status=none
         acpctl image import disc /run/disc.iso --pool store; rm /run/disc.iso'
-    run acpctl system create windows --on n1 --floating --memory 128MiB --firmware uefi --tpm --cd disc --disk root,size=8MiB,pool=store --start
+    run acpctl system create windows --on n1 --floating --cpus 1 --memory 128MiB --firmware uefi --tpm --cd disc --disk root,size=8MiB,pool=store --start
     run acpctl system move windows n2
     run acpctl system stop --force windows
     run acpctl system start windows
     run prints '^windows .*running' acpctl system list
     run not prints 'has failed' acpctl system show windows
     run acpctl system delete --force --purge windows
+}
+
+# QEMU 7.2 crashes when a guest of its guest runs OVMF with KVM.
+firmware_in_machines() {
+    use_accelerator tcg
+    firmware
+    use_accelerator kvm
+}
+use_accelerator() {
+    for node in n1 n2; do
+        run on $node sh -ec "echo 'accelerator = \"$1\"' >$work/lab/$node/etc/hypervisor.toml; acpctl --yes service restart hypervisor"
+        eventually prints "^$node .* $1 " acpctl object list node
+    done
 }
 
 # rescue HEADING SOURCE: runs the commands of the manual on n1, after ACP has stopped there. Other programs judge the disks.

@@ -24,7 +24,7 @@ use acp_wire_api::{
         import::{ImportConvertedRequest, ImportPlan},
     },
 };
-use acp_wire_model::{Kind, job::JobState, system::Clock};
+use acp_wire_model::{Kind, system::Clock};
 use serde_json::json;
 
 use super::procedure;

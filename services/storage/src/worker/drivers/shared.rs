@@ -68,7 +68,7 @@ impl Worker {
     /// Waits for the lock on changes.
     pub(crate) async fn change(&self) -> Result<Change, WorkerError> {
         let here = Arc::clone(&self.changes).lock_owned().await;
-        let limit = self.config.lock_limit(self.pool.driver);
+        let limit = self.config.lock_limit(self.pool.spec().driver);
         if let Some(block) = self.pool.block.clone() {
             // The wait continues if the caller is gone, and no other change may begin before its end.
             return blocking(move || {
@@ -84,7 +84,7 @@ impl Worker {
     /// Stops merges and prevents new ones, on all nodes.
     pub(crate) async fn use_files(&self) -> Result<Use, WorkerError> {
         let here = self.merging.pause_merges().await;
-        let limit = self.config.lock_limit(self.pool.driver);
+        let limit = self.config.lock_limit(self.pool.spec().driver);
         let among_nodes = self.among_nodes(move |turns| {
             try_lock(turns, WAIT, Kind::Shared)?;
             wait(turns, USE, Kind::Shared, limit)?;
