@@ -49,6 +49,9 @@ const TICK: Duration = Duration::from_millis(500);
 /// Number of ticks between two checks whether this node has lost its locks.
 const CHECK_TICKS: u32 = 4;
 
+/// Time for which a helper that stops waits for the worker to close its volumes. Those of running guests stay open.
+const LEAVE_LIMIT: Duration = Duration::from_secs(3);
+
 /// Shortest and longest pause between two attempts to join the pool.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -145,8 +148,12 @@ impl BlockStoreHelper {
         context.ready();
         let marker = context.paths.run.join(TEMPLATE).join(format!("{}.lost", pool.uid.simple()));
         context.drain.run_until_cancelled(helper.maintain(&pool, &marker)).await;
-        if let Err(failure) = helper.with(Attachments::leave).await {
-            tracing::warn!(%failure, "cannot leave the pool");
+        let (mut pause, until) = (Backoff::new(TICK, TICK), tokio::time::Instant::now() + LEAVE_LIMIT);
+        while let Err(failure) = helper.with(Attachments::leave).await {
+            if !pause.until(until).await {
+                tracing::info!(%failure, "this node stays in the pool");
+                break;
+            }
         }
         Ok(())
     }

@@ -82,7 +82,7 @@ impl Attachments {
         Ok(())
     }
 
-    /// Leaves the pool, unless guests still use volumes.
+    /// Leaves the pool. Fails while volumes are in use.
     pub(super) fn leave(&mut self) -> io::Result<()> {
         for volume in self.volumes.keys().cloned().collect::<Vec<_>>() {
             if self.needed_lock(&volume)?.is_none() {
@@ -92,7 +92,7 @@ impl Attachments {
         if self.is_empty() {
             self.revoke_all().and_then(|()| fs::remove_dir(&self.nodes)).and_then(|()| self.engine.leave())
         } else {
-            Ok(())
+            failure("volumes are still in use")
         }
     }
 

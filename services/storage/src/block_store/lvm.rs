@@ -141,7 +141,7 @@ impl Lvm {
     }
 
     /// Returns an error if the LUN has data that does not belong to this pool.
-    fn check_owner(&self, group: &Group) -> io::Result<()> {
+    fn check_owner(&self, group: &Group, may_create: bool) -> io::Result<()> {
         let (source, own) = (self.source.display(), format!("{POOL_TAG}{}", self.pool));
         // The name selects devices of this host.
         let is_own_name = group
@@ -160,6 +160,13 @@ impl Lvm {
             None => {}
         }
         match run("wipefs", &["--noheadings", "--output=TYPE", &format!("/dev/{}", self.lun()?)])?.lines().next() {
+            // That may be this pool, whose paths have just returned.
+            Some("LVM2_member") if group.name.is_empty() && !may_create => failure(format!(
+                "cannot read the volume group on {source}: check the paths with `multipath -ll` and `dmesg`"
+            )),
+            Some(content) if !may_create => failure(format!(
+                "{source} contains other data than the pool ({content}): check that all nodes see the same LUN"
+            )),
             Some(content) => failure(format!(
                 "{source} is not empty ({content}): choose another LUN, or destroy its data with: wipefs --all {source}"
             )),
@@ -222,7 +229,7 @@ impl Engine for Lvm {
     fn join(&self, may_create: bool, on_lost: &dyn Fn() -> io::Result<()>) -> io::Result<()> {
         daemons::check_host()?;
         let mut group = self.read_group()?;
-        self.check_owner(&group)?;
+        self.check_owner(&group, may_create)?;
         let is_complete = group.list.volumes.contains_key(POOL_VOLUME);
         if !is_complete && !may_create {
             let text = format!(

@@ -39,7 +39,10 @@ pub(super) fn start() -> io::Result<()> {
     }
     set_kill_command()?;
     run("modprobe", &["dm_mod"])?;
-    run("systemctl", &["start", "wdmd", "sanlock", "lvmlockd"])?;
+    // The daemons ignore systemd while they have locks. After an upgrade of their packages they work, but their units cannot start.
+    if !uses_watchdog().unwrap_or(false) || run("lvmlockctl", &["--info"]).is_err() {
+        run("systemctl", &["start", "wdmd", "sanlock", "lvmlockd"])?;
+    }
     if !uses_watchdog()? && run("sanlock", &["client", "gets"])?.trim().is_empty() {
         run("systemctl", &["restart", "sanlock", "lvmlockd"])?;
     }

@@ -7,12 +7,14 @@ PATH=/usr/sbin:/usr/bin:/sbin:/bin
 lun=$(dmsetup deps --options devname "$1-lvmlock" | sed 's/.*(\(.*\)).*/\1/')
 if dmsetup table "$lun" 2>/dev/null | grep -q queue_if_no_path; then
     trap 'multipathd restorequeueing map "$lun" || :' EXIT
-    multipathd disablequeueing map "$lun" || :
+    multipathd disablequeueing map "$lun" || dmsetup message "$lun" 0 fail_if_no_path
 fi
 devices=$(dmsetup info --columns --noheadings --options name --select "name=~^acp[.]$1[.] || vgname=$1 && lvname!=lvmlock")
 for device in $devices; do
     # The command waits for the writes in progress. The device may have been removed meanwhile.
     dmsetup wipe_table --force --nolockfs --noudevsync "$device" || :
-    table=$(dmsetup table "$device" 2>/dev/null) || continue
-    case $table in *' linear '*) exit 1 ;; esac
+done
+tables=$(dmsetup table)
+for device in $devices; do
+    if echo "$tables" | grep -q "^$device: .* linear "; then exit 1; fi
 done
