@@ -1,5 +1,5 @@
 #!/bin/bash
-# A LUN has two paths, and multipath keeps writes for ever. A guest survives the loss of one path and of both, and is as fast as plain QEMU.
+# A LUN has two paths, and multipath keeps writes for ever. A guest survives the loss of one path and of both. Its disk is compared with plain QEMU.
 # packages: jq lvm2 lvm2-lockd sanlock open-iscsi multipath-tools tgt udev dosfstools mtools
 # programs: release
 . "$(dirname "$0")/lib.sh"
@@ -62,17 +62,22 @@ group=$(lvm n1 vgs --noheadings --options name | tr -d ' ')
 run lvm n1 lvcreate --yes --size 260M --name plain "$group"
 run on n1 sh -ec "qemu-img create -q -f qcow2 /dev/$group/plain 256M
     qemu-system-x86_64 -nodefaults -display none -daemonize -accel kvm -cpu host -machine q35 -m 128 -serial file:/run/plain.log \
-        -drive file=$target/acp-image/demo.qcow2,if=virtio,snapshot=on -drive file=$work/seed,format=raw,if=virtio,readonly=on \
+        -drive file=$target/acp-image/demo.qcow2,if=none,id=root,snapshot=on -device virtio-blk-pci,drive=root,bootindex=0 \
+        -drive file=$work/seed,format=raw,if=virtio,readonly=on \
         -drive file=/dev/$group/plain,format=qcow2,cache=none,if=none,id=data \
         -object iothread,id=io -device virtio-blk-pci,drive=data,serial=data,iothread=io </dev/null >/dev/null"
 run acpctl system create racer --on n1 --memory 128MiB --network none --user-data "$work/racer" --start \
     --disk root,image=demo --disk data,size=256MiB,pool=store
-has_enough() { [ "$(acpctl logs racer | grep -c '^racer: small')" -ge 30 ] || { sleep 28; return 1; }; }
-eventually has_enough
+# Each look takes processor time from the guests.
+has_enough() { [ "$("$@" | grep -c '^racer: small')" -ge 30 ] || { sleep 28; return 1; }; }
+eventually has_enough on n1 cat /run/plain.log
+eventually has_enough acpctl logs racer
 acpctl logs racer >acp.times
 on n1 cat /run/plain.log >plain.times
 median() { tr -d '\r' <"$1.times" | sed -n "s/^racer: $2 //p" | sort -n | awk '{ time[NR] = $1 } END { print time[int((NR + 1) / 2)] }'; }
 for workload in write read small; do
     own=$(median acp $workload) peer=$(median plain $workload)
     echo "$workload: ${own}0 ms, with plain QEMU ${peer}0 ms: $((100 * peer / own)) % of its speed"
+    # The goal is 95 %, but the times of one guest differ by a third under emulation.
+    run test $((100 * peer / own)) -ge 70
 done

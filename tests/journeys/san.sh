@@ -34,7 +34,7 @@ probe() { LC_ALL=C grep --text --only-matching --max-count 1 'probe-[0-9]\{19\}'
 eventually probe
 has_lost_nothing lab freeze n2
 before=$(probe)
-echo "Failover: $(failover_s) s, and $((SECONDS - since)) s until the guest has booted and written"
+failover_within 180
 run lab thaw n2
 eventually not on n2 true
 run test "$(probe)" = "$before"
@@ -46,7 +46,7 @@ has_lost_nothing lose_storage
 
 step "A power cut"
 has_lost_nothing lab kill n1
-echo "Failover: $(failover_s) s, and $((SECONDS - since)) s until the guest has booted and written"
+failover_within 180
 power_on n1
 eventually is_ready store
 

@@ -41,12 +41,16 @@ start_target() {
 cut_paths() { run on n1 nft "add table inet cut; add chain inet cut input { type filter hook input priority 0; }; add rule inet cut input tcp sport { $1 } drop"; }
 mend_paths() { run on n1 nft delete table inet cut; }
 
+has_passed() { ((SECONDS >= $1)); }
+
 # n1 loses the LUN for longer than its locks last. Its devices are disabled in time, so the watchdog does not reset it.
 lose_storage() {
     local boot=$(on n1 cat /proc/sys/kernel/random/boot_id)
     cut_paths '3260, 3261'
     eventually prints 'may hang|paused' acpctl system show scribe
     eventually not on n1 sh -c 'dmsetup table | grep "^acp[.].* linear"'
+    # The watchdog would have fired by then.
+    eventually has_passed $((since + 160))
     mend_paths
     eventually prints 'killed, because its node had lost access' acpctl event list
     run test "$(on n1 cat /proc/sys/kernel/random/boot_id)" = "$boot"

@@ -62,6 +62,7 @@ has_lost_nothing() {
 }
 # Prints the time from the fault until the new QEMU ran.
 failover_s() { echo $(($(acpctl -o json show scribe | jq .status.since_ms) / 1000 - fault_at)); }
+failover_within() { echo "Failover: $(failover_s) s, and $((SECONDS - since)) s until the guest has booted and written"; run test "$(failover_s)" -le "$1"; }
 restart() { run acpctl system stop --force scribe; run acpctl system start scribe; }
 
 volumes() {
