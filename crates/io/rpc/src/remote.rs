@@ -36,7 +36,10 @@ pub fn tune(stream: &TcpStream, silence_ms: u32) -> std::io::Result<()> {
     let probes = TcpKeepalive::new().with_time(PROBE_PAUSE).with_interval(PROBE_PAUSE);
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(silence))?;
-    #[cfg(not(target_os = "linux"))]
+    // Windows gives up after ten probes. Not all of its versions have the option.
+    #[cfg(windows)]
+    let _unused = silence;
+    #[cfg(target_os = "macos")]
     let probes = probes.with_retries(u32::try_from(silence.as_secs() / PROBE_PAUSE.as_secs()).unwrap_or(1).max(1));
     socket.set_tcp_keepalive(&probes)
 }
