@@ -88,15 +88,15 @@ use_client() {
     chmod +x "$user/${2#*/}"
     as "$user" "${client[@]}" --key-file key login 10.200.1.1 --fingerprint "$fingerprint"
     cp root/usr/lib/acp/demo.tar "$user"
-    as "$user" "${client[@]}" run ./demo.tar "$user" --network none --command 'sleep 3600'
+    as "$user" "${client[@]}" run ./demo.tar "$user" --network none --command '/bin/busybox sleep 3600'
     head -c 3M /dev/urandom >"$user/site/page"
     as "$user" "${client[@]}" cp site "$user:/"
-    run prints "^$(md5sum <"$user/site/page" | cut -c -32)" as "$user" "${client[@]}" exec "$user" -- md5sum /site/page
-    run not as "$user" "${client[@]}" exec "$user" -- false
+    run prints "^$(md5sum <"$user/site/page" | cut -c -32)" as "$user" "${client[@]}" exec "$user" -- /bin/busybox md5sum /site/page
+    run not as "$user" "${client[@]}" exec "$user" -- /bin/busybox false
     as "$user" "${client[@]}" cp "$user:/site" back
     run cmp "$user/site/page" "$user/back/page"
     printf 'kind: firewall\r\nname: %s\r\nspec: {}\r\n' "$user" >"$user/site.yaml"
-    as "$user" "${client[@]}" apply -f site.yaml
+    as "$user" "${client[@]}" apply --yes -f site.yaml
     run acpctl firewall show "$user"
 }
 

@@ -3,7 +3,7 @@
 profile=$1 cross=$PWD/target/cross rust=$(rustc --version | cut -d ' ' -f 2)
 shift
 [ -x "$cross/zig/bin/cargo-zigbuild" ] ||
-    { python3 -m venv --clear "$cross/zig"; "$cross/zig/bin/pip" install --quiet cargo-zigbuild==0.25.1 ziglang==0.15.2; }
+    { python3 -m venv --clear "$cross/zig"; "$cross/zig/bin/pip" install --quiet cargo-zigbuild==0.25.1 ziglang==0.16.0; }
 library=lib/rustlib/src/rust/library
 sources=$cross/rust-$rust/$library
 if [ ! -d "$sources" ] && { [ -d "$(rustc --print sysroot)/$library" ] || timeout 120 rustup component add rust-src 2>/dev/null; }; then
