@@ -48,7 +48,7 @@ cat >index.html <<END
 <p>Make it executable, put it into your <code>PATH</code>, and run:</p>
 <pre>acpctl login NODE
 acpctl tools install</pre>
-<p>That installs the provider for Terraform and OpenTofu, and the <a href="ansible/acp-cluster.tar.gz">collection for Ansible</a>.
+<p>That installs the provider for Terraform and OpenTofu (run so far only on Linux on amd64), and the <a href="ansible/acp-cluster.tar.gz">collection for Ansible</a>.
 If your machine trusts the certificate of this server, Terraform can also use <code>terraform/</code> below this address as a network mirror.</p>
 </html>
 END
