@@ -19,6 +19,8 @@ pub struct Connection {
     node: Option<Name>,
     has_key: bool,
     timeout: Duration,
+    /// Whether the limit was chosen with [`Connection::timeout`]. Otherwise the default stands for that of each service.
+    is_chosen: bool,
 }
 
 impl Connection {
@@ -34,12 +36,18 @@ impl Connection {
             None => client.with_root_key(),
         };
         let client = client.on(options.node.as_ref());
-        Ok(Self { client, node: options.node, has_key: options.key_file.is_some(), timeout: options.timeout })
+        Ok(Self {
+            client,
+            node: options.node,
+            has_key: options.key_file.is_some(),
+            timeout: options.timeout,
+            is_chosen: false,
+        })
     }
 
     /// Creates a connection from outside the cluster, with an API key or a session token.
     pub fn remote(remote: Arc<dyn Remote>, secret: &str, timeout: Duration) -> Self {
-        Self { client: Client::remote(remote, secret), node: None, has_key: true, timeout }
+        Self { client: Client::remote(remote, secret), node: None, has_key: true, timeout, is_chosen: false }
     }
 
     /// Returns whether the program runs outside the cluster.
@@ -50,12 +58,12 @@ impl Connection {
     /// Creates a connection from an existing client, which already has the key of its caller and calls services on
     /// `node`.
     pub fn over(client: Client, node: Name, timeout: Duration) -> Self {
-        Self { client, node: Some(node), has_key: true, timeout }
+        Self { client, node: Some(node), has_key: true, timeout, is_chosen: false }
     }
 
     /// Creates a connection from a client that has the rights of somebody else, without selecting a node.
     pub const fn delegated(client: Client, timeout: Duration) -> Self {
-        Self { client, node: None, has_key: true, timeout }
+        Self { client, node: None, has_key: true, timeout, is_chosen: false }
     }
 
     /// Returns a connection that ends each change after its plan; see [`Client::planning`].
@@ -79,7 +87,7 @@ impl Connection {
     /// Returns a connection with another time limit per call. The limit includes the time to connect to the service.
     #[must_use]
     pub fn timeout(&self, timeout: Duration) -> Self {
-        Self { timeout, ..self.clone() }
+        Self { timeout, is_chosen: true, ..self.clone() }
     }
 
     /// Returns a connection that reports each answered call, and the path that the call took, to `sink`.
@@ -117,8 +125,8 @@ impl Connection {
     pub fn service(&self, noun: &str) -> Result<ServiceClient, Failure> {
         let is_here = self.node.is_none() && !self.has_key && placement(noun) != Some(Placement::Single);
         self.check_socket(if is_here { noun } else { "agent" })?;
-        let timeout = if self.timeout == DEADLINE_DEFAULT { default_deadline(noun) } else { self.timeout };
-        Ok(self.client.service(noun).deadline(timeout))
+        let is_default = !self.is_chosen && self.timeout == DEADLINE_DEFAULT;
+        Ok(self.client.service(noun).deadline(if is_default { default_deadline(noun) } else { self.timeout }))
     }
 
     /// Returns a client for one instance of a daemon that has several instances on a node, like the monitor of a
@@ -203,7 +211,7 @@ impl Connection {
             Some(node) => *node == home,
             None => self.here().await.ok()? == home,
         };
-        (!was_there).then(|| self.on(Some(&home)).timeout(called.timeout))
+        (!was_there).then(|| called.on(Some(&home)))
     }
 
     fn check_socket(&self, noun: &str) -> Result<(), Failure> {

@@ -158,7 +158,7 @@ pub struct Global {
     // Without this, clap would print the descriptions of the values, with an empty line between all options.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT", hide_possible_values = true)]
     pub output: Format,
-    /// How long to wait for a response [default: 30s] and for a job to finish [default: 1h]
+    /// How long to wait for a response [default: 30s, storage 3m] and for a job to finish [default: 1h]
     #[arg(long, global = true, value_name = "TIME")]
     pub timeout: Option<Span>,
     /// Do not ask for confirmation

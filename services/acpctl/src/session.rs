@@ -59,16 +59,16 @@ impl Session {
         let timeout = global.timeout.map(|span| span.0);
         let (run_dir, key_file) = (global.run_dir.clone(), global.key_file.clone());
         let usual = Options::default();
-        let timeout_of_calls = timeout.unwrap_or(usual.timeout);
         let context = contexts::selected(global)?;
         let given_project = global.project.clone().or_else(|| context.as_ref()?.project.clone());
         let (acp, servers) = match context {
             Some(context) => {
                 let (secret, servers) = (context.secret()?, Servers::new(context.servers));
-                (Connection::remote(servers.clone(), &secret, timeout_of_calls), Some(servers))
+                (Connection::remote(servers.clone(), &secret, usual.timeout), Some(servers))
             }
-            None => (Connection::new(Options { run_dir, key_file, timeout: timeout_of_calls, ..usual })?, None),
+            None => (Connection::new(Options { run_dir, key_file, ..usual })?, None),
         };
+        let acp = timeout.map(|timeout| acp.timeout(timeout)).unwrap_or(acp);
         let format = global.output;
         let acp = if global.trace { acp.tracing(move |call| trace::say(format, &call)) } else { acp };
         let acp = if global.is_plan { acp.planning() } else { acp };
