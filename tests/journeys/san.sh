@@ -13,7 +13,7 @@ start_target
 run prints 'thick.*sanlock' acpctl pool create store --driver lvm --source "$lun" --nodes n1,n2 --no-wait
 pool_says 'has no watchdog.*modprobe softdog'
 for node in n1 n2; do run on $node modprobe softdog; done
-pool_says 'is not empty \(ext4\)'
+pool_says '(is not empty|other data than the pool) \(ext4\)'
 run test "$(head -c 8M lun | cksum)" = "$before"
 run on n1 wipefs --all "/dev/disk/by-id/$lun"
 eventually is_ready store

@@ -170,7 +170,7 @@ impl Engine for LoopEngine {
         })
     }
 
-    fn lock(&self, volume: &str, lock: Lock, _takes_over: bool) -> io::Result<bool> {
+    fn lock(&self, volume: &str, lock: Lock, _takeover: acp_storage::block_store::Takeover<'_>) -> io::Result<bool> {
         let is_exclusive = lock == Lock::Exclusive;
         self.with(|state| {
             let others = state

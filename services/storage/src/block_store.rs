@@ -16,10 +16,11 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Uid, sentence};
+use acp_client::Connection;
 use acp_io_command::{Command, Output};
 use acp_io_daemon::{Context, Daemon, Fatal, Router, boot_now};
 use acp_io_rpc::Backoff;
-use acp_wire_api::{Empty, Interface, block_store as api};
+use acp_wire_api::{Empty, Interface, block_store as api, hub::NodeFilter};
 use acp_wire_model::pool::PoolDriver;
 use attachments::Attachments;
 pub(crate) use attachments::IS_OPEN;
@@ -56,6 +57,9 @@ const LEAVE_LIMIT: Duration = Duration::from_secs(3);
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
+/// Time limit for the control plane to list the offline nodes.
+const PRESENCE_LIMIT: Duration = Duration::from_secs(5);
+
 /// Time limit of a tool. The removal of a large RBD image takes the longest.
 const TOOL_LIMIT: Duration = Duration::from_secs(3_600);
 
@@ -67,6 +71,9 @@ pub enum Lock {
     /// Excludes all other locks.
     Exclusive,
 }
+
+/// For the start of a system: the nodes that the cluster has lost. Only these are fenced for a short silence.
+pub type Takeover<'a> = Option<&'a [Uid]>;
 
 /// LVM or Ceph, as one node sees it. All calls block. Errors are sentences for operators.
 pub trait Engine: fmt::Debug + Send + Sync {
@@ -88,7 +95,7 @@ pub trait Engine: fmt::Debug + Send + Sync {
     /// Removes a volume on which no node has a lock, if it exists.
     fn remove(&self, volume: &str) -> io::Result<()>;
     /// Takes or converts the lock on a volume. Returns `false` if another node prevents that.
-    fn lock(&self, volume: &str, lock: Lock, takes_over: bool) -> io::Result<bool>;
+    fn lock(&self, volume: &str, lock: Lock, takeover: Takeover<'_>) -> io::Result<bool>;
     /// Returns the number of the device of a locked volume, with at least this size.
     fn device(&self, volume: &str, size_bytes: u64) -> io::Result<u64>;
     /// Removes the device of a volume, and releases the lock. Fails while the device is open.
@@ -114,6 +121,7 @@ pub struct BlockStoreHelper {
     may_create: Arc<Mutex<Option<bool>>>,
     /// The reason why this node has not joined the pool.
     joined: Arc<Mutex<Result<(), Failure>>>,
+    cluster: Connection,
 }
 
 /// Runs the daemon until it is stopped.
@@ -143,7 +151,8 @@ impl BlockStoreHelper {
         let (engine, nodes) = (engine(&pool, node), PathBuf::from(format!("/dev/acp/{}-{}", node.tail(12), pool.uid)));
         let attachments = Arc::new(Attachments::new(Arc::clone(&engine), nodes.clone()).into());
         let (listing, may_create, joined) = (Arc::default(), Arc::default(), Arc::new(Mutex::new(Err(joining(&pool)))));
-        let helper = Self { engine, attachments, listing, nodes: nodes.into(), may_create, joined };
+        let cluster = Connection::over(context.client.clone(), context.node(), PRESENCE_LIMIT);
+        let helper = Self { engine, attachments, listing, nodes: nodes.into(), may_create, joined, cluster };
         context.serve(helper.routes())?;
         context.ready();
         let marker = context.paths.run.join(TEMPLATE).join(format!("{}.lost", pool.uid.simple()));
@@ -151,7 +160,12 @@ impl BlockStoreHelper {
         let (mut pause, until) = (Backoff::new(TICK, TICK), tokio::time::Instant::now() + LEAVE_LIMIT);
         while let Err(failure) = helper.with(Attachments::leave).await {
             if !pause.until(until).await {
-                tracing::info!(%failure, "this node stays in the pool");
+                // Running guests keep their volumes.
+                if failure.code == Code::Unavailable {
+                    tracing::info!(%failure, "this node stays in the pool");
+                } else {
+                    tracing::warn!(%failure, "cannot leave the pool");
+                }
                 break;
             }
         }
@@ -215,11 +229,22 @@ impl BlockStoreHelper {
             let (request, owner, nodes) = (call.request, call.caller.uid, Arc::clone(&own.nodes));
             let opened = match request.access {
                 api::Access::Inspect => blocking(move || attachments::inspect(&nodes, &request.volume)).await?,
-                _ => own.with(move |all| all.open(&request, owner)).await?,
+                api::Access::Takeover => {
+                    let offline = own.offline_nodes().await;
+                    own.with(move |all| all.open(&request, owner, Some(&offline))).await?
+                }
+                _ => own.with(move |all| all.open(&request, owner, None)).await?,
             };
             Ok((Empty {}, opened.into_iter().map(Into::into).collect()))
         });
         router
+    }
+
+    /// Returns no node if the control plane does not answer.
+    async fn offline_nodes(&self) -> Vec<Uid> {
+        let reply = self.cluster.nodes().presence(NodeFilter { online: Some(false), ..NodeFilter::default() }).await;
+        let reply = reply.inspect_err(|failure| tracing::warn!(%failure, "cannot list the offline nodes"));
+        reply.into_iter().flat_map(|reply| reply.nodes).map(|presence| presence.node.uid).collect()
     }
 
     async fn list(self) -> Result<api::ListReply, Failure> {

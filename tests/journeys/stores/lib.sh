@@ -2,7 +2,7 @@
 desk=n1
 # A witness has no storage service.
 acpctl() { case $1 in volume | image | undelete) on n1 acpctl --yes "$@" ;; *) on $desk acpctl --yes "$@" ;; esac; }
-is_ready() { test "$(acpctl pool show "$1" | tee /dev/stderr | grep -cE '^n[12] +ready')" = 2; }
+is_ready() { test "$(acpctl pool show "$1" | tee /dev/stderr | grep -v stale | grep -cE '^n[12] +ready')" = 2; }
 pool_says() { eventually prints "$1" acpctl -o json pool show store; }
 last() { acpctl logs scribe | sed -n "s/^scribe: $1 \([0-9]*\).*/\1/p" | tail -n 1; }
 is_at_least() { [ "$(last "$1")" -ge "$2" ] 2>/dev/null; }

@@ -140,6 +140,6 @@ pub enum Access {
     Write,
     /// Reading and writing, with an exclusive lock.
     Exclusive,
-    /// The same for the start of a system. A node that has a lock and does not answer is fenced first.
+    /// The same for the start of a system. An offline node that has a lock and does not answer is fenced first.
     Takeover,
 }

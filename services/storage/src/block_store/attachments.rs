@@ -18,7 +18,7 @@ use acp_core_storage::RECORD_KEY;
 use acp_wire_api::block_store::{Access, CreateRequest, OpenRequest, ResizeRequest, SetMetadataRequest};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
-use super::{Engine, Lock, POOL_VOLUME, WANTED_KEY, entries, failure};
+use super::{Engine, Lock, POOL_VOLUME, Takeover, WANTED_KEY, entries, failure};
 use crate::worker::lock::{Kind, is_locked, try_lock};
 
 /// Bytes that are locked on descriptors that need a shared lock, and an exclusive one. QEMU, the worker and the shim use
@@ -82,7 +82,7 @@ impl Attachments {
         Ok(())
     }
 
-    /// Leaves the pool. Fails while volumes are in use.
+    /// Leaves the pool. `WouldBlock`: volumes are in use.
     pub(super) fn leave(&mut self) -> io::Result<()> {
         for volume in self.volumes.keys().cloned().collect::<Vec<_>>() {
             if self.needed_lock(&volume)?.is_none() {
@@ -92,7 +92,7 @@ impl Attachments {
         if self.is_empty() {
             self.revoke_all().and_then(|()| fs::remove_dir(&self.nodes)).and_then(|()| self.engine.leave())
         } else {
-            failure("volumes are still in use")
+            Err(io::Error::new(io::ErrorKind::WouldBlock, "volumes are still in use"))
         }
     }
 
@@ -123,7 +123,12 @@ impl Attachments {
     }
 
     /// Opens a volume for the user `owner`. Returns `None` if another node has a conflicting lock.
-    pub(super) fn open(&mut self, request: &OpenRequest, owner: u32) -> io::Result<Option<File>> {
+    pub(super) fn open(
+        &mut self,
+        request: &OpenRequest,
+        owner: u32,
+        takeover: Takeover<'_>,
+    ) -> io::Result<Option<File>> {
         let (volume, access) = (check_name(&request.volume)?, request.access);
         let is_exclusive = matches!(access, Access::Exclusive | Access::Takeover);
         let is_long = self.volumes.get(volume).is_some_and(|held| held.since.elapsed() > TURN);
@@ -137,7 +142,7 @@ impl Attachments {
             true => Lock::Exclusive,
             false => held.or(self.needed_lock(volume)?).unwrap_or(Lock::Shared),
         };
-        if held != Some(lock) && !self.lock(volume, lock, access == Access::Takeover)? {
+        if held != Some(lock) && !self.lock(volume, lock, takeover)? {
             return Ok(None);
         }
         let (path, number) = (self.nodes.join(volume), self.engine.device(volume, request.size_bytes)?);
@@ -160,7 +165,7 @@ impl Attachments {
             let released = match needed {
                 None if held.used.elapsed() > LINGER => self.release(&volume),
                 Some(Lock::Shared) if held.lock != needed && held.exclusive.elapsed() > LINGER => {
-                    self.lock(&volume, Lock::Shared, false).map(drop)
+                    self.lock(&volume, Lock::Shared, None).map(drop)
                 }
                 None | Some(_) => continue,
             };
@@ -188,10 +193,10 @@ impl Attachments {
         Ok(())
     }
 
-    fn lock(&mut self, volume: &str, lock: Lock, takes_over: bool) -> io::Result<bool> {
+    fn lock(&mut self, volume: &str, lock: Lock, takeover: Takeover<'_>) -> io::Result<bool> {
         let attachment = self.volumes.entry(volume.to_owned()).or_insert_with(|| Attachment::new(None));
         let before = attachment.lock.take();
-        let is_locked = self.engine.lock(volume, lock, takes_over)?;
+        let is_locked = self.engine.lock(volume, lock, takeover)?;
         attachment.lock = if is_locked { Some(lock) } else { before };
         Ok(is_locked)
     }

@@ -342,7 +342,7 @@ impl Engine for Lvm {
     }
 
     /// sanlock takes the locks of a dead host by itself, when that host's watchdog must have reset it.
-    fn lock(&self, volume: &str, lock: Lock, _takes_over: bool) -> io::Result<bool> {
+    fn lock(&self, volume: &str, lock: Lock, _takeover: super::Takeover<'_>) -> io::Result<bool> {
         let mode = if lock == Lock::Exclusive { "--activate=ey" } else { "--activate=sy" };
         let changed = self.try_lvm(&["lvchange", mode, &self.path(volume)])?;
         if changed.stderr.contains("by other host") {

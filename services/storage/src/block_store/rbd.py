@@ -133,11 +133,13 @@ def locks(image):
     return [(owner, cookie) for owner, cookie, _address in (image.list_lockers() or {"lockers": []})["lockers"]]
 
 
-def are_dead(image, conflicts, takes_over):
+def are_dead(image, conflicts, offline):
+    """`offline` lists the nodes that the cluster has lost. It is None unless a system starts."""
+    is_lost = all(cookie.split()[0] in (offline or []) for _owner, cookie in conflicts)
     clients = {cookie.split()[2] for _owner, cookie in conflicts} - set(fenced())
     watchers = {watcher["addr"] for watcher in image.watchers_list()}
     try:
-        is_silent = not clients & watchers or takes_over and not images.notify(f"rbd_header.{image.id()}", timeout_ms=ANSWER_MS)
+        is_silent = not clients & watchers or is_lost and not images.notify(f"rbd_header.{image.id()}", timeout_ms=ANSWER_MS)
     except rados.TimedOut:
         is_silent = True
     key = (image.id(), *sorted(conflicts))
@@ -145,10 +147,10 @@ def are_dead(image, conflicts, takes_over):
     if not is_silent or not set(conflicts) <= set(locks(image)):
         absent_since.pop(key, None)
         return False
-    return takes_over or not clients or time.monotonic() - absent_since.setdefault(key, time.monotonic()) > ABSENT_S
+    return offline is not None or not clients or time.monotonic() - absent_since.setdefault(key, time.monotonic()) > ABSENT_S
 
 
-def lock(name, mode, kernel, takes_over):
+def lock(name, mode, kernel, offline):
     own = f"{NODE} {mode} {kernel} {address}"
     with rbd.Image(images, name) as image:
         is_new = own not in [cookie for _owner, cookie in locks(image)]
@@ -158,7 +160,7 @@ def lock(name, mode, kernel, takes_over):
         conflicts = [(owner, cookie) for owner, cookie in present
                      if not cookie.startswith(NODE) and (mode == "exclusive" or " shared " not in cookie)]
         cookies = [cookie for _owner, cookie in conflicts]
-        if conflicts and not (all(len(cookie.split()) == 4 for cookie in cookies) and are_dead(image, conflicts, takes_over)):
+        if conflicts and not (all(len(cookie.split()) == 4 for cookie in cookies) and are_dead(image, conflicts, offline)):
             if is_new:
                 image.unlock(own)
             return False

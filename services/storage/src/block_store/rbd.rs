@@ -185,10 +185,10 @@ impl Engine for Rbd {
         self.call_with(&mut None, &json!(["remove", volume]))
     }
 
-    fn lock(&self, volume: &str, lock: Lock, takes_over: bool) -> io::Result<bool> {
+    fn lock(&self, volume: &str, lock: Lock, takeover: super::Takeover<'_>) -> io::Result<bool> {
         let mode = if lock == Lock::Exclusive { "exclusive" } else { "shared" };
         let client = property(&self.mapped(volume)?, "client_addr")?;
-        let is_locked = self.call(&json!(["lock", volume, mode, client, takes_over]))?;
+        let is_locked = self.call(&json!(["lock", volume, mode, client, takeover]))?;
         if is_locked && lock == Lock::Exclusive {
             // Otherwise an OSD could accept a write of a fenced client after one of this node.
             self.map("acp.none")
@@ -212,7 +212,7 @@ impl Engine for Rbd {
         let unmap = || fs::write(format!("{BUS}/remove_single_major"), &number);
         // udev opens a new device for a moment.
         let unmapped = poll(UNMAP_LIMIT, UNMAP_PAUSE, || io::Result::Ok(unmap().ok()))?.map_or_else(unmap, Ok);
-        unmapped.or_else(|error| self.lock(volume, Lock::Shared, false).and(Err(error)))
+        unmapped.or_else(|error| self.lock(volume, Lock::Shared, None).and(Err(error)))
     }
 
     fn attached(&self) -> io::Result<Vec<String>> {
