@@ -20,7 +20,10 @@ use acp_client::Connection;
 use acp_io_command::{Command, Output};
 use acp_io_daemon::{Context, Daemon, Fatal, Router, boot_now};
 use acp_io_rpc::Backoff;
-use acp_wire_api::{Empty, Interface, block_store as api, hub::NodeFilter};
+use acp_wire_api::{
+    Empty, Interface, block_store as api,
+    hub::{MemberLiveness, NodeFilter, NodePresence},
+};
 use acp_wire_model::pool::PoolDriver;
 use attachments::Attachments;
 pub(crate) use attachments::IS_OPEN;
@@ -242,9 +245,13 @@ impl BlockStoreHelper {
 
     /// Returns no node if the control plane does not answer.
     async fn offline_nodes(&self) -> Vec<Uid> {
-        let reply = self.cluster.nodes().presence(NodeFilter { online: Some(false), ..NodeFilter::default() }).await;
+        let reply = self.cluster.nodes().presence(NodeFilter::default()).await;
         let reply = reply.inspect_err(|failure| tracing::warn!(%failure, "cannot list the offline nodes"));
-        reply.into_iter().flat_map(|reply| reply.nodes).map(|presence| presence.node.uid).collect()
+        // A frozen node keeps its session for a while.
+        let is_down =
+            |node: &NodePresence| node.liveness.as_ref().is_some_and(|judged| judged.state == MemberLiveness::Down);
+        let nodes = reply.into_iter().flat_map(|reply| reply.nodes);
+        nodes.filter(|node| !node.online || is_down(node)).map(|presence| presence.node.uid).collect()
     }
 
     async fn list(self) -> Result<api::ListReply, Failure> {
