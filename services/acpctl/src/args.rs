@@ -14,6 +14,8 @@ mod health;
 pub(crate) mod help;
 mod hub;
 mod import;
+mod installer;
+mod job;
 mod limits;
 mod logs;
 mod method;
@@ -54,6 +56,8 @@ pub use self::{
     health::{HealthArgs, HistoryArgs, MetricsVerb},
     hub::HubVerb,
     import::ImportArgs,
+    installer::InstallerArgs,
+    job::{JobVerb, JobsArg},
     logs::{LogArgs, LogOptions},
     method::MethodCalls,
     node::{
@@ -221,6 +225,8 @@ pub enum Command {
         /// The new file, a tar archive with gzip
         file: PathBuf,
     },
+    /// Add the answers for one server to a copy of the installer image
+    Installer(InstallerArgs),
     /// Install the Terraform provider and the Ansible collection
     #[command(subcommand)]
     Tools(ToolsVerb),
@@ -466,32 +472,6 @@ pub struct NamesArg {
     /// Their names
     #[arg(value_name = "NAME", required = true)]
     pub names: Vec<Name>,
-}
-
-/// Commands for jobs.
-#[derive(Clone, Debug, Subcommand)]
-pub enum JobVerb {
-    /// Show the progress of jobs until they end; fails if a job does
-    Watch(JobsArg),
-    /// Cancel jobs; their changes are undone
-    Cancel {
-        /// The jobs.
-        #[command(flatten)]
-        jobs: JobsArg,
-        /// Give up a procedure without undoing its steps, also if its node is lost
-        #[arg(long)]
-        force: bool,
-    },
-    /// Continue paused jobs with your rights
-    Resume(JobsArg),
-}
-
-/// Several jobs.
-#[derive(Clone, Debug, Args)]
-pub struct JobsArg {
-    /// Job IDs, or unique beginnings or ends of them
-    #[arg(value_name = "ID", required = true)]
-    pub ids: Vec<String>,
 }
 
 #[cfg(test)]

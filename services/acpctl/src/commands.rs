@@ -20,6 +20,7 @@ mod image;
 #[cfg(target_os = "linux")]
 mod import;
 mod in_turn;
+pub(crate) mod installer;
 mod job;
 pub(crate) mod login;
 mod logs;
@@ -134,9 +135,11 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Ha(HaVerb::Status) => ha::run(session).await,
         Command::Selftest { nodes, wait } => selftest::run(session, nodes, wait).await,
         Command::Tools(args::ToolsVerb::Install) => tools::install(session).await,
-        Command::Login(_) | Command::Logout | Command::Context(_) | Command::SupportBundle { .. } => {
-            Err(Failure::internal("this command needs no session"))
-        }
+        Command::Login(_)
+        | Command::Logout
+        | Command::Context(_)
+        | Command::Installer(_)
+        | Command::SupportBundle { .. } => Err(Failure::internal("this command needs no session")),
         Command::User(UserVerb::Reset { name, second_factor }) => user::reset(session, name, second_factor).await,
         Command::Access(AccessVerb::Why { user, object }) => user::reason(session, user, object).await,
         Command::Whoami => user::whoami(session).await,

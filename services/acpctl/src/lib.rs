@@ -116,6 +116,13 @@ fn start(mut cli: Cli, parser: &clap::Command, slots: &[short_names::Slot]) -> R
         if let args::Command::SupportBundle { file } = &cli.command {
             return commands::support_bundle::run(&cli.global, file).await;
         }
+        if let args::Command::Installer(arguments) = &cli.command {
+            let (sentence, result) = (
+                commands::installer::write(arguments)?,
+                serde_json::json!({ "image": arguments.new_image.to_string_lossy() }),
+            );
+            return output::Output::new(cli.global.output).done(&sentence, &result).map(|()| DONE);
+        }
         let is_local = contexts::selected(&cli.global)?.is_none();
         if is_local && cfg!(not(target_os = "linux")) {
             return Err(Failure::precondition("this machine is not a node; log in to one: acpctl login NODE"));

@@ -59,6 +59,8 @@ enum Action {
     Build,
     /// Makes a release: the Debian packages, a signed apt repository, the tools, the manual and signed checksums.
     Release(release::Release),
+    /// Makes the installer image for a package, outside a release.
+    Installer(release::installer::Installer),
     /// Builds the manual in target/book, and checks its links.
     ///
     /// Installs mdBook and lychee below target/tools, unless they are in the search path.
@@ -138,6 +140,7 @@ fn dispatch(action: Action) -> Result<ExitCode> {
         Action::Web(options) => web::web(&options),
         Action::Build => programs::release().map(drop),
         Action::Release(options) => release::release(&options),
+        Action::Installer(options) => release::installer::installer(&options),
         Action::Docs { pictures } => docs::docs(pictures),
         Action::Test(options) => test::test(&options),
         Action::ComposeCorpus { directory } => compose_corpus::count(&directory),

@@ -2,6 +2,7 @@
 //!
 //! **Invariants**: the directory is replaced in one step, when everything is complete. It never contains a private key.
 
+pub(crate) mod installer;
 pub(crate) mod package;
 mod sbom;
 mod tools;
@@ -41,7 +42,7 @@ pub(crate) struct Release {
     /// Creates the keys if they are missing. Nodes accept upgrades only with the keys of their installed package.
     #[arg(long)]
     new_keys: bool,
-    /// Packs the checkout as it is, for your own hosts: without other platforms, a tag, a changelog entry or recorded tests.
+    /// Packs the checkout as it is, for your own hosts: without other platforms, the installer image, a tag, a changelog entry or recorded tests.
     #[arg(long)]
     host_only: bool,
     /// Like --host-only, with the debug build, because an optimised build takes long.
@@ -76,6 +77,7 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     );
     if is_tagged {
         check_checkout(&workspace(), VERSION)?;
+        installer::check_user()?;
     }
     check_keys(&keys, options.new_keys)?;
 
@@ -89,7 +91,17 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     ensure!(!new.exists() || new.join("apt").exists(), "{} is in the way: move it", new.display());
     remove(&new)?;
     fs::create_dir_all(new.join("apt")).with_context(|| format!("cannot make {}", new.display()))?;
-    let made = fill(&new, &out, &programs, others.as_deref(), &version, &keys).and_then(|()| replace(&out, &new));
+    let made = fill(&new, &out, &programs, others.as_deref(), &version, &keys)
+        .and_then(|()| match is_tagged {
+            true => installer::write(
+                &new.join(format!("acp_{version}_amd64.deb")),
+                &new.join(format!("acp_{version}_amd64.iso")),
+                true,
+            ),
+            false => Ok(()),
+        })
+        .and_then(|()| sign_checksums(&new, &keys))
+        .and_then(|()| replace(&out, &new));
     remove(&new).and(made)?;
     if is_tagged {
         git(&workspace(), &["tag", "--annotate", "--message", &format!("ACP {VERSION}"), &format!("v{VERSION}")])?;
@@ -123,7 +135,7 @@ fn fill(new: &Path, earlier: &Path, programs: &Path, others: Option<&Path>, vers
     let made = out::step("packages", |_note| {
         Ok([package::pack(programs, Some(new), version, keys)?, package::pack_witness(version)?])
     })?;
-    out::step("repository and signatures", |_note| {
+    out::step("signed repository", |_note| {
         let old = fs::read_dir(earlier.join("apt")).into_iter().flatten().flatten().map(|entry| entry.path());
         for file in old.filter(|file| file.extension().is_some_and(|extension| extension == "deb")) {
             copy(&file, "apt")?;
@@ -133,12 +145,15 @@ fn fill(new: &Path, earlier: &Path, programs: &Path, others: Option<&Path>, vers
             copy(file, "apt")?;
             fs::remove_file(file)?;
         }
-        sign_repository(&new.join("apt"), keys)?;
-        let script = r#"sums=$(find . -type f -printf '%P\0' | LC_ALL=C sort -z | xargs -0 sha256sum)
-            echo "$sums" >"$0"
-            gpg --batch --armor --detach-sign "$0""#;
-        output(with_gpg(keys, script).arg(CHECKSUMS).current_dir(new)).map(drop)
+        sign_repository(&new.join("apt"), keys)
     })
+}
+
+fn sign_checksums(new: &Path, keys: &Path) -> Result<()> {
+    let script = r#"sums=$(find . -type f -printf '%P\0' | LC_ALL=C sort -z | xargs -0 sha256sum)
+        echo "$sums" >"$0"
+        gpg --batch --armor --detach-sign "$0""#;
+    output(with_gpg(keys, script).arg(CHECKSUMS).current_dir(new)).map(drop)
 }
 
 /// Indexes and signs the packages in a directory, as a flat apt repository. The public key is stored there as `acp.gpg`.

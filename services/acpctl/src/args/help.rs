@@ -29,7 +29,7 @@ pub(crate) const GROUPS: [(&str, &str); 9] = [
         "Monitoring",
         "health selftest support-bundle top history metrics why what-if alarm mute rule element pipeline source event job",
     ),
-    ("Cluster", "status cluster node role hub domain ha lease primary service upgrade window"),
+    ("Cluster", "status cluster node role hub domain ha lease primary service upgrade window installer"),
     ("Users and access", "web login logout whoami context user grant project provider session key access"),
     ("Automation", "stack apply tools undo proposal manifest object completion"),
 ];

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The program that the faulty package replaces. It is the guard, so the whole node fails.
-pub(super) const SHIM: &str = "acp-shim";
+pub(crate) const SHIM: &str = "acp-shim";
 
 /// Start of the command for an upgrade. Under emulation, services are slow enough to be reported for a moment.
 const START: &str = "acpctl --yes upgrade start --watch 10s";
@@ -70,7 +70,7 @@ pub(crate) fn test(release: &str) -> Result<()> {
 }
 
 /// Builds a package of these programs. No step runs the backup worker, so its debug build is used for all versions.
-pub(super) fn pack(programs: &Path, shim: &Path, version: &str) -> Result<PathBuf> {
+pub(crate) fn pack(programs: &Path, shim: &Path, version: &str) -> Result<PathBuf> {
     let dir = workspace().join("target/dist/programs");
     fs::create_dir_all(&dir)?;
     for (from, program) in [(programs, "acp"), (programs, "acpctl"), (&Build::Debug.dir(), BACKUP_WORKER)] {
