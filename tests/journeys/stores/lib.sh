@@ -125,6 +125,8 @@ firmware() {
     run on n1 sh -ec 'head -c 1M /dev/zero >/run/disc.iso; printf "\1CD001" | dd of=/run/disc.iso bs=32k seek=1 conv=notrunc status=none
         acpctl image import disc /run/disc.iso --pool store; rm /run/disc.iso'
     run acpctl system create windows --on n1 --floating --cpus 1 --memory 128MiB --firmware uefi --tpm --cd disc --disk root,size=8MiB,pool=store --start
+    # Under two levels of emulation, the firmware would take so much time that its node could lose the lease.
+    run acpctl system set windows --cpu-max 30%
     run acpctl system move windows n2
     run acpctl system stop --force windows
     run acpctl system start windows
