@@ -243,7 +243,9 @@ impl Engine for Lvm {
             group.name = format!("acp{}", self.pool.tail(10));
             let (tag, device) = (format!("--addtag={POOL_TAG}{}", self.pool), format!("/dev/{}", self.lun()?));
             let options = ["vgcreate", "--locktype=sanlock", "--metadatasize=64m", "--physicalextentsize=4m"];
-            self.lvm(&[&options[..], &["--setautoactivation=n", &tag, &group.name, &device]].concat())?;
+            // LVM's global lock is in the first group of a host, which may be gone. Only one node creates a group on a LUN.
+            let more = ["--lockopt=skipgl", "--setautoactivation=n", &tag, &group.name, &device];
+            self.lvm(&[&options[..], &more].concat())?;
         }
         self.group.lock().clone_from(&group.name);
         match daemons::lockspace(&group.name)? {

@@ -47,8 +47,8 @@ const FILES: [(&str, &str); 4] = [
 ];
 /// Size of the sparse disk
 const DISK_BYTES: u64 = 8 << 30;
-/// World wide name of an empty SCSI disk of the same size.
-pub(super) const LUN: &str = "0x5000000000000001";
+/// World wide names of empty SCSI disks of the same size.
+pub(super) const LUNS: [&str; 3] = ["0x5000000000000001", "0x5000000000000002", "0x5000000000000003"];
 /// The node takes 100 MB, its guest 400. The rest caches the packages. With 3 GiB and without `la57`, a nested guest has
 /// crashed the kernel under QEMU 7.2.
 const MEMORY_MIB: u32 = 2_048;
@@ -126,7 +126,6 @@ impl Machine {
         }
         filled_disk(&dir.join("brought"), bytes, &brought)?;
         fs::remove_dir_all(&brought)?;
-        File::create(dir.join("lun"))?.set_len(DISK_BYTES)?;
         output(
             command("qemu-img", &["create", "-q", "-f", "qcow2", "-F", "raw", "-b", "disk"]).arg(&own).current_dir(dir),
         )?;
@@ -141,13 +140,13 @@ impl Machine {
             qemu.arg("-drive").arg(format!("file={file},format={format},if=none,id={file},cache=unsafe"));
             qemu.arg("-device").arg(format!("{device},drive={file}"));
         }
-        qemu.args(["-drive", "file=lun,format=raw,if=none,id=lun,cache=unsafe,discard=unmap"]);
-        qemu.args([
-            "-device",
-            "virtio-scsi-pci",
-            "-device",
-            &format!("scsi-hd,drive=lun,physical_block_size=4096,wwn={LUN}"),
-        ]);
+        qemu.args(["-device", "virtio-scsi-pci"]);
+        for (number, name) in LUNS.iter().enumerate() {
+            File::create(dir.join(name))?.set_len(DISK_BYTES)?;
+            qemu.arg("-drive").arg(format!("file={name},format=raw,if=none,id=lun{number},cache=unsafe,discard=unmap"));
+            let sector_bytes = if number == 0 { 4_096 } else { 512 };
+            qemu.arg("-device").arg(format!("scsi-hd,drive=lun{number},physical_block_size={sector_bytes},wwn={name}"));
+        }
         qemu.args(["-device", "virtio-rng-pci", "-device", "virtio-net-pci,netdev=line", "-netdev"]);
         qemu.arg(format!("user,id=line,restrict=on,hostfwd=tcp:127.0.0.1:{port}-10.0.2.15:22"));
         qemu.current_dir(dir).stdin(Stdio::null()).stdout(Stdio::null());

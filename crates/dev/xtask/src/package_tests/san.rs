@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::{
-    debian::{self, LUN, Machine},
+    debian::{self, LUNS, Machine},
     install::{INSTALL, PAGE, REBOOT, REBOOTED, USABLE},
     upgrade::{SHIM, pack},
 };
@@ -28,7 +28,11 @@ pub(crate) fn test(release: &str) -> Result<()> {
     step("installed", &format!("{INSTALL}~test1_amd64.deb"))?;
     wait("a usable node", USABLE)?;
     step("a watchdog", "modprobe softdog && echo softdog >/etc/modules-load.d/softdog.conf")?;
-    step("the pool is created", &format!("acpctl --yes pool create san --driver lvm --source wwn-{LUN}"))?;
+    let create = |name: &str, lun: &str| format!("acpctl --yes pool create {name} --driver lvm --source wwn-{lun}");
+    step("the pools are created", &format!("{}; {}", create("first", LUNS[1]), create("san", LUNS[0])))?;
+    step("the pool with LVM's global lock is deleted", "acpctl --yes pool delete first")?;
+    wait("its lockspace has ended", "test $(sanlock client gets | grep -c '^s lvm_') = 1")?;
+    step("another pool is created", &create("third", LUNS[2]))?;
     step(
         "a guest is created, with a snapshot",
         "acpctl image import demo /mnt/demo.qcow2
