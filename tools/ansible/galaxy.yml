@@ -1,6 +1,6 @@
 namespace: acp
 name: cluster
-version: 0.1.0
+version: 0.1.0-rc.1
 readme: README.md
 authors: [The ACP authors]
 description: Manages the objects of an ACP cluster, and lists its systems as an inventory.

@@ -35,7 +35,7 @@ connect() {
 
 # Gives the client a line to the nodes, on which only port 9943 is open, and installs the tools.
 connect_laptop() {
-    local plugins=home/.terraform.d/plugins/acp.internal/acp/acp/0.1.0/linux_$(dpkg --print-architecture)
+    local plugins=home/.terraform.d/plugins/acp.internal/acp/acp/0.1.0-rc.1/linux_$(dpkg --print-architecture)
     connect client 192.0.2.2 192.0.2.2
     at client nft 'table inet laptop { chain output { type filter hook output priority 0; oif cluster tcp dport != 9943 reject; }; }'
     fingerprint=$(acpctl -o json web | jq --exit-status --raw-output .fingerprint)

@@ -1,6 +1,6 @@
 terraform {
   required_providers {
-    acp = { source = "acp.internal/acp/acp" }
+    acp = { source = "acp.internal/acp/acp", version = "0.1.0-rc.1" }
   }
 }
 

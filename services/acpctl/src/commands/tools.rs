@@ -40,14 +40,15 @@ pub(super) async fn install(session: &mut Session) -> Result<u8, Failure> {
     store_collection(&collections, &collection).map_err(|error| unwritten(&collections, error))?;
     let options: String = platforms.iter().map(|platform| format!(" -platform={platform}")).collect();
     let lock = format!("tofu providers lock -fs-mirror={}{options}", plugins.display());
+    // Without an exact version, Terraform ignores a release candidate.
+    let requirement = format!("acp = {{ source = \"{PROVIDER}\", version = \"{version}\" }}");
     let sentence = format!(
         "installed version {version} of the provider {PROVIDER} and of the collection acp.cluster\n\
+         In required_providers, write: {requirement}\n\
          To make a lock file for all platforms, run this with tofu or terraform: {lock}"
     );
-    session
-        .out
-        .done(&sentence, &json!({ "version": version, "platforms": platforms, "lock": lock }))
-        .map(|()| crate::DONE)
+    let result = json!({ "version": version, "platforms": platforms, "requirement": requirement, "lock": lock });
+    session.out.done(&sentence, &result).map(|()| crate::DONE)
 }
 
 /// Returns a sentence with the download of the right client, if the node at this address has another version.
