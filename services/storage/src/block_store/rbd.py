@@ -194,6 +194,8 @@ def remove(name):
         rbd.RBD().remove(images, name)
     except rbd.ImageNotFound:
         pass
+    except rbd.ImageBusy:
+        raise Refusal(f"another client has it open: find that with `rbd status {SOURCE}/{name}`")
 
 
 def connect():
