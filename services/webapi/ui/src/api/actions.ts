@@ -346,6 +346,14 @@ export const startUpgrade = (how: UpgradeRequest): Action => ({
     .filter(Boolean)
     .join(" "),
 });
+export const selftest = (): Action => ({
+  label: "Run selftest",
+  ...post("/v1/selftest", {}, {}),
+  scope: "admin",
+  isJob: true,
+  command: "acpctl selftest",
+  ask: { title: "Run the selftest?", about: "Small guests are started on each server, tested, and deleted." },
+});
 export const changeUpgrade = (verb: "pause" | "resume" | "abort"): Action => ({
   label: upper(verb),
   command: `acpctl upgrade ${verb}`,

@@ -12,6 +12,7 @@ export const jobTitle = (job: Resource<"job">): string => {
   if (verb === "replica-sync" && system) return `Replicate ${system} to ${repository}`;
   if (verb === "system-launch") return `Create and start ${name}`;
   if (verb === "stack-up") return `Deploy ${name}`;
+  if (verb === "selftest") return "Selftest";
   if (verb === "node-balance") return "Balance the nodes";
   if (verb === "system-disk-move") return `Move a disk of ${name}`;
   if (verb === "backup-restore") return `Restore ${system ?? name}`;
@@ -26,7 +27,8 @@ export const jobTitle = (job: Resource<"job">): string => {
 
 /** The page of the object that a job works on. */
 export function objectOf(job: Resource<"job">): { name: string; to: string } {
-  const { object_kind: kind, object_name: name = "" } = statusOf(job);
+  const { object_kind: kind, object_name: name = "", verb } = statusOf(job);
+  if (verb === "selftest") return { name: "checks", to: "/nodes" };
   return { name, to: kind ? pageOf(kind, name).to : "/events" };
 }
 

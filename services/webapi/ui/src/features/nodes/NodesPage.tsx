@@ -18,6 +18,7 @@ import { Balance } from "./Balance";
 import { AddNodeButton, JoinButton } from "./buttons";
 import { FailoverPart } from "./Failover";
 import { maintenanceWord } from "./Reboot";
+import { Selftest } from "./Selftest";
 import { Upgrades } from "./Upgrades";
 
 export function NodesPage() {
@@ -135,6 +136,7 @@ export function NodesPage() {
       )}
       {members.length > 1 && <Balance />}
       <Upgrades />
+      <Selftest />
       <LaterSections page="nodes" except={["node", "pipeline", "primary", "project", "proposal", "upgrade"]} />
     </Page>
   );
