@@ -15,6 +15,7 @@ installer() { run "$bin/acpctl" installer acp.iso "$@" --key id.pub; }
 # Each look takes processor time from the machines.
 is_usable() { on "$1" test -e /var/lib/acp/has-defaults || { sleep 15; return 1; }; }
 says() { eventually grep --text --extended-regexp "$2" "$1.log"; }
+is_installed() { says "$1" 'ACP is installed|To start again' | grep 'is installed'; }
 
 # power_on NODE IMAGE DISK...: n1 has BIOS and a CD drive, n2 has Secure Boot and a USB stick. Both boot from the image first.
 power_on() {
@@ -68,29 +69,39 @@ rm used.iso vague.iso
 step "BIOS, a CD and DHCP. The CD stays in its drive"
 installer n1.iso --hostname n1 --disk serial=system
 power_on n1 n1.iso system data
-says n1 'ACP is installed|Now you|has failed|could not|written nothing' | grep 'is installed'
+is_installed n1
 eventually is_usable n1
 says n1 "https://$n1:9943 and enter the setup code"
+says n1 "fingerprint $(acpctl -o json web | jq --exit-status --raw-output .fingerprint)"
 run test "$(grep --text --count 'ACP is installed' n1.log)" = 1
 run prints xfs on n1 findmnt /var/lib/acp/storage
 run prints '^root (L|\*)' on n1 passwd --status root
 
-step "Secure Boot, a USB stick, RAID 1 and a fixed address. The host joins the cluster"
+step "Secure Boot, a USB stick, a fixed address, and RAID 1 on used disks beside another array. The host joins the cluster"
+run prints 'wipe needs disks with serial=' installer n2.iso --hostname n2 --disk name=sda --wipe
+# Disks of an earlier array: one is erased, and one stays. n1 makes them, because this kernel may have no RAID.
+run on n1 'cd /var/tmp; truncate --size 64M 0 1; mdadm --create /dev/md9 --run --level 1 --raid-devices 2 --assume-clean \
+    $(losetup --find --show 0) $(losetup --find --show 1) && mdadm --stop /dev/md9 && losetup --detach-all'
+on n1 cat /var/tmp/0 >old.disk
+on n1 cat /var/tmp/1 | dd of=left.disk conv=notrunc status=none
 run acpctl cluster init site
 install -m 600 <(acpctl -o json node token create | jq --exit-status --raw-output .join_code) token
-installer n2.iso --hostname n2 --disk serial=left --disk serial=right --address $n2/24 --gateway $router --dns $router --join token
+installer n2.iso --hostname n2 --disk serial=left --disk serial=right --wipe --address $n2/24 --gateway $router --dns 192.0.2.53 --join token
 cp /usr/share/OVMF/OVMF_VARS_4M.ms.fd variables.fd
-power_on n2 n2.iso left right
-says n2 'ACP is installed|Now you|has failed|could not|written nothing' | grep 'is installed'
+old=$(checksums old)
+power_on n2 n2.iso old left right
+is_installed n2
+run test "$(checksums old)" = "$old"
 eventually is_usable n2
 eventually on n2 test ! -e /etc/acp/join-token
 run prints 'ecure boot enabled' on n2 dmesg
 run test "$(on n2 cat /proc/mdstat | grep -c '\[UU\]')" = 3
 
 step "The hosts share no key, and pass the selftest"
-keys() { on "$1" 'cat /etc/machine-id /etc/ssh/ssh_host_*.pub' | cut -d ' ' -f -2; }
-run test "$({ keys n1; keys n2; } | sort --unique | wc -l)" = 8
-run acpctl selftest
+keys() { on "$1" 'cat /etc/machine-id /etc/ssh/ssh_host_*.pub; acpctl -o json web | grep -o "fingerprint.*"' | cut -d ' ' -f -2; }
+run test "$({ keys n1; keys n2; } | sort --unique | wc -l)" = 10
+run acpctl selftest | tee selftest.log
+run test "$(grep --count --extended-regexp '^(pass|warn)  n[12]  (boot|network|container|snapshot|migration) ' selftest.log)" = 10
 run test "$(checksums data)" = "$data"
 
 step "The host boots without its first disk"

@@ -69,7 +69,7 @@ fn read(file: &Path, prompt: &str) -> Result<String, Failure> {
 }
 
 /// Checks the format of a token. The error message does not contain the text, because it may be another secret.
-fn checked(text: &str) -> Result<String, Failure> {
+pub(crate) fn checked(text: &str) -> Result<String, Failure> {
     let is_hex = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_hexdigit());
     // A join code has addresses before its token.
     let token =

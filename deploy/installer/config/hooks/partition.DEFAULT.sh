@@ -8,5 +8,5 @@ skiptask debconf repository updatebase instsoft
 
 "$FAI/check" || die "The installer has written nothing. To start again: reboot -f"
 . "$LOGDIR/disks.var"
-"$FAI/prepare" || die "The disks could not be prepared. To start again: reboot -f"
+"$FAI/prepare" || die "The disks could not be prepared. To start again, use an image with --wipe"
 setup-storage -X -f "$LOGDIR/disk_config" |& tee "$LOGDIR/format.log"

@@ -21,6 +21,9 @@ const LABEL_OFFSET: u64 = 0x8028;
 /// Beginnings of the types of public SSH keys.
 const KEY_TYPES: [&str; 4] = ["ssh-ed25519 ", "ssh-rsa ", "ecdsa-sha2-", "sk-"];
 
+/// Length of the last part of a join code.
+const SECRET_DIGITS: usize = 64;
+
 /// Writes the new image, which only its owner can read. Returns a sentence that says what it does.
 pub(crate) fn write(args: &InstallerArgs) -> Result<String, Failure> {
     let (answers, new) = (answers(args)?, args.new_image.display());
@@ -62,6 +65,14 @@ fn answers(args: &InstallerArgs) -> Result<Vec<(&'static str, String)>, Failure>
     if args.disks.len() > 2 || args.disks.len() == 2 && args.disks[0] == args.disks[1] {
         return Err(Failure::invalid("give one disk, or two different ones for RAID 1"));
     }
+    if args.wipe && !args.disks.iter().all(|disk| disk.starts_with("serial=") || disk.starts_with("wwn=")) {
+        return Err(Failure::invalid(
+            "--wipe needs disks with serial= or wwn=: a name or a model can match the wrong disk",
+        ));
+    }
+    if let Some(server) = args.dns.iter().find(|server| server.is_unspecified() || server.is_multicast()) {
+        return Err(Failure::invalid(format!("{server} is not the address of a DNS server")));
+    }
     if let Some(((address, length), gateway)) = args.address.zip(args.gateway)
         && !is_neighbour(address, length, gateway)
     {
@@ -73,7 +84,7 @@ fn answers(args: &InstallerArgs) -> Result<Vec<(&'static str, String)>, Failure>
     let all = [
         ("grub.cfg", vec![format!("set id={id}")]),
         ("id", vec![id]),
-        ("hostname", vec![args.hostname.to_string()]),
+        ("hostname", vec![args.hostname.clone()]),
         ("keys", keys),
         ("disks", args.disks.clone()),
         ("wipe", args.wipe.then(|| "erase".to_owned()).into_iter().collect()),
@@ -127,9 +138,14 @@ fn public_keys(file: &Path) -> Result<Vec<String>, Failure> {
 }
 
 fn token(file: &Path) -> Result<String, Failure> {
-    let token = lines(file)?.into_iter().next().filter(|line| line.starts_with("acpj/") && line.contains("/acpt."));
+    let is_whole = |line: &String| line.rsplit('.').next().is_some_and(|secret| secret.len() == SECRET_DIGITS);
+    let line = lines(file)?.into_iter().next().filter(|line| line.starts_with("acpj/") && is_whole(line));
+    let token = line.and_then(|line| crate::secret::checked(&line).ok());
     token.ok_or_else(|| {
-        Failure::invalid(format!("{} does not begin with a join code from `acpctl node token create`", file.display()))
+        Failure::invalid(format!(
+            "{} does not begin with a whole join code from `acpctl node token create`",
+            file.display()
+        ))
     })
 }
 
@@ -142,4 +158,34 @@ fn check_label(image: &Path) -> Result<(), Failure> {
     is_installer
         .then_some(())
         .ok_or_else(|| Failure::invalid(format!("{} is not ACP's installer image", image.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateway_is_another_host_of_the_subnet() {
+        for (address, length, gateway, is_valid) in [
+            ("192.0.2.5", 24, "192.0.2.1", true),
+            ("192.0.2.5", 25, "192.0.2.129", false),
+            ("192.0.2.5", 24, "192.0.2.5", false),
+            ("192.0.2.5", 24, "fe80::1", false),
+            ("2001:db8::5", 64, "fe80::1", true),
+            ("2001:db8::5", 64, "2001:db8:0:1::1", false),
+        ] {
+            let [address, gateway] = [address, gateway].map(|text| text.parse().expect("an address"));
+            assert_eq!(is_neighbour(address, length, gateway), is_valid, "{gateway} for {address}/{length}");
+        }
+    }
+
+    #[test]
+    fn only_public_keys_get_into_an_image() {
+        let (file, key) = (tempfile::NamedTempFile::new().expect("a file"), format!("ssh-ed25519 {}", "A".repeat(68)));
+        let read = |text: &str| fs::write(&file, text).map(|()| public_keys(file.path()).ok()).expect("written");
+        assert_eq!(read(&format!("# Anna\r\n{key}\r\n\r\n")), Some(vec![key.clone()]));
+        for text in ["", &key[..40], &format!("{key}\n-----BEGIN OPENSSH PRIVATE KEY-----")] {
+            assert_eq!(read(text), None, "{text}");
+        }
+    }
 }
