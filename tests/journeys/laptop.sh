@@ -25,7 +25,10 @@ run cmp first.deb site/acp_*.deb
 step "Debian's tools accept it, and reject a changed package"
 run gpgv --keyring "$work/site/apt/acp.gpg" site/SHA256SUMS.asc site/SHA256SUMS
 run env --chdir site sha256sum --check --quiet SHA256SUMS
-run not grep --recursive --files-with-matches --file <(sed -n 2p keys/package.key) site
+dpkg-deb --extract site/acp_*.deb root
+run test -z "$(grep --recursive --files-with-matches --fixed-strings -e "$(sed -n 2p keys/package.key)" -e 'PGP PRIVATE KEY BLOCK-----' site root 2>&1)"
+run not prints secret gpg --homedir keys --list-packets site/apt/acp.gpg
+rm -r root
 run lintian --allow-root --fail-on error site/*.deb
 python3 -m venv venv && venv/bin/pip install --quiet 'cyclonedx-python-lib[json-validation]'
 run venv/bin/python -c 'import sys; from cyclonedx.validation.json import JsonStrictValidator; from cyclonedx.schema import SchemaVersion
@@ -37,6 +40,7 @@ run apt_get download acp acp-witness
 rm acp-witness_*.deb
 printf x | dd of="$(echo site/apt/acp-witness_*.deb)" bs=1 seek=200 conv=notrunc status=none
 run prints 'Hash Sum mismatch' apt_get download acp-witness
+run prints 'was changed, or has other keys' release
 
 step "A node runs the programs of the package, and serves its tools"
 dpkg-deb --extract acp_*.deb root
@@ -54,10 +58,10 @@ for user in anna ben; do
 done
 
 step "Ben uses the lock file of Anna"
-cat >anna/main.tf <<'END'
+cat >anna/main.tf <<END
 terraform {
   required_providers {
-    acp = { source = "acp.internal/acp/acp" }
+    $(jq --raw-output .requirement anna/installed.json)
   }
 }
 resource "acp_firewall" "office" { name = "office" }

@@ -27,8 +27,10 @@ use crate::{
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// File with the checksums. It also marks a directory as a release, which may be replaced.
 const CHECKSUMS: &str = "SHA256SUMS";
+
+/// Entries of a release, besides those that begin with `acp`. A directory with any other is never replaced.
+const ENTRIES: [&str; 7] = [CHECKSUMS, "SHA256SUMS.asc", "CHANGELOG.md", "apt", "docs", "sbom.cdx.json", "tools"];
 
 /// Options of `release`.
 #[derive(Args, Debug)]
@@ -69,12 +71,8 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     let keys = std::path::absolute(keys)?;
     let out = std::path::absolute(options.out.clone().unwrap_or_else(|| workspace().join("target/dist/release")))?;
     ensure!(!keys.starts_with(&out), "the keys must not be in {}, which gets published", out.display());
-    let is_empty = fs::read_dir(&out).map_or(!out.exists(), |mut entries| entries.next().is_none());
-    ensure!(
-        is_empty || out.join(CHECKSUMS).exists(),
-        "{} is no earlier release: choose another directory",
-        out.display()
-    );
+    check_replaceable(&out)?;
+    let commit = is_tagged.then(|| git(&workspace(), &["rev-parse", "HEAD"])).transpose()?;
     if is_tagged {
         check_checkout(&workspace(), VERSION)?;
         installer::check_user()?;
@@ -103,13 +101,45 @@ pub(crate) fn release(options: &Release) -> Result<()> {
         .and_then(|()| sign_checksums(&new, &keys))
         .and_then(|()| replace(&out, &new));
     remove(&new).and(made)?;
-    if is_tagged {
-        git(&workspace(), &["tag", "--annotate", "--message", &format!("ACP {VERSION}"), &format!("v{VERSION}")])?;
+    if let Some(commit) = commit {
+        let (message, tag) = (format!("ACP {VERSION}"), format!("v{VERSION}"));
+        git(&workspace(), &["tag", "--annotate", "--message", &message, &tag, commit.trim()])?;
     }
     out::line(format_args!("keep {}: upgrades accept only packages that are signed with its keys", keys.display()));
     out::line(format_args!("install it with: apt install {}/acp_{version}_amd64.deb", out.display()));
     out::line(format_args!("on a witness, add: {}/acp-witness_{version}_all.deb", out.display()));
     Ok(())
+}
+
+/// Fails unless a directory is missing, empty, or contains a release and nothing else.
+fn check_replaceable(out: &Path) -> Result<()> {
+    if !out.exists() {
+        return Ok(());
+    }
+    let entries = fs::read_dir(out).with_context(|| format!("cannot read {}", out.display()))?;
+    let names: Vec<String> = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into()).collect();
+    let is_own = |name: &String| {
+        ENTRIES.contains(&name.as_str()) || name.starts_with("acp_") || name.starts_with("acp-witness_")
+    };
+    ensure!(
+        names.is_empty() || out.join("apt/InRelease").exists() && names.iter().all(is_own),
+        "{} contains other files than a release, and would be replaced: choose another directory",
+        out.display()
+    );
+    Ok(())
+}
+
+/// Copies the packages of an earlier repository. Fails unless these keys have signed them, because they get signed again.
+fn copy_earlier_packages(earlier: &Path, repository: &Path, keys: &Path) -> Result<()> {
+    let script = r#"release=$(gpg --batch --quiet --decrypt InRelease)
+        packages=$(cat Packages; echo .)
+        echo "$release" | grep --quiet "^ $(printf %s "${packages%.}" | sha256sum | cut -c -64) "
+        sums=$(echo "$packages" | awk '$1 == "Filename:" { file = $2 } $1 == "SHA256:" { print $2 "  " file }')
+        cp $(echo "$sums" | cut -c 67-) "$0"
+        cd "$0" && echo "$sums" | sha256sum --check --quiet >&2"#;
+    output(with_gpg(keys, script).arg(repository).current_dir(earlier)).map(drop).with_context(|| {
+        format!("{} was changed, or has other keys: restore it, or choose another directory", earlier.display())
+    })
 }
 
 /// Returns the directory of the programs.
@@ -128,6 +158,9 @@ fn build(is_debug: bool) -> Result<PathBuf> {
 /// Writes all files into `new`. `earlier` may contain the previous release.
 fn fill(new: &Path, earlier: &Path, programs: &Path, others: Option<&Path>, version: &str, keys: &Path) -> Result<()> {
     let copy = |from: &Path, to: &str| output(command("cp", &["--recursive"]).arg(from).arg(new.join(to)));
+    if earlier.join("apt").exists() {
+        copy_earlier_packages(&earlier.join("apt"), &new.join("apt"), keys)?;
+    }
     copy(&docs::build(programs)?, "docs")?;
     copy(&workspace().join("CHANGELOG.md"), "CHANGELOG.md")?;
     out::step("tools", |_note| tools::pack(programs, others, &new.join("tools")))?;
@@ -136,10 +169,6 @@ fn fill(new: &Path, earlier: &Path, programs: &Path, others: Option<&Path>, vers
         Ok([package::pack(programs, Some(new), version, keys)?, package::pack_witness(version)?])
     })?;
     out::step("signed repository", |_note| {
-        let old = fs::read_dir(earlier.join("apt")).into_iter().flatten().flatten().map(|entry| entry.path());
-        for file in old.filter(|file| file.extension().is_some_and(|extension| extension == "deb")) {
-            copy(&file, "apt")?;
-        }
         for file in &made {
             copy(file, ".")?;
             copy(file, "apt")?;
@@ -157,7 +186,7 @@ fn sign_checksums(new: &Path, keys: &Path) -> Result<()> {
 }
 
 /// Indexes and signs the packages in a directory, as a flat apt repository. The public key is stored there as `acp.gpg`.
-pub(crate) fn sign_repository(repository: &Path, keys: &Path) -> Result<()> {
+fn sign_repository(repository: &Path, keys: &Path) -> Result<()> {
     packages::ensure(&["apt-utils"])?;
     let script = r#"gpg --export 'ACP packages' >acp.gpg
         apt-ftparchive packages . >Packages
@@ -243,6 +272,20 @@ fn remove(directory: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_with_other_files_is_not_replaced() {
+        let out = tempfile::tempdir().expect("a directory");
+        for (script, is_replaced) in [
+            ("true", true),
+            ("touch SHA256SUMS", false),
+            ("mkdir apt; touch apt/InRelease acp_1_amd64.deb", true),
+            ("touch notes.txt", false),
+        ] {
+            output(command("sh", &["-ec", script]).current_dir(&out)).expect("it runs");
+            assert_eq!(check_replaceable(out.path()).is_ok(), is_replaced, "{script}");
+        }
+    }
 
     #[test]
     fn only_a_clean_tested_and_described_commit_is_released() {

@@ -1,12 +1,16 @@
-//! Lists the components of a release in the format CycloneDX: the crates of all Cargo workspaces, and the packages of the web interface.
+//! Lists the components of a release in the format CycloneDX: the crates of all Cargo workspaces, the packages of the web interface,
+//! and Docker Compose.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
 use super::VERSION;
-use crate::command::{cargo, output, workspace};
+use crate::{
+    command::{cargo, output, workspace},
+    programs::COMPOSE,
+};
 
 /// Directories of the Cargo workspaces.
 const WORKSPACES: [&str; 3] = [".", "tools/terraform", "crates/dev/launcher"];
@@ -25,8 +29,7 @@ pub(super) fn write(file: &Path) -> Result<()> {
         components.insert(purl, component);
     };
     for directory in WORKSPACES {
-        let mut metadata =
-            cargo(&["metadata", "--locked", "--format-version=1", "--filter-platform=x86_64-unknown-linux-gnu"]);
+        let mut metadata = cargo(&["metadata", "--locked", "--format-version=1"]);
         let metadata: Value = serde_json::from_str(&output(metadata.current_dir(workspace().join(directory)))?)?;
         for package in metadata["packages"].as_array().into_iter().flatten().filter(|one| !one["source"].is_null()) {
             add("cargo", package["name"].as_str().unwrap_or_default(), package);
@@ -38,6 +41,9 @@ pub(super) fn write(file: &Path) -> Result<()> {
             add("npm", name, package);
         }
     }
+    let compose = crate::recipe::build(COMPOSE)?.join(COMPOSE);
+    let version = output(Command::new(compose).args(["version", "--short"]))?;
+    add("golang", "github.com/docker/compose", &json!({ "version": version.trim(), "license": "Apache-2.0" }));
     let own = json!({ "type": "application", "name": "acp", "version": VERSION, "licenses": [{ "expression": "Apache-2.0" }] });
     let components: Vec<Value> = components.into_values().collect();
     let sbom = json!({ "bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1, "metadata": { "component": own }, "components": components });
