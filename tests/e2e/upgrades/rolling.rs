@@ -1,5 +1,5 @@
 //! Rolling upgrades, in a lab of their own. Each node has its own programs and its own dpkg database. `deploy/host` and
-//! dpkg are the real ones; scripts take the place of apt and systemd, which the task `upgrade-debian-12` tests. A
+//! dpkg are the real ones; scripts take the place of apt and systemd, which the journey `upgrade` tests. A
 //! package contains only a script that puts fresh links to the programs in place.
 
 use std::{

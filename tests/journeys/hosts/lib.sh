@@ -26,7 +26,8 @@ unpack_package() {
     echo 'accelerator = "tcg"' >package/etc/acp/hypervisor.toml
 }
 
-# install_host HOST SERVICE...: creates its files in the directory HOST, with ACP and these services enabled.
+# install_host HOST SERVICE...: creates its files in the directory HOST, with these services enabled. It gets the files
+# in `package`, which are ACP's unless the journey has created that directory.
 install_host() {
     [ -e package ] || unpack_package
     mkdir "$1" "$1.changes" "$1.work"
@@ -39,7 +40,7 @@ install_host() {
     # Without systemd-resolved, the managers write resolv.conf themselves.
     [[ $* = *resolved* ]] || rm "$1"/{usr/sbin/resolvconf,etc/network/if-*.d/resolved}
     systemd-sysusers --root "$work/$1" 2>/dev/null
-    systemctl --quiet --root "$work/$1" enable acp "${@:2}"
+    systemctl --quiet --root "$work/$1" enable "${@:2}" $([ ! -e package/usr/lib/acp ] || echo acp)
 }
 
 # groups_of HOST: prints its control groups in the hierarchies that systemd uses.
@@ -66,7 +67,7 @@ power_on() {
 
 # cut_power HOST: ends all its processes at once. Its /run and its links are lost.
 cut_power() {
-    kill -KILL "$(init_of "$1")"
+    ! init_of "$1" >/dev/null || kill -KILL "$(init_of "$1")"
     wait "$(cat "$1.pid")" || :
     rm "$1.pid"
     find $(groups_of "$1") -depth -type d -delete

@@ -3,4 +3,3 @@
 mod debian;
 pub(crate) mod install;
 pub(crate) mod san;
-pub(crate) mod upgrade;

@@ -1,13 +1,12 @@
 //! Tests the package on Debian: installs it, restarts the host and upgrades while a guest runs, removes it, and purges
 //! it.
 
+use std::path::PathBuf;
+
 use anyhow::{Result, ensure};
 
-use super::{
-    debian::{self, Machine},
-    upgrade::{SHIM, pack},
-};
-use crate::{command::workspace, image, out, programs};
+use super::debian::{self, Machine};
+use crate::{command::workspace, image, out, programs, release};
 
 /// Fails with an explanation unless the guest's page is reachable at the guest's latest address.
 pub(super) const PAGE: &str = "address=$(acpctl logs web | sed -n 's/.*web is up at \\([0-9.]*\\).*/\\1/p' | tail -n 1)
@@ -46,18 +45,17 @@ const GUARDED: &str = "test $(systemctl show --value --property NRestarts acp) -
 /// Runs the test on a Debian release. Both versions have the same programs, because daemons detect that their files
 /// were replaced.
 pub(crate) fn test(release: &str) -> Result<()> {
-    let programs = programs::release()?;
-    let (shim, guest) = (programs.join(SHIM), image::path());
-    let [first, second] = out::step("two packages", |_note| {
-        Ok([pack(&programs, &shim, "0.1.0~test1")?, pack(&programs, &shim, "0.1.0~test2")?])
-    })?;
+    let (first, second, guest) = (pack("test1")?, pack("test2")?, image::path());
     let disk = out::step(&format!("disk of {release}"), |note| debian::disk(release, note))?;
     story(&out::step(&format!("{release} boots"), |_note| Machine::boot(&disk, &[&first, &second, &guest]))?)
 }
 
-/// Returns the directory of the keys that sign test packages.
-pub(super) fn keys() -> std::path::PathBuf {
-    workspace().join("target/dist/test-keys")
+/// Builds a package of the optimised programs, whose version ends with `~` and this word. It is signed with the keys of tests.
+pub(crate) fn pack(word: &str) -> Result<PathBuf> {
+    let (programs, keys) = (programs::release()?, workspace().join("target/dist/test-keys"));
+    image::step()?;
+    release::check_keys(&keys, true)?;
+    out::step("package", |_note| release::package::pack(&programs, None, &format!("0.1.0~{word}"), &keys))
 }
 
 fn story(machine: &Machine) -> Result<()> {

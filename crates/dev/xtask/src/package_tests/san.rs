@@ -4,10 +4,9 @@ use anyhow::Result;
 
 use super::{
     debian::{self, LUNS, Machine},
-    install::{INSTALL, PAGE, REBOOT, REBOOTED, USABLE},
-    upgrade::{SHIM, pack},
+    install::{INSTALL, PAGE, REBOOT, REBOOTED, USABLE, pack},
 };
-use crate::{image, out, programs};
+use crate::{image, out};
 
 /// Succeeds when the pool can be used.
 const READY: &str = "acpctl pool show san | grep -E '^n1 +ready'";
@@ -19,8 +18,7 @@ const LEFT: &str = "journalctl --boot -1 >/root/journal
 
 /// Runs the test on a Debian release.
 pub(crate) fn test(release: &str) -> Result<()> {
-    let programs = programs::release()?;
-    let package = out::step("package", |_note| pack(&programs, &programs.join(SHIM), "0.1.0~test1"))?;
+    let package = pack("test1")?;
     let disk = out::step(&format!("disk of {release}"), |note| debian::disk(release, note))?;
     let machine = out::step(&format!("{release} boots"), |_note| Machine::boot(&disk, &[&package, &image::path()]))?;
     let step = |name: &str, script: &str| out::step(name, |_note| machine.run(script));
@@ -28,7 +26,8 @@ pub(crate) fn test(release: &str) -> Result<()> {
     step("installed", &format!("{INSTALL}~test1_amd64.deb"))?;
     wait("a usable node", USABLE)?;
     step("a watchdog", "modprobe softdog && echo softdog >/etc/modules-load.d/softdog.conf")?;
-    let create = |name: &str, lun: &str| format!("acpctl --yes pool create {name} --driver lvm --source wwn-{lun}");
+    let create =
+        |name: &str, lun: &str| format!("acpctl --yes pool create {name} --driver lvm --source wwn-{lun} --nodes n1");
     step("the pools are created", &format!("{}; {}", create("first", LUNS[1]), create("san", LUNS[0])))?;
     step("the pool with LVM's global lock is deleted", "acpctl --yes pool delete first")?;
     wait("its lockspace has ended", "test $(sanlock client gets | grep -c '^s lvm_') = 1")?;

@@ -11,9 +11,9 @@ use clap::Args;
 use super::remove;
 use crate::{
     command::{command, lock, output, workspace},
-    image, out,
-    package_tests::upgrade,
-    packages, programs,
+    out,
+    package_tests::install,
+    packages,
 };
 
 /// Options of `installer`.
@@ -28,11 +28,7 @@ pub(crate) struct Installer {
 
 /// Makes an image outside a release.
 pub(crate) fn installer(options: &Installer) -> Result<()> {
-    let for_tests = || {
-        let programs = image::step().and_then(|_image| programs::release())?;
-        out::step("package", |_note| upgrade::pack(&programs, &programs.join(upgrade::SHIM), "0.1.0~test1"))
-    };
-    write(&options.package.clone().map_or_else(for_tests, Ok)?, &options.image, false)
+    write(&options.package.clone().map_or_else(|| install::pack("test1"), Ok)?, &options.image, false)
 }
 
 /// Writes an image with this package. Without `is_fresh`, Debian's packages are those of an earlier run, if there was one.

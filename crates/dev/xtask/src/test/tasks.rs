@@ -9,7 +9,7 @@ use super::{cargo_tool, find_tool, record::UNMET_NEED, tools_directory};
 use crate::{
     bench, check,
     command::{cargo, command, exists, output, run, workspace},
-    package_tests::{install, san, upgrade},
+    package_tests::{install, san},
     packages,
     programs::{self, EVERYTHING},
 };
@@ -27,7 +27,7 @@ const RELEASE_LIMIT_BYTES: u64 = 45_000_000;
 /// Name of a task, and the function that runs it.
 type Task = (&'static str, fn() -> Result<()>);
 
-const TASKS: [Task; 14] = [
+const TASKS: [Task; 12] = [
     ("actionlint", || run(Command::new(actionlint()?).current_dir(workspace()))),
     ("benchmark-unit-tests", || {
         run(cargo(&["test", "--locked", "--package", bench::PROGRAM, "--lib"]).arg(bench::FEATURE))
@@ -42,8 +42,6 @@ const TASKS: [Task; 14] = [
     ("release-size", release_size),
     ("san-debian-13", || san::test("trixie")),
     ("terraform-provider", terraform_provider),
-    ("upgrade-debian-12", || upgrade::test("bookworm")),
-    ("upgrade-debian-13", || upgrade::test("trixie")),
 ];
 
 pub(super) fn names() -> Vec<String> {
