@@ -136,7 +136,7 @@ async function send(
         .call("POST", post("/v1/nodes/{node}/jobs/{uid}/cancel", { node, uid: job.job }).path)
         .catch(() => {});
   });
-  for (let offset = 0; offset < file.size; ) {
+  for (let offset = 0; offset < file.size;) {
     const bytes = await readPart(file, offset);
     const { path } = partOf({ file_bytes: file.size, offset, job: job?.job ?? undefined });
     const answer = await insist(path, new Blob([bytes]), signal, () => tell({ sent: offset, isWaiting: true }));

@@ -62,7 +62,7 @@ test("an error without a control appears at the top", async () => {
   };
   await open("zone");
   await field("Name").fill("lan");
-  await expect.element(page.getByRole("alert")).toHaveTextContent("No node has room");
+  await expect.element(page.getByRole("alert")).toMatchTextContent("No node has room");
 });
 
 test("each obstacle of a plan appears at its field", async () => {
@@ -86,10 +86,10 @@ test("a late plan for an older input is dropped", async () => {
   await field("Name").fill("old");
   await expect.poll(() => asked.length).toBe(1);
   await field("Name").fill("new");
-  await expect.element(dialog).toHaveTextContent("New plan.");
+  await expect.element(dialog).toMatchTextContent("New plan.");
   slow.resolve({ ...EMPTY_PLAN, effects: ["old plan"] });
   await field("Name").click();
-  await expect.element(dialog).toHaveTextContent("New plan.");
+  await expect.element(dialog).toMatchTextContent("New plan.");
 });
 
 test("without a plan the form says so, and can be sent", async () => {
@@ -97,7 +97,7 @@ test("without a plan the form says so, and can be sent", async () => {
   server.plan = () => Promise.reject(refusal("no controller responds", { status: 503 }));
   await open("zone");
   await field("Name").fill("lan");
-  await expect.element(dialog).toHaveTextContent("could not be checked: no controller responds");
+  await expect.element(dialog).toMatchTextContent("could not be checked: no controller responds");
   await button("Create").click();
   await expect.element(dialog).not.toBeInTheDocument();
 });
@@ -123,7 +123,7 @@ test("changes by others are kept, and one of the same field has to be confirmed"
   await open("zone", "lan");
   await field("Domain").fill("mine");
   server.put("zone", "lan", { domain: "theirs", public: true });
-  await expect.element(page.getByRole("alert")).toHaveTextContent("Somebody else has changed domain too.");
+  await expect.element(page.getByRole("alert")).toMatchTextContent("Somebody else has changed domain too.");
   await button("Save").click();
   await button("Keep my values").click();
   await expect.element(field("Public")).toBeChecked();
@@ -167,8 +167,8 @@ test("W22: a secret is hidden until “Show”, also in the command, in YAML and
   await expect.element(field("Password")).toHaveAttribute("type", "text");
   await view("YAML");
   const editor = page.getByRole("textbox", { name: "YAML" });
-  await expect.element(editor).toHaveTextContent('password: "***"');
-  await expect.element(dialog).not.toHaveTextContent("hunter2");
+  await expect.element(editor).toMatchTextContent('password: "***"');
+  await expect.element(dialog).not.toMatchTextContent("hunter2");
   await editor.fill('spec: { host: b, password: "***" }');
   await button("Save").click();
   await expect.poll(() => bodies(server)).toEqual([{ host: "b", password: "hunter2" }]);
@@ -184,12 +184,12 @@ test("YAML and the form show the same input, and errors are marked at their line
   await field("Size").fill("1 KiB");
   await view("YAML");
   const editor = page.getByRole("textbox", { name: "YAML" });
-  await expect.element(editor).toHaveTextContent("size_bytes: 1024");
+  await expect.element(editor).toMatchTextContent("size_bytes: 1024");
   await expect.poll(() => document.querySelector(".cm-lintRange-error")?.textContent).toBe("size_bytes");
   await expectAccessible();
   await editor.fill("name: [");
   await view("Form");
-  await expect.element(page.getByRole("alert")).toHaveTextContent("Invalid YAML");
+  await expect.element(page.getByRole("alert")).toMatchTextContent("Invalid YAML");
   await editor.fill("{ name: other, spec: { size_bytes: 2048 } }");
   await view("Form");
   await expect.element(field("Size")).toHaveValue("2 KiB");
@@ -202,7 +202,7 @@ test("a key of YAML that the request would not contain is an error", async () =>
   await view("YAML");
   await page.getByRole("textbox", { name: "YAML" }).fill("{ spec: { host: b }, user: me }");
   await button("Save").click();
-  await expect.element(page.getByRole("alert")).toHaveTextContent("user is no field at this level");
+  await expect.element(page.getByRole("alert")).toMatchTextContent("user is no field at this level");
   expect(bodies(server)).toEqual([]);
 });
 

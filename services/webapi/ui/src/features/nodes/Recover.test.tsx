@@ -24,8 +24,8 @@ test("W1: only the selected systems are recovered, and only after the confirmati
   await show(() => <Recover member={member} />);
   await expect
     .element(page.getByRole("heading", { level: 1 }))
-    .toHaveTextContent("2 of its 3 systems can be recovered");
-  await expect.element(page.getByRole("listitem", { name: "db" })).toHaveTextContent("the last 12 h");
+    .toMatchTextContent("2 of its 3 systems can be recovered");
+  await expect.element(page.getByRole("listitem", { name: "db" })).toMatchTextContent("the last 12 h");
   await expect.element(button("Recover 2 systems")).toBeDisabled();
   await expectAccessible();
   await field("Recover erp").click();
@@ -43,8 +43,8 @@ test("a system that the last job could not recover has its reason, and is tried 
     result: { failed: { erp: "the pool is full" }, recovered: { web: "runs on n1" } },
   });
   await show(() => <Recover member={member} />);
-  await expect.element(page.getByRole("listitem", { name: "erp" })).toHaveTextContent("The pool is full");
-  await expect.element(page.getByRole("region", { name: "Result" })).toHaveTextContent("web runs on n1");
+  await expect.element(page.getByRole("listitem", { name: "erp" })).toMatchTextContent("The pool is full");
+  await expect.element(page.getByRole("region", { name: "Result" })).toMatchTextContent("web runs on n1");
   await field("n2 is switched off or disconnected").click();
   await button("Retry").click();
   await expect.poll(() => server.changes).toMatchObject([{ body: { systems: "erp" } }]);

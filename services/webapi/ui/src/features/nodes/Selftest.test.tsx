@@ -16,7 +16,7 @@ test("the last selftest shows its failure first, with the remedy, and a skipped 
   ];
   server.reads["/v1/jobs/job-new"] = () => ({ ...job, error: { message: "checks have failed" }, result: { checks } });
   await show(() => <Selftest />);
-  await expect.element(page.getByRole("listitem").first()).toHaveTextContent("Failed: no address: restart dnsmasq");
-  await expect.element(page.getByRole("listitem").nth(1)).toHaveTextContent("Skipped: there is no repository");
+  await expect.element(page.getByRole("listitem").first()).toMatchTextContent("Failed: no address: restart dnsmasq");
+  await expect.element(page.getByRole("listitem").nth(1)).toMatchTextContent("Skipped: there is no repository");
   await expectAccessible();
 });

@@ -13,7 +13,7 @@ test("W20, W30: Add node creates the cluster, and shows one join code", async ()
   server.change = () => ({ join_code: "acpj/10.0.0.1:9932/acpt.a.b" });
   await show(() => <AddNode close={() => {}} />);
   await button("Create cluster").click();
-  await expect.element(page.getByRole("region", { name: "Join code" })).toHaveTextContent("acpj/10.0.0.1");
+  await expect.element(page.getByRole("region", { name: "Join code" })).toMatchTextContent("acpj/10.0.0.1");
   await expectAccessible();
   expect(server.changes.map(({ path }) => path)).toEqual(["/v1/cluster/init", "/v1/tokens"]);
   expect(["10.0.0.1", "[fd00::1]", "127.0.0.1", "[::1]", "n1"].map(ownAddress)).toEqual([

@@ -22,7 +22,7 @@ test("an object has its columns, and its status on each node", async () => {
   new FakeServer("admin").put("ingress", "shop", SHOP, { n1: { reason: "" }, n2: { reason: "port 80 is in use" } });
   await open("ingress?show=shop");
   await expect.element(page.getByRole("cell", { name: "shop.example.org" })).toBeVisible();
-  await expect.element(page.getByLabelText("Details")).toHaveTextContent(/n1 applied.*n2 port 80 is in use/);
+  await expect.element(page.getByLabelText("Details")).toMatchTextContent(/n1 applied.*n2 port 80 is in use/);
   await expectAccessible();
 });
 
@@ -67,7 +67,7 @@ test("W13: an ingress gets TLS, and only that field is sent, with the version", 
   await button("Edit").click();
   await dialog.getByText("All settings").click();
   await field("TLS").fill("acme");
-  await expect.element(dialog).toHaveTextContent("acpctl ingress set shop --tls acme");
+  await expect.element(dialog).toMatchTextContent("acpctl ingress set shop --tls acme");
   await button("Save").click();
   await expect.element(dialog).not.toBeInTheDocument();
   const query = { if_version: String(server.version) };
@@ -94,7 +94,7 @@ test("W11: a network that a node cannot apply is edited from then on, and is par
   await field("Name").fill("lan");
   await field("Uplink").fill("eth9");
   await button("Create").click();
-  await expect.element(dialog).toHaveTextContent("Saved, but not applied on n1. There is no link eth9");
+  await expect.element(dialog).toMatchTextContent("Saved, but not applied on n1. There is no link eth9");
   await expectAccessible();
   server.change = () => ({});
   await field("Uplink").fill("eth1");
@@ -114,7 +114,7 @@ test("a verb follows its job, and ends with the result", async () => {
   await page.getByRole("menuitem", { name: "Move", exact: true }).click();
   await field("To").click();
   await page.getByRole("option", { name: "n2" }).click();
-  await expect.element(dialog).toHaveTextContent("acpctl system move web n2");
+  await expect.element(dialog).toMatchTextContent("acpctl system move web n2");
   await button("Move").click();
   await expect.poll(() => server.isWatching("/v1/jobs/j/watch")).toBe(true);
   server.emit("/v1/jobs/j/watch", "job", { state: "running", step: "Copying memory", percent: 40 });
@@ -139,7 +139,7 @@ test.each([
   const router = await show(Palette);
   openPalette();
   await page.getByRole("combobox").fill(words);
-  await expect.element(page.getByRole("option").first()).toHaveTextContent(new RegExp(words, "i"));
+  await expect.element(page.getByRole("option").first()).toMatchTextContent(new RegExp(words, "i"));
   await userEvent.keyboard("{Enter}");
   await expect.poll(() => router.history.location.href).toBe(url);
 });

@@ -26,9 +26,9 @@ test("W15, W17, W25, W33: a small site shows each system by name, a drained node
   site();
   await show(OverviewPage);
   const node = (name: string) => page.getByRole("region", { name: `Node ${name}` });
-  await expect.element(node("n1")).toHaveTextContent(/db Pending restart.*web.*Open :8080/);
+  await expect.element(node("n1")).toMatchTextContent(/db Pending restart.*web.*Open :8080/);
   await expect.element(page.getByRole("link", { name: "Open :8080" })).toHaveAttribute("href", "http://10.0.0.1:8080/");
-  await expect.element(node("n3")).toHaveTextContent("Drained");
+  await expect.element(node("n3")).toMatchTextContent("Drained");
   await expect.element(page.getByRole("button", { name: /n3 the quorum would be lost/ })).toBeVisible();
   await expect.element(page.getByRole("button", { name: "Add notification" })).toBeVisible();
   await expectAccessible();

@@ -16,7 +16,7 @@ test("W10: the result of a restore replaces the plan and its button", async () =
   };
   await show(() => <RestorePanel row={row} choose={() => {}} repositories={[]} close={() => {}} />);
   await button("Stop, restore and start").click();
-  await expect.element(page.getByRole("status")).toHaveTextContent("web was restored");
+  await expect.element(page.getByRole("status")).toMatchTextContent("web was restored");
   expect(page.getByText("nothing has changed yet").query()).toBeNull();
   expect(button(/restore and start/).query()).toBeNull();
   expect(server.changes.length).toBe(1);

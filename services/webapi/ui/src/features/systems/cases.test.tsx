@@ -64,7 +64,7 @@ test("W23: the log has older lines, and Download asks for all of it", async () =
   await button("Older lines").click();
   await expect.element(page.getByText("600 lines")).toBeInTheDocument();
   await button("Download").click();
-  await expect.element(page.getByRole("alert")).toHaveTextContent("is offline");
+  await expect.element(page.getByRole("alert")).toMatchTextContent("is offline");
   expect(fetched.mock.calls[0]?.[0]).toBe("/v1/systems/web/log/content");
 });
 
