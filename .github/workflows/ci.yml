@@ -17,7 +17,7 @@ jobs:
     timeout-minutes: 355
     # The tests need Debian and root, with namespaces, cgroups and devices. The tag is `rust-version` of Cargo.toml.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     env:
       NIGHTLY: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}

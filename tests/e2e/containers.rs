@@ -110,7 +110,6 @@ fn protected(world: &World) -> Result<()> {
 }
 
 /// Runs `containers/layers.sh` in a virtual machine, because the host's kernel may lack `nbd`.
-#[expect(clippy::print_stdout, reason = "the output contains measurements")]
 fn layered(release: &Release) -> Result<()> {
     let (dir, files) = (Directory::closed("layers")?, Path::new(env!("CARGO_TARGET_TMPDIR")).join("layers"));
     fs::create_dir_all(&files)?;

@@ -260,7 +260,6 @@ fn has_something(cluster: &Cluster, at: NodeId) -> Result<Vec<String>> {
     Ok(unit.into_iter().chain(record.exists().then(|| record.display().to_string())).collect())
 }
 
-#[expect(clippy::print_stdout, reason = "a promise's figure is worth a line")]
 pub(crate) fn println_time(what: &str, took: Duration) {
     println!("    {what} after {:.1} s", took.as_secs_f64());
 }

@@ -72,7 +72,6 @@ fn rounds() -> Result<u64> {
     Ok(u64::from(ROUNDS * times()?))
 }
 
-#[expect(clippy::print_stdout, reason = "the output contains the results")]
 fn report(text: &str) {
     println!("{text}");
 }

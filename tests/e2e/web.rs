@@ -52,7 +52,7 @@ fn trash(world: &World) -> Result<()> {
 /// Enforcement of scopes; a server, a key and a certificate that end while a user types.
 fn ends(world: &World) -> Result<()> {
     let (layout, expired) = (world.node.layout(), world.scratch("expired")?);
-    let pair = KeyPair::generate()?;
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut params = CertificateParams::new(vec!["localhost".to_owned()])?;
     (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2020, 2, 1));
     let (certificate, key) = (expired.join("certificate.pem"), expired.join("key.pem"));
@@ -74,7 +74,6 @@ fn slow_connections(world: &World) -> Result<()> {
 }
 
 /// A simulated API with 20,000 systems and their changes. Prints the measurements.
-#[expect(clippy::print_stdout, reason = "the output contains the measurements")]
 fn many(world: &World) -> Result<()> {
     on_node("many", world.node.layout(), &[]).map(|figures| println!("{figures}"))
 }

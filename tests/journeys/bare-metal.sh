@@ -19,7 +19,7 @@ is_installed() { says "$1" 'ACP is installed|To start again' | grep 'is installe
 
 # power_on NODE IMAGE DISK...: n1 has BIOS and a CD drive, n2 has Secure Boot and a USB stick. Both boot from the image first.
 power_on() {
-    local disk options=(-nodefaults -display none -accel tcg -cpu max,-erms,-fsrm -m 3072 -device VGA -device virtio-rng-pci -serial "file:$1.log"
+    local disk options=(-nodefaults -display none -accel tcg -cpu max,-erms,-fsrm -m 2048 -device VGA -device virtio-rng-pci -serial "file:$1.log"
         -netdev "tap,id=lan,ifname=$1,script=no,downscript=no" -device "virtio-net-pci,netdev=lan,mac=02:00:00:00:08:1${1#n}"
         -drive "file=$2,format=raw,if=none,id=medium,readonly=on")
     case $1 in

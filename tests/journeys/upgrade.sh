@@ -17,10 +17,10 @@ make_previous() {
     git clone --quiet --shared --no-checkout "$checkout" source
     git -C source checkout --quiet --detach "$commit"
     # The crates of others need not be compiled again.
-    mkdir source/target
-    (cd "$target" && find tools debug/{.fingerprint,build,deps} -maxdepth 1 -mindepth 1 \( -type d -o -name '*.*' \) \
-        -exec cp --archive --parents --reflink=auto --target-directory "$work/source/target" {} + 2>/dev/null) || :
-    run env --chdir source cargo xtask release --debug --out "$previous/site" --keys "$previous/keys" --new-keys
+    mkdir -p source/target/debug/build
+    find "$target/debug/build" -mindepth 1 -maxdepth 1 ! -name 'acp*' -exec cp --archive --reflink=auto -t source/target/debug/build {} +
+    [ ! -e "$target/tools" ] || cp --archive "$target/tools" source/target
+    run env --chdir source --unset RUSTC_WORKSPACE_WRAPPER cargo xtask release --debug --out "$previous/site" --keys "$previous/keys" --new-keys
     rm -rf source
 }
 version_in() { dpkg-deb --field "$1"/acp_*.deb Version; }

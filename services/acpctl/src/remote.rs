@@ -150,6 +150,7 @@ impl Server {
         };
         let host = address.rsplit_once(':').map_or("", |(host, _port)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
+        #[expect(deprecated, reason = "ACP uses ring (ADR 0037), which has no post-quantum key exchange")]
         let provider = Arc::new(ring::default_provider());
         let verifier = Arc::new(Verifier {
             pinned: self.fingerprint.clone(),

@@ -3,7 +3,7 @@
 //! Not part of this module: the session itself (`hub_session.rs`). A hub of an older version that does not support
 //! keep-alives receives no more of them, and ignores silences.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
 use acp_io_daemon::every;
@@ -22,7 +22,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 const LIMIT: Duration = Duration::from_secs(2);
 
 /// Sends keep-alives forever, on one connection as long as it works.
-pub(crate) async fn run(node: &Node, member: &Arc<Member>, with: hub::Member) -> Infallible {
+pub(crate) async fn run(node: &Node, member: &Arc<Member>, with: hub::Member) -> ! {
     loop {
         let failure = match on_one_conversation(node, member, &with).await {
             Ok(never) => match never {},
@@ -36,7 +36,7 @@ pub(crate) async fn run(node: &Node, member: &Arc<Member>, with: hub::Member) ->
     }
 }
 
-async fn on_one_conversation(node: &Node, member: &Arc<Member>, with: &hub::Member) -> Result<Infallible, Failure> {
+async fn on_one_conversation(node: &Node, member: &Arc<Member>, with: &hub::Member) -> Result<!, Failure> {
     let late = |_late| Failure::unavailable(format!("the hub on {} did not answer in time", with.name));
     let mut local_call = timeout(LIMIT, connect_hub_at(node, member, with)).await.map_err(late)??;
     let mut period = every(PERIOD);

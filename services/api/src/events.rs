@@ -1,7 +1,5 @@
 //! Server-sent events, generated from the replies of a streaming method.
 
-use std::convert::Infallible;
-
 use acp_base::Failure;
 use acp_io_rpc::Replies;
 use acp_wire_api::Method;
@@ -118,7 +116,7 @@ async fn first<M: Method>(replies: &mut Replies<M>) -> Result<M::Reply, Failure>
 }
 
 impl<M: Method> EventStreamState<M> {
-    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
+    async fn next(mut self) -> Option<(Result<Bytes, !>, Self)> {
         if self.is_over {
             return None;
         }

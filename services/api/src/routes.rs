@@ -1,6 +1,6 @@
 //! HTTP routes, generated from the list of operations, and the common steps before and after each operation.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -113,7 +113,7 @@ pub(crate) async fn serve<B>(
     router: hyper_util::service::TowerToHyperService<Router>,
     connection: Arc<Connection>,
     mut request: Request<B>,
-) -> Result<Response<Body>, Infallible>
+) -> Result<Response<Body>, !>
 where
     B: axum::body::HttpBody<Data = Bytes> + Send + 'static,
     B::Error: Into<axum::BoxError>,

@@ -226,7 +226,7 @@ pub(crate) async fn delete(api: Api, request: ReplicaRequest) -> Result<Prepared
     let alone = api.shared.transfers.lock_of(pair).try_lock_owned().map_err(busy)?;
     Ok(PreparedCall::new(Plan::effect(format!("replica {target}/{name} is deleted with its data")), async move {
         let _alone = alone;
-        let storage = api.client().on(Some(&target).filter(|_target| !is_here)).service("storage");
+        let storage = api.client().on((!is_here).then_some(&target)).service("storage");
         storage.call::<TrimReplica>(TrimReplicaRequest { system, keep: None }).await?;
         withdraw(&api, pair);
         if exists {

@@ -60,7 +60,7 @@ impl Selection {
             uid: request.uid.unwrap_or_else(new_uid),
             pool: request.pool.clone(),
             is_copy: request.r#as.is_some(),
-            identity: Some(identity).filter(|_| request.r#as.is_none() && holder.is_none()),
+            identity: (request.r#as.is_none() && holder.is_none()).then_some(identity),
             is_isolated: request.isolated,
         });
         if request.if_empty {

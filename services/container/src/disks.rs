@@ -313,7 +313,7 @@ fn take_over(root: &str, inside: &str, files: &str, (uid, gid): (u32, u32)) -> i
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+    use std::os::unix::fs::{MetadataExt as _, symlink};
 
     use serde_json::json;
 

@@ -113,10 +113,10 @@ impl Log {
         let (mut options, flags) = (File::options(), OFlags::NOFOLLOW.bits().cast_signed());
         let mut file =
             options.read(true).append(true).create(true).mode(0o600).custom_flags(flags).open(self.path(0))?;
-        let (size, mut last) = (file.metadata()?.len(), [b'\n']);
+        let (size, mut last) = (file.metadata()?.len(), *b"\n");
         file.read_at(&mut last, size.saturating_sub(1))?;
         // A crash or a full disk may have cut off the last record.
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n")?;
         }
         Ok((file, size))

@@ -3,7 +3,7 @@
 //! This step moves the container into the cgroup with its limits, and adds the settings that Podman takes only on its command line,
 //! where secrets must not be, or treats differently from Docker.
 
-use std::{convert::Infallible, fs, io, os::unix::process::CommandExt as _, path::Path, process::Command};
+use std::{fs, io, os::unix::process::CommandExt as _, path::Path, process::Command};
 
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ use crate::{gate, options::DECOYS, paths::CGROUPS, system};
 pub(crate) const SETTINGS: &str = "/mnt/runtime.json";
 
 /// Runs `runc` with these arguments.
-pub(crate) fn run(arguments: &[String]) -> io::Result<Infallible> {
+pub(crate) fn run(arguments: &[String]) -> io::Result<!> {
     let mut arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let options = arguments.iter().position(|word| ["create", "exec"].contains(word));
     if let Some(verb) = options {

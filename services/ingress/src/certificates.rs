@@ -38,7 +38,7 @@ fn judge(certificates: &str, now: Timestamp) -> Option<String> {
     let date = certificates.lines().find_map(|line| line.strip_prefix("Expire date:"))?;
     let words: Vec<&str> = date.split_whitespace().take(4).collect();
     let end = strtime::parse("%b %d %H:%M:%S %Y", words.join(" ")).and_then(|date| date.to_datetime()).ok()?;
-    let end = end.to_zoned(jiff::tz::TimeZone::UTC).ok()?;
+    let end = end.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok()?;
     let (day, left) = (end.strftime("%Y-%m-%d"), end.timestamp().duration_since(now));
     match Duration::try_from(left) {
         Err(_past) => Some(format!("expired on {day}")),

@@ -150,7 +150,7 @@ fn certificate(directory: &Path) -> io::Result<String> {
     {
         return Ok(text);
     }
-    let pair = KeyPair::generate().map_err(io::Error::other)?;
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
     let mut params = CertificateParams::new(vec![NAME.to_owned()]).map_err(io::Error::other)?;
     // Certificates are searched by their subject names, so these have to be different.
     let name: String = pair.public_key_raw().iter().rev().take(16).map(|byte| format!("{byte:02x}")).collect();

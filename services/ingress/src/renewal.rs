@@ -198,7 +198,8 @@ async fn create_key(
     name: Name,
     issuer: Option<DeclaredObject<IssuerSpec>>,
 ) -> Result<(), Failure> {
-    let key = rcgen::KeyPair::generate().map_err(|error| Failure::internal(format!("cannot create a key: {error}")))?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .map_err(|error| Failure::internal(format!("cannot create a key: {error}")))?;
     let (objects, spec) = (connection.objects(), json!({ "key": key.serialize_pem() }));
     match issuer {
         Some(issuer) => objects.change(Kind::Issuer, issuer.uid, spec, Some(issuer.version)).await.map(drop),

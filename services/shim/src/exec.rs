@@ -4,7 +4,6 @@
 //! are safe calls in a simple order, and no other thread can interfere.
 
 use std::{
-    convert::Infallible,
     io::{self, Write as _},
     os::{fd::OwnedFd, unix::process::CommandExt as _},
     process::Command,
@@ -75,7 +74,7 @@ fn report_error(error: ExecError, socket: impl std::os::fd::AsFd) -> ExecError {
     error
 }
 
-fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<Infallible, ExecError> {
+fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<!, ExecError> {
     enter_cgroups(launch)?;
     limit_resources(launch)?;
     let null = open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()).trying("open /dev/null")?;

@@ -51,8 +51,7 @@ impl Slots {
             let of_layer = || PoolFile::of_volume(&info.file.name)?.volume_name().cloned();
             let Some(volume) = info.file.name.parse::<Name>().ok().or_else(of_layer) else { continue };
             let place = (name.clone(), volume);
-            if deleted.volumes.contains(&place.1)
-                || self.users.is_deleted(&place, Some(node).filter(|_| !pool.kept.shared))
+            if deleted.volumes.contains(&place.1) || self.users.is_deleted(&place, (!pool.kept.shared).then_some(node))
             {
                 deleted.bytes += info.allocated_bytes.bytes();
                 deleted.volumes.insert(place.1);
@@ -154,7 +153,7 @@ impl Slots {
         node: &Name,
         failed: &str,
     ) {
-        let node = Some(node).filter(|_| !pool.kept.shared);
+        let node = (!pool.kept.shared).then_some(node);
         let mut present = BTreeSet::new();
         let below = taken_below(pool.status.files());
         let first_made = first_made(pool.status.files());

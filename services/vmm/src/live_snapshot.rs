@@ -312,7 +312,7 @@ impl OperationMarker {
 
     /// Ends an operation. The last one deletes the note.
     fn end(&self) {
-        let left = self.begun.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |begun| begun.checked_sub(1));
+        let left = self.begun.try_update(Ordering::Relaxed, Ordering::Relaxed, |begun| begun.checked_sub(1));
         if left.is_ok_and(|before| before > 1) {
             return;
         }

@@ -69,9 +69,9 @@ fn parse(chain: &[u8], key: &[u8]) -> Result<Certificate, String> {
     let fingerprint = Fingerprint::of(first).to_string();
     let (names, text) = (names(first), chain.iter().map(|one| pem(one)).collect());
     let secret = PrivateKeyDer::from_pem_slice(key).map_err(|_error| "its private key is missing or encrypted")?;
-    let server = ServerConfig::builder_with_protocol_versions(&[&rustls::version::TLS13])
-        .with_no_client_auth()
-        .with_single_cert(chain, secret);
+    let server = ServerConfig::builder_with_provider(acp_io_pki::provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, secret));
     let mut server =
         server.map_err(|error| format!("the key does not suit the certificate, which must come first ({error})"))?;
     server.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -160,7 +160,7 @@ fn addresses() -> BTreeSet<IpAddr> {
 /// and clients store it, so the certificate stays when an address changes.
 fn make(certificate: &Path, key: &Path, node: &str) -> Result<(), Fatal> {
     let broken = |error: &dyn std::fmt::Display| Fatal::temporary(format!("cannot make a certificate: {error}"));
-    let pair = KeyPair::generate().map_err(|error| broken(&error))?;
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|error| broken(&error))?;
     let mut names = vec![node.to_owned(), "localhost".to_owned()];
     // Terraform checks the name of its mirror.
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();

@@ -1,7 +1,6 @@
 //! Routes of the server: files of the web interface and the manual, sessions, WebSockets, and the REST API.
 
 use std::{
-    convert::Infallible,
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
     time::Instant,
@@ -36,11 +35,7 @@ const PAGE: &str = "x-page";
 const PAGE_IN_QUERY: &str = "page=";
 
 /// Answers one request.
-pub(crate) async fn serve(
-    app: Arc<App>,
-    peer: IpAddr,
-    mut request: Request<Incoming>,
-) -> Result<Response<Body>, Infallible> {
+pub(crate) async fn serve(app: Arc<App>, peer: IpAddr, mut request: Request<Incoming>) -> Result<Response<Body>, !> {
     let client = behind_proxies(&app.trusted_proxies, peer, request.headers());
     request.extensions_mut().insert(client);
     let begun = Instant::now();

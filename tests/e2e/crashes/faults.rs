@@ -1,6 +1,5 @@
 //! S5: an error and a crash at every step of every operation. Afterwards, the node is in the state before the operation
 //! or in that after a success. The operation can be repeated, and everything can be deleted.
-#![expect(clippy::print_stdout, reason = "the output contains the number of tested faults")]
 
 mod grid;
 mod inventory;

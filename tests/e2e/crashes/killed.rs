@@ -1,5 +1,4 @@
 //! S1: `kill -9` of each daemon, and of all at once, while a guest serves requests and a console is open.
-#![expect(clippy::print_stdout, reason = "how long each was away is part of the result")]
 
 mod counting;
 mod visitor;

@@ -2,7 +2,6 @@
 //!
 //! Half of the clients run `acpctl`, and the others use the sockets. Most systems are declared with all memory of the
 //! host, so their starts are refused. The others run.
-#![expect(clippy::print_stdout, reason = "the time is part of the result")]
 
 mod client;
 mod inventory;

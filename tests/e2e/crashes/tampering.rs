@@ -1,5 +1,4 @@
 //! S9: resources are changed outside of ACP.
-#![expect(clippy::print_stdout, reason = "how long each took is part of the result")]
 
 use std::{
     fs,

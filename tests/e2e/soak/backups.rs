@@ -80,7 +80,6 @@ fn with_a_small_repository(world: &World) -> Result<()> {
     run(world, &space, rounds()?, seed()?).map(|summary| report(&summary))
 }
 
-#[expect(clippy::print_stdout, reason = "the output contains the progress")]
 fn run(world: &World, space: &Mount, rounds: u64, seed: u64) -> Result<String> {
     let nas = Repository::create(world, "nas", &space.path.join("repository"))?;
     world.create("safe")?;

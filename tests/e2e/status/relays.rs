@@ -1,6 +1,5 @@
 //! Five nodes in two domains with a router between them: each domain receives the states of the other one, even if
 //! relays fail.
-#![expect(clippy::print_stdout, reason = "the output contains the measurements")]
 
 use std::time::{Duration, Instant};
 

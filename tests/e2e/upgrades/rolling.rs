@@ -75,7 +75,6 @@ fn in_own_lab(nodes: u8, case: fn(&Cluster, &Path) -> Result<()>) -> Result<()> 
 }
 
 /// Pings a guest on each node while all nodes are upgraded.
-#[expect(clippy::print_stdout, reason = "the output contains the test results")]
 fn guests_answer(cluster: &Cluster, dir: &Path) -> Result<()> {
     let addresses = cluster.members().iter().map(|member| booted_guest(cluster, member)).collect::<Result<Vec<_>>>()?;
     let output = |member: &Member| dir.join(format!("ping-{}", member.name));

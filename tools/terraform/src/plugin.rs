@@ -3,7 +3,7 @@
 //! Terraform passes its certificate in the environment. The plugin prints one line with its socket and its own
 //! certificate. Each side accepts only the other's certificate.
 
-use std::{convert::Infallible, error::Error, io::Write as _, path::Path, sync::Arc, time::Duration};
+use std::{error::Error, io::Write as _, path::Path, sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use bytes::Bytes;
@@ -38,7 +38,7 @@ const INVALID_ARGUMENT: u16 = 3;
 /// Status for optional calls, such as the streams of the plugin system. Terraform continues without them.
 const UNIMPLEMENTED: u16 = 12;
 
-type Body = UnsyncBoxBody<Bytes, Infallible>;
+type Body = UnsyncBoxBody<Bytes, !>;
 
 /// Serves Terraform until it closes the connection.
 pub(crate) async fn serve(provider: Provider) -> Result<(), Box<dyn Error>> {
@@ -76,7 +76,7 @@ fn listen(_directory: &Path) -> std::io::Result<(tokio::net::TcpListener, String
     Ok((tokio::net::TcpListener::from_std(listener)?, address))
 }
 
-async fn respond(provider: Arc<Provider>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+async fn respond(provider: Arc<Provider>, request: Request<Incoming>) -> Result<Response<Body>, !> {
     let (head, body) = request.into_parts();
     let mut response = match call(&provider, head.uri.path(), body).await {
         Ok(message) => {

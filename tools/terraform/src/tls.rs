@@ -101,12 +101,23 @@ impl ClientCertVerifier for PinnedCertificate {
     signatures!();
 }
 
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(aws_lc_rs::default_provider())
+}
+
+fn client_builder() -> rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier> {
+    let builder = ClientConfig::builder_with_provider(provider());
+    builder.with_safe_default_protocol_versions().expect("the provider supports them")
+}
+
 /// Returns an acceptor for the client with this certificate in PEM, and its own new certificate.
 pub(crate) fn acceptor(client: &str) -> Result<(TlsAcceptor, CertificateDer<'static>), Box<dyn Error>> {
     let client = PinnedCertificate::new(fingerprint(&CertificateDer::from_pem_slice(client.as_bytes())?));
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
     let (certificate, key) = (own.cert.der().clone(), PrivatePkcs8KeyDer::from(own.signing_key.serialize_der()));
-    let config = ServerConfig::builder().with_client_cert_verifier(client);
+    let config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(client);
     let mut config = config.with_single_cert(vec![certificate.clone()], key.into())?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok((Arc::new(config).into(), certificate))
@@ -118,7 +129,7 @@ pub(crate) fn pinned_connector(fingerprint: &str) -> Result<TlsConnector, String
     if digits.len() != 2 * Sha256::output_size() || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return Err("fingerprint: give the 64 hexadecimal digits that `acpctl web` prints on the node".to_owned());
     }
-    let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(PinnedCertificate::new(digits));
+    let config = client_builder().dangerous().with_custom_certificate_verifier(PinnedCertificate::new(digits));
     Ok(Arc::new(config.with_no_client_auth()).into())
 }
 
@@ -135,5 +146,5 @@ pub(crate) fn verifying_connector(ca_file: Option<&str>) -> Result<TlsConnector,
     } else {
         roots.add_parsable_certificates(acp_io_platform::trusted_certificates());
     }
-    Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()).into())
+    Ok(Arc::new(client_builder().with_root_certificates(roots).with_no_client_auth()).into())
 }

@@ -25,10 +25,10 @@ const GUID_ENTRY_BYTES: usize = 128;
 pub fn firmware(beginning: &[u8]) -> Firmware {
     let Some(first) = beginning.get(..SECTOR) else { return Firmware::Bios };
     let has_code = first[..CODE_BYTES].iter().any(|byte| *byte != 0);
-    let in_first = first[ENTRIES].chunks_exact(ENTRY_BYTES).any(|entry| entry[4] == EFI_SYSTEM);
+    let in_first = first[ENTRIES].as_chunks::<ENTRY_BYTES>().0.iter().any(|entry| entry[4] == EFI_SYSTEM);
     let is_guid = beginning.get(SECTOR..).is_some_and(|header| header.starts_with(b"EFI PART"));
-    let entries = beginning.get(2 * SECTOR..).unwrap_or_default().chunks_exact(GUID_ENTRY_BYTES);
-    let in_table = is_guid && entries.into_iter().any(|entry| entry.starts_with(&EFI_SYSTEM_GUID));
+    let (entries, _rest) = beginning.get(2 * SECTOR..).unwrap_or_default().as_chunks::<GUID_ENTRY_BYTES>();
+    let in_table = is_guid && entries.iter().any(|entry| entry.starts_with(&EFI_SYSTEM_GUID));
     if !has_code && (in_first || in_table) { Firmware::Uefi } else { Firmware::Bios }
 }
 

@@ -60,7 +60,7 @@ fn said_bytes(kind: RawKind, disk: &[u8]) -> Option<u64> {
 
 /// Returns the end of the last partition. A file system without partitions has code where the table would be; then the result is `None`.
 fn partitions_end(table: &[u8]) -> Option<u64> {
-    let entries: Vec<&[u8]> = table.chunks_exact(ENTRY_BYTES).collect();
+    let (entries, _rest) = table.as_chunks::<ENTRY_BYTES>();
     let is_table = entries.iter().all(|entry| matches!(entry[0], 0 | 0x80));
     let number = |entry: &[u8], at: usize| entry[at..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
     let ends = entries.iter().filter(|entry| entry[4] != 0 && entry[4] != PROTECTIVE);

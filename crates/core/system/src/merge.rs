@@ -120,7 +120,7 @@ pub fn commit(slot: u32, merge: &Merge, has: &Hardware) -> Option<Vec<Step>> {
         return None;
     }
     let (lower, upper, above) = (chain.get(at)?, &chain[at - 1], &chain[at - 2]);
-    let written: Vec<&File<'_>> = std::iter::once(lower).chain(Some(above).filter(|_| at > 2)).collect();
+    let written: Vec<&File<'_>> = std::iter::once(lower).chain((at > 2).then_some(above)).collect();
     let names = [format!("={} {} {}", merge.upper, merge.lower, upper.node), String::new()];
     let mut steps: Vec<Step> = written.iter().zip(&names).map(|(file, names)| given(file, names)).collect();
     steps.extend(written.iter().map(|file| plain("blockdev-reopen", file.reopened(true))));

@@ -89,6 +89,7 @@ impl Certificates {
 
     fn acceptor(&self) -> Result<TlsAcceptor> {
         let (roots, chain, key) = self.load()?;
+        #[expect(deprecated, reason = "ACP uses ring (ADR 0037), which has no post-quantum key exchange")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider)).build()?;
         let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
@@ -99,6 +100,7 @@ impl Certificates {
 
     fn connector(&self) -> Result<TlsConnector> {
         let (roots, chain, key) = self.load()?;
+        #[expect(deprecated, reason = "ACP uses ring (ADR 0037), which has no post-quantum key exchange")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
         let mut config = builder.with_root_certificates(roots).with_client_auth_cert(chain, key)?;

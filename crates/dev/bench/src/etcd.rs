@@ -4,7 +4,6 @@
 //! Three messages of two fields each are encoded by hand, so that no protocol compiler is needed.
 
 use std::{
-    convert::Infallible,
     fs::File,
     net::SocketAddr,
     path::PathBuf,
@@ -239,12 +238,9 @@ impl Once {
 
 impl Body for Once {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _cx: &mut TaskContext<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, _cx: &mut TaskContext<'_>) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         match self.piece.take() {
             Some(bytes) => Poll::Ready(Some(Ok(Frame::data(bytes)))),
             None if self.stays_open => Poll::Pending,

@@ -45,9 +45,7 @@ impl Host {
             os_release: fs::read_to_string("/etc/os-release").unwrap_or_default(),
             free_gib: free_kib.map(|kib| kib >> 20),
             has_programs: root.join("target/debug/acp-backup-worker").exists(),
-            has_tests: fs::read_dir(root.join("target/debug/deps")).into_iter().flatten().flatten().any(|entry| {
-                entry.file_name().to_string_lossy().starts_with("e2e-") && entry.path().extension().is_none()
-            }),
+            has_tests: root.join("target/debug/build/acp-e2e").exists(),
         }
     }
 
@@ -126,7 +124,7 @@ mod tests {
     fn problems(command: &str, change: fn(&mut Host)) -> String {
         let mut host = Host {
             rust: Some((1, 100)),
-            rust_min: (1, 95),
+            rust_min: (1, 100),
             has_linters: true,
             is_root: true,
             os_release: "VERSION_ID=\"12\"\nID=debian\n".to_owned(),

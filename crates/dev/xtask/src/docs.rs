@@ -25,8 +25,8 @@ use crate::{
 };
 
 /// Versions that are installed if the programs are missing.
-const MDBOOK_VERSION: &str = "0.5.2";
-const LYCHEE_VERSION: &str = "0.23.0";
+const MDBOOK_VERSION: &str = "0.5.4";
+const LYCHEE_VERSION: &str = "0.25.1";
 
 /// Builds the manual, and fails if a link has no target.
 pub(crate) fn docs(with_pictures: bool) -> Result<()> {

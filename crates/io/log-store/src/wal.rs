@@ -163,7 +163,7 @@ fn checksum(big_endian: bool, (mut first, mut second): Sum, bytes: &[u8]) -> Sum
         let word = word(bytes, 0);
         if big_endian { word } else { word.swap_bytes() }
     };
-    for pair in bytes.chunks_exact(8) {
+    for pair in bytes.as_chunks::<8>().0 {
         first = first.wrapping_add(number(&pair[..4])).wrapping_add(second);
         second = second.wrapping_add(number(&pair[4..])).wrapping_add(first);
     }

@@ -41,7 +41,7 @@ pub(crate) fn link(message: LinkMessage) -> Link {
             LinkAttribute::IfAlias(alias) => link.alias = Some(alias),
             LinkAttribute::Address(bytes) => link.mac = bytes.try_into().ok(),
             LinkAttribute::Controller(index) => link.master = Some(index).filter(|index| *index != 0),
-            LinkAttribute::Carrier(carrier) => link.has_carrier = carrier != 0,
+            LinkAttribute::Carrier(carrier) => link.has_carrier = carrier,
             LinkAttribute::Mtu(mtu) => link.mtu = mtu,
             LinkAttribute::Stats64(counters) => link.stats = stats(&counters),
             LinkAttribute::LinkInfo(infos) => {

@@ -5,10 +5,7 @@ use std::io;
 use futures_util::{FutureExt, StreamExt, stream::BoxStream};
 use rtnetlink::{
     MulticastGroup,
-    proto::{
-        sys::protocols::NETLINK_ROUTE,
-        sys::{AsyncSocket, SocketAddr, TokioSocket},
-    },
+    proto::sys::{AsyncSocket, SocketAddr, TokioSocket},
 };
 
 use crate::{message::RouteMessage, netlink::Driver};
@@ -29,11 +26,12 @@ impl std::fmt::Debug for Monitor {
 impl Monitor {
     /// Monitors the network namespace of the calling thread.
     pub fn open() -> io::Result<(Self, Driver)> {
-        let (mut connection, handle, notices) =
-            rtnetlink::proto::new_connection_with_socket::<RouteMessage, TokioSocket>(NETLINK_ROUTE)?;
+        let (connection, handle, notices) =
+            rtnetlink::proto::new_connection_with_socket::<RouteMessage, TokioSocket>(nix::libc::NETLINK_ROUTE)
+                .map_err(io::Error::other)?;
         let groups = [MulticastGroup::Link, MulticastGroup::Ipv4Ifaddr];
         let mask = groups.into_iter().map(|group| 1 << (group as u32 - 1)).sum();
-        connection.socket_mut().socket_mut().bind(&SocketAddr::new(0, mask))?;
+        connection.socket_ref().socket_ref().bind(&SocketAddr::new(0, mask))?;
         // The connection ends when its last handle is dropped, so keep a handle in the stream.
         let notices = notices.map(move |_notice| drop(handle.clone())).boxed();
         Ok((Self { notices }, Driver::new(connection)))

@@ -22,8 +22,8 @@ use rtnetlink::{
         route,
     },
     proto::{
-        ConnectionHandle,
-        sys::{SocketAddr, TokioSocket, protocols::NETLINK_ROUTE},
+        ConnectionHandle, NetlinkProtoError,
+        sys::{SocketAddr, TokioSocket},
     },
 };
 use rustix::io::Errno;
@@ -46,8 +46,12 @@ const DUMP_ATTEMPTS_MAX: u32 = 5;
 pub struct Driver(Pin<Box<dyn Future<Output = ()> + Send>>);
 
 impl Driver {
-    pub(crate) fn new(future: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(Box::pin(future))
+    pub(crate) fn new(connection: impl Future<Output = Result<(), NetlinkProtoError>> + Send + 'static) -> Self {
+        Self(Box::pin(async {
+            if let Err(error) = connection.await {
+                tracing::error!(%error, "the netlink connection has failed");
+            }
+        }))
     }
 
     /// Runs until the connection ends.
@@ -96,10 +100,10 @@ impl NetlinkError {
 /// immediately.
 fn address_message(index: u32, address: IpAddr, prefix: u8) -> AddressMessage {
     match address {
-        IpAddr::V4(address) => AddressMessageBuilder::<Ipv4Addr>::new().index(index).address(address, prefix).build(),
+        IpAddr::V4(address) => AddressMessageBuilder::<Ipv4Addr>::new().ifindex(index).address(address, prefix).build(),
         IpAddr::V6(address) => {
-            let mut message = AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(address, prefix).build();
-            message.header.flags.insert(AddressHeaderFlags::Nodad);
+            let mut message = AddressMessageBuilder::<Ipv6Addr>::new().ifindex(index).address(address, prefix).build();
+            message.header.flags.insert(AddressHeaderFlags::NoDad);
             message
         }
     }
@@ -115,7 +119,8 @@ impl Netlink {
     /// Connects in the network namespace of the calling thread.
     pub fn open() -> io::Result<(Self, Driver)> {
         let (connection, handle, unsolicited) =
-            rtnetlink::proto::new_connection_with_socket::<RouteMessage, TokioSocket>(NETLINK_ROUTE)?;
+            rtnetlink::proto::new_connection_with_socket::<RouteMessage, TokioSocket>(nix::libc::NETLINK_ROUTE)
+                .map_err(io::Error::other)?;
         drop(unsolicited);
         Ok((Self { handle }, Driver::new(connection)))
     }
@@ -186,24 +191,24 @@ impl Netlink {
         mtu: u32,
     ) -> Result<(), NetlinkError> {
         let peer = LinkMessageBuilder::<LinkUnspec>::new().name(inside.to_owned()).address(mac.to_vec()).mtu(mtu);
-        let peer = InfoData::Veth(InfoVeth::Peer(peer.setns_by_pid(process).build()));
+        let peer = InfoData::Veth(vec![InfoVeth::Peer(peer.setns_by_pid(process).build())]);
         let message = LinkMessageBuilder::<LinkVeth>::new(name, inside).mtu(mtu).set_info_data(peer).build();
         self.request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL).await
     }
 
     /// Sets the alias of a link.
     pub async fn set_alias(&self, index: u32, alias: &str) -> Result<(), NetlinkError> {
-        self.change(LinkUnspec::new_with_index(index).alias(alias).build()).await
+        self.change(LinkUnspec::new_with_ifindex(index).alias(alias).build()).await
     }
 
     /// Sets a link up.
     pub async fn set_up(&self, index: u32) -> Result<(), NetlinkError> {
-        self.change(LinkUnspec::new_with_index(index).up().build()).await
+        self.change(LinkUnspec::new_with_ifindex(index).up().build()).await
     }
 
     /// Adds a link to the bridge or bond `master`.
     pub async fn set_master(&self, index: u32, master: u32) -> Result<(), NetlinkError> {
-        self.change(LinkUnspec::new_with_index(index).controller(master).build()).await
+        self.change(LinkUnspec::new_with_ifindex(index).controller(master).build()).await
     }
 
     /// Lets the bridge of a link send frames back through the port on which they have arrived.
@@ -213,22 +218,22 @@ impl Netlink {
 
     /// Removes a link from its bridge or bond.
     pub async fn release(&self, index: u32) -> Result<(), NetlinkError> {
-        self.change(LinkUnspec::new_with_index(index).nocontroller().build()).await
+        self.change(LinkUnspec::new_with_ifindex(index).nocontroller().build()).await
     }
 
     /// Sets the MTU of a link, in bytes.
     pub async fn set_mtu(&self, index: u32, mtu: u32) -> Result<(), NetlinkError> {
-        self.change(LinkUnspec::new_with_index(index).mtu(mtu).build()).await
+        self.change(LinkUnspec::new_with_ifindex(index).mtu(mtu).build()).await
     }
 
     /// Sets the MAC address of a link.
     pub async fn set_mac(&self, index: u32, mac: [u8; 6]) -> Result<(), NetlinkError> {
-        self.change(LinkUnspec::new_with_index(index).address(mac.to_vec()).build()).await
+        self.change(LinkUnspec::new_with_ifindex(index).address(mac.to_vec()).build()).await
     }
 
     /// Deletes a link.
     pub async fn delete(&self, index: u32) -> Result<(), NetlinkError> {
-        let message = LinkUnspec::new_with_index(index).build();
+        let message = LinkUnspec::new_with_ifindex(index).build();
         self.request(RouteNetlinkMessage::DelLink(message), 0).await
     }
 
@@ -278,12 +283,14 @@ impl Netlink {
         let collect = async {
             let (mut messages, mut is_whole) = (Vec::new(), true);
             while let Some(answer) = answers.next().await {
+                let answer = answer.map_err(|_failed| NetlinkError::Closed)?;
                 is_whole &= answer.header.flags & NLM_F_DUMP_INTR == 0;
                 match answer.payload {
                     NetlinkPayload::InnerMessage(message) => messages.push(message),
-                    NetlinkPayload::Error(error) if error.code.is_some() => {
-                        return Err(NetlinkError::Refused(Errno::from_raw_os_error(error.raw_code().abs())));
+                    NetlinkPayload::Error(error) if error.code != 0 => {
+                        return Err(NetlinkError::Refused(Errno::from_raw_os_error(error.code.abs())));
                     }
+                    NetlinkPayload::Done(done) if done.code.is_some_and(|code| code != 0) => is_whole = false,
                     NetlinkPayload::Overrun(_) => is_whole = false,
                     _ => {}
                 }

@@ -22,7 +22,7 @@ use crate::{
 const EVERYBODY: [u8; 6] = [0; 6];
 
 /// State `NUD_NOARP | NUD_PERMANENT`: the entry is neither verified nor removed.
-const FOR_GOOD: NeighbourState = NeighbourState::Other(0xc0);
+const FOR_GOOD: NeighbourState = NeighbourState::NoArp.union(NeighbourState::Permanent);
 
 /// Returns the VXLAN properties of a link.
 pub(crate) fn vxlan(infos: &[LinkInfo]) -> Option<Vxlan> {

@@ -1,6 +1,6 @@
 //! Side of a link that accepts conversations.
 
-use std::{convert::Infallible, future::Future, sync::Arc};
+use std::{future::Future, sync::Arc};
 
 use acp_base::Failure;
 use acp_io_daemon::Tasks;
@@ -60,7 +60,7 @@ where
         .auto_date_header(false);
     let service = service_fn(move |request| {
         let (handler, tasks) = (handler.clone(), tasks.clone());
-        async move { Ok::<_, Infallible>(begin(request, handler, &tasks).await) }
+        async move { Ok::<_, !>(begin(request, handler, &tasks).await) }
     });
     let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {

@@ -34,5 +34,7 @@ pub use package::{is_package_signed_by, sha256};
 pub use random::random;
 pub use sealing::{seal, unseal};
 pub use signing::{CheckpointKey, is_signed_by};
-pub use tls::{Side, asking, authority_shown, install_provider, joining, newcomers, peers, renewing, server_name};
+pub use tls::{
+    Side, asking, authority_shown, install_provider, joining, newcomers, peers, provider, renewing, server_name,
+};
 pub use trust::Trust;

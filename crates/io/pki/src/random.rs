@@ -5,7 +5,7 @@ use crate::PkiError;
 /// Returns random bytes for secrets and serial numbers.
 pub fn random<const BYTES: usize>() -> Result<[u8; BYTES], PkiError> {
     let mut bytes = [0; BYTES];
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = crate::provider();
     let filled = provider.secure_random.fill(&mut bytes);
     filled.map_err(|_no_randomness| PkiError::crypto(std::io::Error::other("no randomness")))?;
     Ok(bytes)

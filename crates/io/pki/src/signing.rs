@@ -45,7 +45,7 @@ impl CheckpointKey {
 /// Verifies the signature of a message. The public key and the signature are hexadecimal digits.
 pub fn is_signed_by(public: &str, message: &[u8], signature: &str) -> bool {
     let (Some(public), Some(signature)) = (from_hex(public), from_hex(signature)) else { return false };
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+    let algorithms = crate::provider().signature_verification_algorithms;
     let algorithms = algorithms.mapping.iter().find(|(scheme, _)| *scheme == SignatureScheme::ED25519);
     let Some([algorithm, ..]) = algorithms.map(|(_, algorithms)| *algorithms) else { return false };
     algorithm.verify_signature(&public, message, &signature).is_ok()

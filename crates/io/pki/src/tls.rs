@@ -29,7 +29,7 @@ pub struct Side {
 /// Makes ring the cryptography provider of this process. Call this first in `main`. Further calls have no effect.
 pub fn install_provider() {
     // A previous call has installed the same provider. There is no other one.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(Arc::unwrap_or_clone(provider()).install_default());
 }
 
 /// Returns the server name for TLS connections to a node. It contains the ID of the expected node.
@@ -93,7 +93,9 @@ fn join_config(authority: Option<Fingerprint>, protocols: &[&[u8]]) -> Result<Ar
     Ok(finish_client(client, protocols))
 }
 
-fn provider() -> Arc<CryptoProvider> {
+/// Returns the cryptography of all TLS connections.
+#[expect(deprecated, reason = "ACP uses ring (ADR 0037), which has no post-quantum key exchange")]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

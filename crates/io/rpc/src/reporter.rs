@@ -1,6 +1,6 @@
 //! Publishes the slots of a service.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Mutex, Uid};
 use acp_io_varlink::CallContext;
@@ -108,7 +108,7 @@ impl Reporter {
         }
     }
 
-    async fn follow(&self) -> Result<Infallible, Failure> {
+    async fn follow(&self) -> Result<!, Failure> {
         let mut conversation = self.client.service("cluster").conversation().await?;
         self.publish_all(&mut conversation).await?;
         let mut heartbeat = tokio::time::interval(HEARTBEAT);

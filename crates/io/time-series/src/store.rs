@@ -209,7 +209,7 @@ fn is_kept(writing: &Transaction<'_>, object: i64) -> Result<bool, StoreError> {
 /// Decodes a row into the average and the maximum of each field.
 pub(crate) fn unpack(data: &[u8]) -> Row {
     let value = |bytes: &[u8]| scale::unpack(u16::from_le_bytes([bytes[0], bytes[1]]));
-    data.chunks_exact(4).map(|field| [value(&field[..2]), value(&field[2..])]).collect()
+    data.as_chunks::<4>().0.iter().map(|field| [value(&field[..2]), value(&field[2..])]).collect()
 }
 
 /// Computes the coarser rows whose time has passed.

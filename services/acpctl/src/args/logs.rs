@@ -79,7 +79,8 @@ impl FromStr for LogTime {
         } else if let Ok(Span(span)) = text.parse() {
             return Ok(Self::Ago(span));
         }
-        let local = || Some(text.parse::<jiff::civil::DateTime>().ok()?.to_zoned(local_zone()).ok()?.timestamp());
+        let local =
+            || Some(text.parse::<jiff::civil::DateTime>().ok()?.to_zoned_datetime(local_zone()).ok()?.timestamp());
         let time =
             text.parse::<jiff::Timestamp>().ok().or_else(local).and_then(|time| time.as_duration().try_into().ok());
         time.map(Self::At).ok_or_else(|| format!("{text:?} is no time: write 10m, 2027-01-31 or 2027-01-31T12:00:00Z"))

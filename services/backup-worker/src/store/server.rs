@@ -119,6 +119,7 @@ impl Server {
             Ok(PemItem::Certificate(certificate)) => Some(certificate),
             _ => None,
         });
+        #[expect(deprecated, reason = "ACP uses ring (ADR 0037), which has no post-quantum key exchange")]
         let tls = TlsConfig::builder()
             .root_certs(RootCerts::Specific(Arc::new(authorities.collect())))
             .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));

@@ -111,7 +111,7 @@ impl Guestfish {
                 return Ok(lines);
             }
             bytes += line.len() + 1;
-            lines.extend(Some(line).filter(|_line| bytes <= OUTPUT_BYTES_MAX));
+            lines.extend((bytes <= OUTPUT_BYTES_MAX).then_some(line));
         }
     }
 

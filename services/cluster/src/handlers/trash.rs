@@ -136,7 +136,7 @@ impl App {
         };
         let pool = self.database.get(Kind::Pool, Key::Uid(uid)).await?.view.record;
         let is_shared = pool.is_some_and(|pool| matches!(&pool.spec, Spec::Pool(spec) if spec.shared));
-        let node = Some(self.peers.borrow().node).filter(|_| !is_shared);
+        let node = (!is_shared).then(|| self.peers.borrow().node);
         Ok(Action::Deletion { kind: Kind::Pool, uid, volume: Some(VolumeKey { node, name }), change })
     }
 

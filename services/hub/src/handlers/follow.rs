@@ -62,7 +62,7 @@ pub(super) async fn follow(
 }
 
 impl Follower {
-    async fn run(&mut self, request: FollowRequest) -> Result<std::convert::Infallible, Failure> {
+    async fn run(&mut self, request: FollowRequest) -> Result<!, Failure> {
         let mut at = loop {
             match self.beginning(&request)? {
                 FollowStart::After(index) => break index,

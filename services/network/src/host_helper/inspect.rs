@@ -144,7 +144,7 @@ async fn find_manager(host: &Host, name: &str, index: &Value, link: &mut HostLin
 
 fn hex_bytes(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.chars().filter_map(|digit| digit.to_digit(16)?.try_into().ok()).collect();
-    digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect()
+    digits.as_chunks::<2>().0.iter().map(|pair| pair[0] << 4 | pair[1]).collect()
 }
 
 /// Reads a file of networkd with its drop-ins.

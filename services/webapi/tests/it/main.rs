@@ -72,7 +72,8 @@ impl World {
         let mut roots = RootCertStore::empty();
         let made = CertificateDer::from_pem_file(context.paths.state.join("certificate.pem")).expect("it was made");
         roots.add(made).expect("it vouches for itself");
-        let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let builder = ClientConfig::builder_with_provider(acp_io_pki::provider()).with_safe_default_protocol_versions();
+        let client = builder.expect("ring supports them").with_root_certificates(roots).with_no_client_auth();
         Self { folder, context, port, connector: TlsConnector::from(Arc::new(client)) }
     }
 

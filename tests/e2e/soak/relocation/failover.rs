@@ -47,7 +47,6 @@ struct Guest {
     starts: usize,
 }
 
-#[expect(clippy::print_stdout, reason = "the output contains the results")]
 pub(super) fn run(cluster: &Cluster, is_block: bool, rounds: u64, random: &mut Random) -> Result<String> {
     storage::share(cluster, is_block)?;
     let mut times = Vec::new();

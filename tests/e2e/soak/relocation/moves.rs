@@ -112,7 +112,6 @@ const RENAMES: u64 = 4;
 /// Duration of an interruption between two nodes.
 const CUT: Duration = Duration::from_secs(3);
 
-#[expect(clippy::print_stdout, reason = "the output contains the results")]
 pub(super) fn run(cluster: &Cluster, is_block: bool, rounds: u64, random: &mut Random) -> Result<String> {
     is_block.then(|| storage::share(cluster, is_block)).transpose()?;
     let disks: &[&str] = if is_block { &storage::FLOATING } else { &["--image", "demo", "--disk", "data,size=64MiB"] };

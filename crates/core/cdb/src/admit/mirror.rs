@@ -138,7 +138,7 @@ fn partners_of_group<'a>(
     let nodes = move |record: &'a std::sync::Arc<Record>| {
         let Spec::System(other) = &record.spec else { return None };
         let is_near = spec.placement.affinity.is_some() && spec.placement.affinity == other.placement.affinity;
-        Some([&other.node, other.partner.as_ref()?]).filter(|_| is_near || (own.is_some() && stack(record) == own))
+        (is_near || (own.is_some() && stack(record) == own)).then_some([&other.node, other.partner.as_ref()?])
     };
     state.objects(Kind::System).filter_map(nodes).flatten()
 }

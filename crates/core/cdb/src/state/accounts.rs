@@ -104,7 +104,7 @@ impl State {
         for (effect, changed) in effects.changes.iter().take(if is_batch { usize::MAX } else { 1 }) {
             let Some(old) = records.iter().find(|old| old.uid == changed.uid) else { continue };
             if let (Spec::User(old), Spec::User(new)) = (&old.spec, &changed.spec) {
-                self.follow_user(changed.uid, old, Some(new).filter(|_new| *effect != Effect::Delete));
+                self.follow_user(changed.uid, old, (*effect != Effect::Delete).then_some(new));
             }
             for (user, _name) in self.unlinked_by(old, changed) {
                 let account = self.header.accounts.entry(user).or_default();

@@ -165,7 +165,7 @@ impl Change {
         }
         files.insert(
             format!("/etc/{}", NETWORKD_SETTINGS.0),
-            Some(NETWORKD_SETTINGS.1.to_owned()).filter(|_| !self.after.networks.is_empty()),
+            (!self.after.networks.is_empty()).then(|| NETWORKD_SETTINGS.1.to_owned()),
         );
         let mut interfaces = host.interfaces.clone();
         let taken = self.after.cards_without(&self.before).map(|card| (card, true));

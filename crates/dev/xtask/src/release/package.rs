@@ -139,7 +139,7 @@ fn describe(tree: &Path, package: &str, version: &str) -> Result<()> {
 /// with those.
 fn secure_boot_variables(file: &Path) -> Result<()> {
     packages::ensure(&["ovmf", "python3", "python3-venv"])?;
-    let script = r#"[ -x "$1/bin/virt-fw-vars" ] || { python3 -m venv --clear "$1"; "$1/bin/pip" install --quiet virt-firmware==26.10; }
+    let script = r#"[ -x "$1/bin/virt-fw-vars" ] || { python3 -m venv --clear "$1"; "$1/bin/pip" install --quiet virt-firmware==26.12.1; }
         cd "$1"/lib/python*/site-packages/virt/firmware/certs/microsoft.com
         owner=77fa9abd-0359-4d32-bd60-28f4e78f784b
         "$1/bin/virt-fw-vars" --input /usr/share/OVMF/OVMF_VARS_4M.ms.fd --output "$2" --add-kek $owner ms-kek-2023.pem \

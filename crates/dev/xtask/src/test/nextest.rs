@@ -23,7 +23,7 @@ use crate::{
 pub(super) const PROGRAM: &str = "cargo-nextest";
 
 /// Version that is installed if the program is missing.
-const VERSION: &str = "0.9.143";
+const VERSION: &str = "0.9.155";
 
 /// Most integration tests mainly wait for processes. `.config/nextest.toml` has the exceptions.
 const TESTS_PER_PROCESSOR: usize = 4;

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Version of cargo-deny that is installed if the program is missing.
-const DENY_VERSION: &str = "0.20.2";
+const DENY_VERSION: &str = "0.22.3";
 
 /// The last version of actionlint that Debian 12's Go compiles.
 const ACTIONLINT_VERSION: &str = "v1.6.27";

@@ -18,8 +18,8 @@ use acp_io_log_store::{Anchor, RecoveredState, Retention, Row, Snapshot, Store, 
 /// Simple hash chain that detects each change of a single byte.
 fn chain(before: &[u8; 32], bytes: &[u8]) -> [u8; 32] {
     let mut lanes = [0_u64; 4];
-    for (lane, word) in lanes.iter_mut().zip(before.chunks_exact(8)) {
-        *lane = u64::from_le_bytes(word.try_into().expect("eight bytes"));
+    for (lane, word) in lanes.iter_mut().zip(before.as_chunks::<8>().0) {
+        *lane = u64::from_le_bytes(*word);
     }
     let length = u64::try_from(bytes.len()).expect("fits").to_le_bytes();
     for (at, part) in bytes.chunks(8).chain([&length[..]]).enumerate() {
@@ -30,7 +30,7 @@ fn chain(before: &[u8; 32], bytes: &[u8]) -> [u8; 32] {
         lanes[at % 4] = lane.rotate_left(29);
     }
     let mut hash = [0; 32];
-    hash.chunks_exact_mut(8).zip(lanes).for_each(|(part, lane)| part.copy_from_slice(&lane.to_le_bytes()));
+    hash.as_chunks_mut::<8>().0.iter_mut().zip(lanes).for_each(|(part, lane)| *part = lane.to_le_bytes());
     hash
 }
 

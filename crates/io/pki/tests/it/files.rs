@@ -49,7 +49,7 @@ fn a_signing_request_cannot_choose_its_identity_or_become_a_ca() {
     let other = format!("acp://{CLUSTER}/node/{}", Uid::from_u128(1));
     params.subject_alt_names = vec![SanType::URI(other.try_into().expect("ascii"))];
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let greedy = params.serialize_request(&key).expect("made").der().to_vec();
     let request = Request::read(greedy).expect("a valid request");
     let signed = authority.sign(&request, Uid::from_u128(2), Validity::of_node(now())).expect("signed");

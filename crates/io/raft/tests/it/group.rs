@@ -318,7 +318,7 @@ impl Group {
     pub(crate) fn writer(&self, name: u64) -> tokio::task::AbortHandle {
         let (nodes, acknowledged) = (Arc::clone(&self.net.nodes), Arc::clone(&self.acknowledged));
         self.net.tasks.spawn("writer", async move {
-            for number in 0.. {
+            for number in 0..u64::MAX {
                 let all: Vec<Raft<Recorder>> = lock(&nodes).values().cloned().collect();
                 let command = format!("{name}-{number}").into_bytes();
                 for leader in all.into_iter().filter(|node| node.status().borrow().is_leader()) {

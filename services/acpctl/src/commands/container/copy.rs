@@ -160,7 +160,7 @@ pub(crate) async fn exchange<T: Send + 'static>(
     let ((from_container, to_container), (from_work, to_work)) = (tokio::io::split(stream), near.split());
     let remote = tokio::select! {
         ended = receive(from_container, to_work) => ended,
-        never = send(from_work, to_container) => match never {},
+        never = send(from_work, to_container) => never,
     };
     drop(near);
     let local = local.await.unwrap_or_else(|error| Err(io::Error::other(error)));
@@ -168,18 +168,16 @@ pub(crate) async fn exchange<T: Send + 'static>(
 }
 
 /// Sends the archive. The result of the copy arrives in the other direction, so this never returns.
-async fn send(
-    mut archive: impl AsyncRead + Unpin,
-    mut container: WriteHalf<UpgradedStream>,
-) -> std::convert::Infallible {
+async fn send(mut archive: impl AsyncRead + Unpin, mut container: WriteHalf<UpgradedStream>) -> ! {
     let mut chunk = vec![0; FRAME_BYTES_MAX];
     loop {
         let count = archive.read(&mut chunk).await.unwrap_or(0);
         let frame = if count == 0 { Frame::InputEnds } else { Frame::Bytes(chunk[..count].to_vec()) };
         if container.write_all(&frame.encode()).await.and(container.flush().await).is_err() || count == 0 {
-            return std::future::pending().await;
+            break;
         }
     }
+    std::future::pending().await
 }
 
 /// Receives the archive, if there is one, and the result.

@@ -81,7 +81,7 @@ pub(crate) fn router(world: &World) -> Router {
         let files = 2 + u32::try_from(w.count("SwitchDisks")).expect("few");
         let (upper, lower) = ("demo-root@00000002".to_owned(), "demo-root@00000001".to_owned());
         let merge = Merge { files, at: files - 1, backing: "demo-root@00000002.qcow2".to_owned(), upper, lower };
-        let merge = Some(merge).filter(|_| !w.was_called("EndMerge"));
+        let merge = (!w.was_called("EndMerge")).then_some(merge);
         // A merge writes to the lower layer, and to the header of the layer above both, unless that is the top.
         let written = if merge.is_none() { 0 } else { 1 + usize::from(files > 3) };
         let fds = (0..written).map(|_| std::fs::File::open("/dev/null").expect("it is always there").into()).collect();
