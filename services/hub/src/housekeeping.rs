@@ -102,7 +102,8 @@ async fn was_dismissed(app: &App) -> bool {
         let has_no_leader = status.leader.is_none() || is_unheard;
         has_no_leader && matches!(status.role, Role::Follower | Role::Candidate | Role::Learner)
     };
-    is_alone && app.founding.was_dismissed().await
+    // Nodes that do not answer must not delay the end of the daemon.
+    is_alone && app.drain.run_until_cancelled(app.founding.was_dismissed()).await == Some(true)
 }
 
 async fn give_up(app: &App, since: Instant) {
