@@ -38,6 +38,8 @@ export default defineConfig({
             enabled: true,
             headless: true,
             screenshotFailures: false,
+            // Otherwise a check that some text is absent would pass when the text is part of a longer one.
+            locators: { exact: false },
             viewport: { width: 1280, height: 900 },
             provider: playwright({ launchOptions, contextOptions: { reducedMotion: "reduce" }, actionTimeout: 15_000 }),
             instances: [{ browser: "chromium" }],
