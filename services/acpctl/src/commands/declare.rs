@@ -186,8 +186,9 @@ async fn delete(session: &mut Session, kind: Kind, names: Vec<Name>) -> Result<u
     in_turn(session, kind, &names, delete).await
 }
 
-/// Time to wait for a network. The nodes take over their cards one after the other, and a check of one can take 90 seconds.
-const UPLINK_PATIENCE: Duration = Duration::from_secs(300);
+/// Time to wait for a network or a pool. The nodes take over their cards one after the other, and a check of one can take 90 seconds.
+/// A node needs up to two minutes to join a pool on a SAN.
+const LONG_PATIENCE: Duration = Duration::from_secs(300);
 
 /// Waits until the nodes have applied a version of an object.
 pub(super) async fn settle(
@@ -203,7 +204,7 @@ pub(super) async fn settle(
     let usual = match kind {
         // Copying an image to other nodes takes much longer.
         Kind::Image => JOB_LIMIT,
-        Kind::Network => UPLINK_PATIENCE,
+        Kind::Network | Kind::Pool => LONG_PATIENCE,
         _ => PATIENCE,
     };
     let patience = session.timeout().unwrap_or(usual);
