@@ -9,7 +9,7 @@ use super::{
 use crate::{image, out};
 
 /// Succeeds when the pool can be used.
-const READY: &str = "acpctl pool show san | grep -E '^n1 +ready'";
+const READY: &str = "acpctl pool list | grep -E '^san +ready'";
 
 /// Checks that the previous boot has left the lockspace, so that neither the watchdog nor a timeout has ended it.
 const LEFT: &str = "journalctl --boot -1 >/root/journal
