@@ -104,7 +104,7 @@ mod tests {
     fn a_truncated_message_is_unknown() {
         let whole = unreadable_link();
         assert_eq!(read(NEW_LINK, &whole[..7]), RouteMessage::Unknown);
-        assert!(!matches!(read(9999, &whole), RouteMessage::UnknownLink { .. }));
+        assert!(matches!(read(9999, &whole), RouteMessage::Known(RouteNetlinkMessage::Other(_))));
         for length in 8..whole.len() {
             let message = read(NEW_LINK, &whole[..length]);
             assert!(!matches!(message, RouteMessage::Unknown), "{length}: {message:?}");

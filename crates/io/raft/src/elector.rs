@@ -93,6 +93,7 @@ impl Elector {
         }
     }
 
+    #[expect(clippy::result_large_err, reason = "the error is that of openraft")]
     async fn step(&mut self) -> Result<(), openraft::error::Fatal<crate::types::Voter>> {
         let state = self.core.metrics().borrow().state;
         let (leads, now) = (state == ServerState::Leader, Instant::now());
@@ -183,6 +184,7 @@ impl Elector {
         self.log.durable().stuck() > self.lease.mul_f64(1.5)
     }
 
+    #[expect(clippy::result_large_err, reason = "the error is that of openraft")]
     async fn stand(&mut self, leads: bool) -> Result<(), openraft::error::Fatal<crate::types::Voter>> {
         let term = self.term();
         let wins = !(leads && self.disk_hangs()) && self.wins_poll().await;

@@ -119,6 +119,7 @@ impl Log {
         (from, before, newest.collect())
     }
 
+    #[expect(clippy::result_large_err, reason = "the error is that of openraft")]
     async fn read_or_fail(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let entries = self.read(from, to, bytes_max).await;
         entries.map_err(|error| StorageIo::read_logs(AnyError::error(error)).into())
