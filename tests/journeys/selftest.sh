@@ -1,7 +1,9 @@
 #!/bin/bash
 # An operator tests new servers, finds a broken one, and sends a bundle to support. The bundle has no secret, even without daemons.
-# packages: jq restic
+# packages: jq restic chromium
+# programs: playwright
 . "$(dirname "$0")/lib.sh"
+. "$journeys/web/lib.sh"
 
 limit_s=600
 # has RESULT NODE CHECK...: succeeds if the last report has this result for the checks.
@@ -16,7 +18,8 @@ has_left_nothing() { not prints selftest- on n1 sh -c 'for noun in system image 
 bundle() { run on n1 env ACP_LOG_DIR="$work/lab/n1/log" acpctl support-bundle "$work/$1.tar.gz" && mkdir "$1" && tar --extract --file "$1.tar.gz" --directory "$1"; }
 
 step "One node passes, and says what it has skipped"
-run lab up --nodes 2 --bin-dir "$bin"
+start_site
+start_nodes 2
 start=$SECONDS
 selftest n1
 run test $((SECONDS - start)) -le 120
@@ -39,6 +42,8 @@ run on n2 nft 'add table inet broken; add chain inet broken input { type filter 
 not selftest n2
 run has fail n2 network | grep 'acpctl network doctor'
 run not has pass n2 container
+on n1 ip address add 198.18.8.11/24 dev eth1
+LIMIT_S=300 browse selftest
 run on n2 nft delete table inet broken
 run has_left_nothing
 
@@ -68,6 +73,13 @@ run grep -l box running/{events.txt,objects/system.json}
 run test -s running/nodes/n2/logs/hypervisor.log -a -s running/health.json
 install -m 600 <(head -n 1 secrets) reader.key
 run prints 'needs the scope admin' acpctl --key-file "$work/reader.key" support-bundle "$work/denied.tar.gz"
+run prints nodes/n2/routes.txt tar --list --file browser.tar.gz
+use_key writer
+run prints 'scope admin' rest GET support-bundle
+use_key admin admin
+mkdir rest && on n1 curl --fail --silent --show-error --header "@$work/header" http://127.0.0.1:9933/v1/support-bundle | tar --extract --gzip --directory rest
+run diff <(cd running && find . | sort) <(cd rest && find . | sort)
+cut -d ' ' -f 3 header >>secrets
 
 step "Without daemons, it reads the local files"
 pids=$(on n1 acpctl -o json service list | jq '.[] | select(.node == "n1").status.pid // empty')
@@ -78,4 +90,4 @@ bundle stopped || :
 kill -CONT $pids $framework
 run test $((SECONDS - start)) -le 30
 run grep -l . stopped/missing.txt stopped/nodes/*/{routes.txt,logs/hypervisor.log}
-run not grep --recursive --fixed-strings --file secrets running stopped
+run not grep --recursive --fixed-strings --file secrets running stopped rest

@@ -45,6 +45,7 @@ mod quorum;
 mod reconcilers;
 mod settled;
 mod sign_of_life;
+pub mod support_bundle;
 mod systems;
 pub mod units;
 

@@ -166,6 +166,26 @@ impl ApiResponse for Picture {
     }
 }
 
+/// Response 200 with a tar archive that is compressed with gzip.
+#[derive(Debug)]
+pub(crate) struct Archive(pub(crate) Vec<u8>);
+
+const GZIP: &str = "application/gzip";
+
+impl ApiResponse for Archive {
+    fn possible() -> Vec<ResponseSpec> {
+        let content = Some((GZIP, ObjectBuilder::new().schema_type(Type::String).content_media_type(GZIP).into()));
+        vec![ResponseSpec { status: StatusCode::OK, about: "The tar archive.", content, has_location: false }]
+    }
+
+    fn schemas(_schemas: &mut Schemas) {}
+
+    fn into_reply(self) -> Result<Reply, Failure> {
+        let content = Content::Whole(self.0.into());
+        Ok(Reply { status: StatusCode::OK, media_type: GZIP, location: None, version: None, content })
+    }
+}
+
 /// Response 201 with the URL of the created object and the object itself.
 #[derive(Debug)]
 pub(crate) struct CreatedResponse<T>(pub(crate) String, pub(crate) T);

@@ -9,7 +9,7 @@ use axum::{
 };
 use futures_util::StreamExt as _;
 
-use crate::{app::App, limits::PART_BYTES_MAX, messages, session::Key, upstream::problem};
+use crate::{app::App, limits::PART_BYTES_MAX, messages, routes::signed_in, session::Key, upstream::problem};
 
 /// Headers that are forwarded to the API. The others concern this connection or a browser.
 const HEADERS: [&str; 8] = [
@@ -26,6 +26,9 @@ const HEADERS: [&str; 8] = [
 /// The only path that needs no key. Generators of clients read it.
 const DOCUMENT: &str = "/v1/openapi.json";
 
+/// The only path for which a browser's session counts. Its WebSocket would transfer the file as text.
+const SUPPORT_BUNDLE: &str = "/v1/support-bundle";
+
 /// Returns whether a path belongs to the API, so that it is never answered with a web page.
 pub(crate) fn is_api(path: &str) -> bool {
     path == "/v1" || path == "/metrics" || path.starts_with("/v1/")
@@ -33,7 +36,12 @@ pub(crate) fn is_api(path: &str) -> bool {
 
 /// Forwards a request, and streams the response.
 pub(crate) async fn forward(app: &Arc<App>, parts: &Parts, body: Body) -> Response<Body> {
-    let Some(key) = messages::key(parts).or_else(|| (parts.uri.path() == DOCUMENT).then(|| Key::new("none"))) else {
+    let other_key = || match parts.uri.path() {
+        DOCUMENT => Some(Key::new("none")),
+        SUPPORT_BUNDLE => signed_in(app, parts).map(|(_secret, key)| key),
+        _other => None,
+    };
+    let Some(key) = messages::key(parts).or_else(other_key) else {
         return messages::unauthenticated(if parts.uri.path() == messages::PATH { "send" } else { "read" });
     };
     let Some(body) = messages::read(body, PART_BYTES_MAX).await else {

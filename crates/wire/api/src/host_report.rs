@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 /// The reports by their file names, each with its command. None of them prints a secret.
-pub const REPORTS: [(&str, &[&str]); 10] = [
+pub const REPORTS: [(&str, &[&str]); 11] = [
     ("kernel.log", &["dmesg", "--time-format=iso"]),
     ("framework.log", &["journalctl", "--unit=acp", "--lines=2000", "--no-pager"]),
     ("versions.txt", &["dpkg-query", "--show", "acp*", "linux-image-*", "qemu-*", "podman", "systemd"]),
@@ -12,6 +12,8 @@ pub const REPORTS: [(&str, &[&str]); 10] = [
     ("routes.txt", &["ip", "route", "show", "table", "all"]),
     ("nftables.txt", &["nft", "list", "ruleset"]),
     ("disks.txt", &["lsblk", "--output=NAME,TYPE,SIZE,FSTYPE,FSUSE%,MOUNTPOINTS,ROTA,MODEL"]),
+    // A host without RAID has no such file.
+    ("raid.txt", &["sh", "-c", "test ! -e /proc/mdstat || cat /proc/mdstat"]),
     ("processors.txt", &["lscpu"]),
     ("memory.txt", &["cat", "/proc/meminfo"]),
     ("system.txt", &["cat", "/etc/os-release", "/proc/version", "/proc/uptime", "/proc/loadavg"]),

@@ -1,10 +1,19 @@
-//! Health and measurements of the cluster, as reported by the monitors.
+//! Health and measurements of the cluster, as reported by the monitors, and the support bundle.
 
 use acp_base::{Failure, Name};
+use acp_client::support_bundle::{CALL_LIMIT, collect, pack};
 use acp_io_daemon::wall_now;
-use acp_wire_api::monitor::{GetScore, GetSeries, Score, ScoreRequest, Series, SeriesRequest};
+use acp_wire_api::{
+    framework::ReadHostReport,
+    monitor::{GetScore, GetSeries, Score, ScoreRequest, Series, SeriesRequest},
+};
 
-use crate::{call::Call, operation::Operation, parameter, response::OkResponse};
+use crate::{
+    call::Call,
+    operation::Operation,
+    parameter,
+    response::{Archive, OkResponse},
+};
 
 /// Default length of a time series, in milliseconds.
 const LAST_MS: u64 = 3_600_000;
@@ -16,7 +25,17 @@ pub(super) fn operations() -> Vec<Operation> {
     let about = "Returns the measurements of a node, network, pool or system as a time series.";
     let chosen = [&parameter::MEASURED, &parameter::ON, &parameter::SINCE, &parameter::TO, &parameter::POINTS];
     let series = Operation::get("/series/{kind}/{object}", "getSeries", about, series);
-    vec![score, series.takes(&chosen).calls::<GetSeries>()]
+    let about =
+        "Returns a support bundle: versions, health, objects, events and the logs of all nodes, without secrets.";
+    let bundle = Operation::get("/support-bundle", "getSupportBundle", about, support_bundle).calls::<ReadHostReport>();
+    vec![score, series.takes(&chosen).calls::<GetSeries>(), bundle]
+}
+
+async fn support_bundle(call: Call) -> Result<Archive, Failure> {
+    let parts = collect(&call.acp().timeout(CALL_LIMIT), async { Vec::new() }).await?;
+    let packed = tokio::task::spawn_blocking(|| pack(parts)).await.unwrap_or_else(|panic| Err(panic.into()));
+    let (archive, _missing) = packed.map_err(|error| Failure::internal(format!("cannot pack the bundle: {error}")))?;
+    Ok(Archive(archive))
 }
 
 async fn score(call: Call) -> Result<OkResponse<Score>, Failure> {

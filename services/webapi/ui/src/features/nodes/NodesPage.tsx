@@ -19,6 +19,7 @@ import { AddNodeButton, JoinButton } from "./buttons";
 import { FailoverPart } from "./Failover";
 import { maintenanceWord } from "./Reboot";
 import { Selftest } from "./Selftest";
+import { SupportBundle } from "./SupportBundle";
 import { Upgrades } from "./Upgrades";
 
 export function NodesPage() {
@@ -137,6 +138,7 @@ export function NodesPage() {
       {members.length > 1 && <Balance />}
       <Upgrades />
       <Selftest />
+      <SupportBundle />
       <LaterSections page="nodes" except={["node", "pipeline", "primary", "project", "proposal", "upgrade"]} />
     </Page>
   );
