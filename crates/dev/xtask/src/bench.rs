@@ -72,7 +72,7 @@ pub(crate) fn prepare(name: &str) -> Result<Command> {
     })?;
     let directory = programs::release()?;
     out::noisy_step("benchmarks", |_note| {
-        run(programs::optimised("release").args(["--bin", PROGRAM, FEATURE]).args(EVERYTHING))
+        run(programs::optimised().args(["--bin", PROGRAM, FEATURE]).args(EVERYTHING))
     })?;
     let mut command = Command::new(directory.join(PROGRAM));
     command.arg(name).arg("--bin-dir").arg(directory).arg("--image").arg(image::step()?);

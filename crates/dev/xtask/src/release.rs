@@ -20,9 +20,10 @@ use clap::Args;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::{
-    command::{command, lock, output, run, workspace},
+    command::{command, lock, output, workspace},
     docs, image, out, packages,
-    programs::{self, Build, EVERYTHING},
+    programs::Build,
+    promises,
 };
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -50,17 +51,18 @@ pub(crate) struct Release {
     /// Like --host-only, with the debug build, because an optimised build takes long.
     #[arg(long)]
     debug: bool,
-    /// With --host-only or --debug, also builds the client and the provider for arm64, Windows and macOS.
-    #[arg(long)]
-    all_platforms: bool,
-    /// Version of the package, with --host-only or --debug [default: that of the workspace]
+    /// Makes a complete release of the checkout as it is, to test it: without a tag, a changelog entry or recorded tests.
+    #[arg(long, conflicts_with_all = ["host_only", "debug"])]
+    no_tag: bool,
+    /// Version of the package, with --host-only, --debug or --no-tag [default: that of the workspace]
     #[arg(long)]
     version: Option<String>,
 }
 
 /// Builds everything, and packs it.
 pub(crate) fn release(options: &Release) -> Result<()> {
-    let is_tagged = !options.host_only && !options.debug;
+    let is_complete = !options.host_only && !options.debug;
+    let is_tagged = is_complete && !options.no_tag;
     ensure!(
         !is_tagged || options.version.is_none(),
         "--version needs --host-only: a release has the workspace's version"
@@ -75,13 +77,16 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     let commit = is_tagged.then(|| git(&workspace(), &["rev-parse", "HEAD"])).transpose()?;
     if is_tagged {
         check_checkout(&workspace(), VERSION)?;
+    }
+    if is_complete {
         installer::check_user()?;
     }
     check_keys(&keys, options.new_keys)?;
 
-    let programs = build(options.debug)?;
-    let profile = if options.debug { "dev" } else { "dist" };
-    let others = (is_tagged || options.all_platforms).then(|| tools::build_for_others(profile)).transpose()?;
+    image::step()?;
+    let build = Build::of(!options.debug);
+    build.run()?;
+    let tools = if is_complete { tools::build_portable()? } else { tools::build_for_host(build)? };
     // For dpkg, a tilde makes a release candidate older than its release.
     let own_version = VERSION.replace('-', "~") + if options.debug { "~debug" } else { "" };
     let version = options.version.clone().unwrap_or(own_version);
@@ -89,12 +94,12 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     ensure!(!new.exists() || new.join("apt").exists(), "{} is in the way: move it", new.display());
     remove(&new)?;
     fs::create_dir_all(new.join("apt")).with_context(|| format!("cannot make {}", new.display()))?;
-    let made = fill(&new, &out, &programs, others.as_deref(), &version, &keys)
-        .and_then(|()| match is_tagged {
+    let made = fill(&new, &out, &build.dir(), &tools, &version, &keys)
+        .and_then(|()| match is_complete {
             true => installer::write(
                 &new.join(format!("acp_{version}_amd64.deb")),
                 &new.join(format!("acp_{version}_amd64.iso")),
-                true,
+                is_tagged,
             ),
             false => Ok(()),
         })
@@ -142,28 +147,15 @@ fn copy_earlier_packages(earlier: &Path, repository: &Path, keys: &Path) -> Resu
     })
 }
 
-/// Returns the directory of the programs.
-fn build(is_debug: bool) -> Result<PathBuf> {
-    image::step()?;
-    if is_debug {
-        Build::Debug.run()?;
-        return tools::build_provider("dev").map(|()| Build::Debug.dir());
-    }
-    let mut build = programs::optimised("dist");
-    build.args(EVERYTHING).args(programs::PROGRAMS.iter().flat_map(|program| ["--bin", program]));
-    out::noisy_step("optimised programs", |_note| run(&mut build))?;
-    tools::build_provider("dist").map(|()| workspace().join("target/dist"))
-}
-
 /// Writes all files into `new`. `earlier` may contain the previous release.
-fn fill(new: &Path, earlier: &Path, programs: &Path, others: Option<&Path>, version: &str, keys: &Path) -> Result<()> {
+fn fill(new: &Path, earlier: &Path, programs: &Path, tools: &Path, version: &str, keys: &Path) -> Result<()> {
     let copy = |from: &Path, to: &str| output(command("cp", &["--recursive"]).arg(from).arg(new.join(to)));
     if earlier.join("apt").exists() {
         copy_earlier_packages(&earlier.join("apt"), &new.join("apt"), keys)?;
     }
     copy(&docs::build(programs)?, "docs")?;
     copy(&workspace().join("CHANGELOG.md"), "CHANGELOG.md")?;
-    out::step("tools", |_note| tools::pack(programs, others, &new.join("tools")))?;
+    out::step("tools", |_note| tools::pack(tools, &new.join("tools")))?;
     out::step("list of components", |_note| sbom::write(&new.join("sbom.cdx.json")))?;
     let made = out::step("packages", |_note| {
         Ok([package::pack(programs, Some(new), version, keys)?, package::pack_witness(version)?])
@@ -235,11 +227,15 @@ fn check_checkout(checkout: &Path, version: &str) -> Result<()> {
     let record = fs::read_to_string(checkout.join(RECORD))?;
     let rows: Vec<Vec<&str>> = record.lines().skip(1).map(|line| line.split('\t').collect()).collect();
     let advice = format!("run `cargo xtask test --all`, and commit {RECORD}; {advice}");
-    let failed = rows.iter().filter(|row| row.get(4) == Some(&"fail")).count();
-    ensure!(failed == 0, "{failed} tests have failed in their last run: {advice}");
+    // A benchmark fails if it misses a goal. The manual reports that, and nothing is broken.
+    let failed = rows.iter().filter(|row| row.get(4) == Some(&"fail") && !row[0].starts_with("bench "));
+    let failed: Vec<&str> = failed.map(|row| row[0]).collect();
+    ensure!(failed.is_empty(), "these tests have failed in their last run: {}; {advice}", failed.join(", "));
     let tested =
         rows.iter().max_by_key(|row| row.get(2).copied()).and_then(|row| row.get(1)).context("no test is recorded")?;
-    let is_same = git(checkout, &["diff", "--quiet", tested, "HEAD", "--", ".", &format!(":!{RECORD}")]).is_ok();
+    let results = [RECORD, promises::FIGURES, promises::PAGE, promises::CHART_PAGE];
+    let changed = git(checkout, &["diff", "--name-only", tested, "HEAD", "--"]);
+    let is_same = changed.is_ok_and(|files| files.lines().all(|file| results.contains(&file)));
     ensure!(is_same, "the last recorded test ran on {tested}, which differs from this commit: {advice}");
     Ok(())
 }
@@ -292,14 +288,15 @@ mod tests {
         let checkout = tempfile::tempdir().expect("a directory");
         let after = |script: &str| {
             let functions = r#"commit() { git add --all; git -c user.name=a -c user.email=a@b.c commit --quiet --message a; }
-                record() { printf 'name\na\t%s\t2027\t1\t%s\n' $(git rev-parse --short HEAD) $1 >tests/results.tsv; commit; }"#;
+                record() { printf 'name\n%s\t%s\t2027\t1\t%s\n' "${2:-a}" $(git rev-parse --short HEAD) $1 >tests/results.tsv; commit; }"#;
             output(command("sh", &["-ec", &format!("{functions}\n{script}")]).current_dir(&checkout)).expect("it runs");
             check_checkout(checkout.path(), "1.0.0").map_or_else(|error| error.to_string(), |()| "accepted".to_owned())
         };
         for (script, expected) in [
             ("git init --quiet; mkdir tests; echo '## 1.0.0-rc.1' >CHANGELOG.md", "has changes"),
             ("commit", "no heading"),
-            ("echo '## 1.0.0 (2027-01-05)' >CHANGELOG.md; commit; record fail", "1 tests have failed"),
+            ("echo '## 1.0.0 (2027-01-05)' >CHANGELOG.md; commit; record fail", "have failed in their last run: a;"),
+            ("record fail 'bench disk'", "accepted"),
             ("record pass", "accepted"),
             ("touch code; commit", "differs from this commit"),
             ("record pass; git tag v1.0.0", "released already"),

@@ -99,7 +99,8 @@ pub(crate) fn pack(programs: &Path, release: Option<&Path>, version: &str, keys:
             output(command("cp", &["--recursive"]).arg(release.join(from)).arg(made(&tree, to)?))?;
         }
         let client = tree.join("usr/lib/acp/tools/acpctl/linux_amd64/acpctl");
-        fs::remove_file(&client).and_then(|()| std::os::unix::fs::symlink("../../../../../bin/acpctl", &client))?;
+        fs::rename(&client, tree.join("usr/bin/acpctl"))
+            .and_then(|()| std::os::unix::fs::symlink("../../../../../bin/acpctl", &client))?;
     }
     fs::write(made(&tree, "usr/lib/acp/package-keys")?, signing::public_key(&key)? + "\n")?;
     secure_boot_variables(&made(&tree, "usr/share/acp/secure-boot.fd")?)?;

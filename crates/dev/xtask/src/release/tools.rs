@@ -12,34 +12,39 @@ use super::{VERSION, reproducible};
 use crate::{
     command::{cargo, command, output, run, workspace},
     out, packages,
+    programs::{Build, optimised},
 };
 
-/// Platforms of laptops and build servers, as Terraform names them.
-const OTHERS: [&str; 3] = ["linux_arm64", "windows_amd64", "darwin_arm64"];
+/// Platforms of laptops and build servers, as Terraform names them. The first is that of nodes.
+const PLATFORMS: [&str; 4] = ["linux_amd64", "linux_arm64", "windows_amd64", "darwin_arm64"];
 
-/// Builds the provider with a Cargo profile, beside the other programs.
-pub(super) fn build_provider(profile: &str) -> Result<()> {
-    let mut build = cargo(&["build", "--locked", "--profile", profile]);
-    if profile != "dev" {
-        build.env_remove("RUSTC_WORKSPACE_WRAPPER");
+/// Builds the provider beside the programs of a node. Returns a directory like that of [`build_portable`], with one platform.
+pub(super) fn build_for_host(build: Build) -> Result<PathBuf> {
+    let mut cargo = if build == Build::Release { optimised() } else { cargo(&["build"]) };
+    out::noisy_step("Terraform provider", |_note| run(cargo.arg("--locked").current_dir(provider_directory())))?;
+    let platforms = workspace().join("target/dist/host-tools");
+    fs::create_dir_all(platforms.join(PLATFORMS[0]))?;
+    for program in ["acpctl", "terraform-provider-acp"] {
+        output(
+            command("strip", &["-o"]).arg(platforms.join(PLATFORMS[0]).join(program)).arg(build.dir().join(program)),
+        )?;
     }
-    out::noisy_step("Terraform provider", |_note| run(build.current_dir(provider_directory())))
+    Ok(platforms)
 }
 
-/// Builds the client and the provider for the platforms besides that of nodes. Returns the directory with one for each.
-pub(super) fn build_for_others(profile: &str) -> Result<PathBuf> {
+/// Builds the client and the provider for all platforms. Returns a directory that has a subdirectory for each.
+pub(super) fn build_portable() -> Result<PathBuf> {
     packages::ensure(&["python3", "python3-venv"])?;
-    let mut script = command("sh", &["-ec", include_str!("cross.sh"), "sh", profile]);
-    out::noisy_step("tools for other platforms", |_note| run(script.args(OTHERS).current_dir(workspace())))?;
-    Ok(workspace().join(format!("target/cross/{profile}-tools")))
+    let mut script = command("sh", &["-ec", include_str!("cross.sh"), "sh"]);
+    out::noisy_step("tools for all platforms", |_note| run(script.args(PLATFORMS).current_dir(workspace())))?;
+    Ok(workspace().join("target/cross/tools"))
 }
 
-/// Creates the directory of the tools from the programs in `programs`, and the result of [`build_for_others`].
-pub(super) fn pack(programs: &Path, others: Option<&Path>, tools: &Path) -> Result<()> {
+/// Creates the directory `tools` from the programs of these platforms.
+pub(super) fn pack(platforms: &Path, tools: &Path) -> Result<()> {
     packages::ensure(&["zip", "ansible-core"])?;
     fs::create_dir(tools)?;
     let mut script = reproducible("sh", &["-ec", include_str!("tools.sh")]);
-    script.env("others", others.unwrap_or(Path::new("")));
-    output(script.env("version", VERSION).env("programs", programs).env("checkout", workspace()).current_dir(tools))
+    output(script.env("version", VERSION).env("platforms", platforms).env("checkout", workspace()).current_dir(tools))
         .map(drop)
 }

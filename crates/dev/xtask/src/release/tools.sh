@@ -1,11 +1,11 @@
-# Fills the current directory with the tools. The environment has `version`, `programs`, `others` and `checkout`.
+# Fills the current directory with the tools. The environment has `version`, `platforms` and `checkout`.
 work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
 mirror=terraform/acp.internal/acp/acp
-mkdir -p ansible $mirror "$work/linux_amd64"
-for program in acpctl terraform-provider-acp; do strip -o "$work/linux_amd64/$program" "$programs/$program"; done
+mkdir -p ansible $mirror
 archives= links=
-for directory in "$work/linux_amd64" ${others:+"$others"/*}; do
+for directory in "$platforms"/linux* "$platforms"/[!l]*; do
+    [ -d "$directory" ] || continue
     platform=${directory##*/} ending= remark=
     case $platform in
     linux_amd64) name='Linux on amd64' ;;
