@@ -44,7 +44,6 @@ run has fail n2 network | grep 'acpctl network doctor'
 run not has pass n2 container
 on n1 ip address add 198.18.8.11/24 dev eth1
 LIMIT_S=300 browse selftest
-run on n2 nft delete table inet broken
 run has_left_nothing
 
 step "Nothing stays after a crash and a cancellation"
