@@ -60,6 +60,9 @@ run acpctl image import guest "$bin/demo.qcow2"
 printf '#!/bin/sh\necho hunter2-console\n' >script
 run acpctl system create vm --image guest --memory 128MiB --user-data "$work/script" --start
 acpctl system create box --image box --env PASSWORD=hunter2-variable --start --command '/bin/busybox sh -c "echo hunter2-output; exit 3"' || :
+run prints hunter2-check acpctl system create sick --image box --command '/bin/busybox sleep 600' --check '/bin/busybox sh -c "echo hunter2-check; exit 1"' \
+    --check-interval 1s --check-failures 1 --check-grace 1s --start
+run prints hunter2-program acpctl system create typo --image box --command /hunter2-program --start
 eventually prints hunter2-console acpctl logs vm
 acpctl key create reader --scope read >secrets
 acpctl node token create >>secrets

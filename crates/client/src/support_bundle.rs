@@ -199,6 +199,23 @@ fn shortened(mut parts: Vec<Part>, bytes_max: usize) -> Vec<Part> {
     parts
 }
 
+/// Removes quoted text from the messages of ACP, which quote the commands and the output of guests. Both can contain secrets.
+fn without_quotations(name: &str, text: &str) -> String {
+    let is_json = name.ends_with(".json");
+    if !is_json && !name.ends_with(".log") && name != "events.txt" {
+        return text.to_owned();
+    }
+    let concealed = |line: &str| {
+        let mark = if is_json || line.starts_with('{') { "\\\"" } else { "\"" };
+        let Some((before, rest)) = line.split_once(mark) else { return format!("{line}\n") };
+        // A message that was cut off lacks the second mark.
+        let closing = rest.rsplit_once(mark).map(|(_quoted, after)| after);
+        let end_of_text = || rest.find('"').map_or("", |end| &rest[end..]);
+        format!("{before}[removed]{}\n", closing.unwrap_or_else(end_of_text))
+    };
+    text.lines().map(concealed).collect()
+}
+
 /// Returns a tar archive with gzip of at most 50 MB, and the number of missing parts. It takes up to a second.
 ///
 /// # Errors
@@ -214,7 +231,7 @@ pub fn pack(parts: Vec<Part>) -> io::Result<(Vec<u8>, usize)> {
     };
     for (name, part) in shortened(parts, BYTES_MAX) {
         match part {
-            Ok(text) => add(&name, &text)?,
+            Ok(text) => add(&name, &without_quotations(&name, &text))?,
             Err(failure) => missing.push(format!("{name}: {}\n", failure.message)),
         }
     }
@@ -225,6 +242,23 @@ pub fn pack(parts: Vec<Part>) -> io::Result<(Vec<u8>, usize)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn messages_lose_what_they_quote() {
+        for (name, text, expected) in [
+            (
+                "hub.log",
+                r#"{"reason":"it fails (\"a \\\"secret\"); see","a":"b"}"#,
+                r#"{"reason":"it fails ([removed]); see","a":"b"}"#,
+            ),
+            ("health.json", r#"  "reason": "it says \"secr","#, r#"  "reason": "it says [removed]","#),
+            ("events.txt", r#"7 cannot run "secret": it is missing"#, "7 cannot run [removed]: it is missing"),
+            ("events.txt", r#"7 cannot run "secr"#, "7 cannot run [removed]"),
+            ("nftables.txt", r#"iifname "eth0""#, r#"iifname "eth0""#),
+        ] {
+            assert_eq!(without_quotations(name, text).trim_end(), expected);
+        }
+    }
 
     #[test]
     fn a_large_cluster_keeps_the_end_of_every_log_within_the_limit() {

@@ -87,8 +87,8 @@ fn get(mut stream: TcpStream, path: &str, timeout: Duration) -> io::Result<()> {
     let read = BufReader::new(stream.take(OUTPUT_BYTES_MAX)).read_line(&mut line);
     match read.ok().and_then(|_count| line.split_whitespace().nth(1)?.parse::<u16>().ok()) {
         Some(200..400) => Ok(()),
-        Some(status) => Err(io::Error::other(format!("{path} returns status {status}"))),
-        None => Err(io::Error::other(format!("{path} does not answer within {} s", timeout.as_secs()))),
+        Some(status) => Err(io::Error::other(format!("{} returns status {status}", quoted(path)))),
+        None => Err(io::Error::other(format!("{} does not answer within {} s", quoted(path), timeout.as_secs()))),
     }
 }
 
@@ -117,7 +117,7 @@ fn execute(words: &[String], timeout: Duration) -> io::Result<()> {
 }
 
 /// Quotes the output of a guest. Reports separate their clauses with semicolons and end with their remedy, so it cannot
-/// add either.
+/// add either. A support bundle omits quoted text.
 fn quoted(output: &str) -> String {
     format!("\"{}\"", output.trim().replace(';', ",").replace(['"', '`'], "'"))
 }
