@@ -194,16 +194,23 @@ impl Checks<'_> {
             Ok(pools) => pools,
             Err(failure) => return self.check("disk", async { Err(failure) }).await.map(drop),
         };
-        for pool in pools.iter().filter(|pool| pool.name != "default" && pool.spec["driver"] != "mirror") {
+        for pool in pools.iter().filter(|pool| pool.name != "default") {
             let (status, name) = (self.test.status(pool), self.test.name("disk")?);
             let check = async {
-                if status["state"] != "ready" {
+                if pool.spec["driver"] == "mirror" {
+                    return Ok(Outcome::Skip(format!(
+                        "pool {} holds mirrors; see: acpctl mirror verify --help",
+                        pool.name
+                    )));
+                } else if status.is_null() {
+                    return Err(Failure::precondition("the node does not report it"));
+                } else if status["state"] != "ready" {
                     return Err(Failure::precondition(text(&status["reason"])));
                 }
                 self.launch(&name, self.vm_spec(&pool.name)).await?;
                 self.disk(&pool.name, &name).await
             };
-            if !status.is_null() {
+            if pool.spec["nodes"].as_array().is_none_or(|nodes| nodes.contains(&json!(self.test.node))) {
                 let subject = format!("pool {}", pool.name);
                 self.check("disk", async { check.await.map_err(|failure| failure.about(&subject)) }).await?;
                 self.test.delete(self.calls, "disk").await?;
@@ -334,6 +341,9 @@ impl Checks<'_> {
 
     async fn migration(&self) -> Result<Outcome, Failure> {
         let Some(to) = self.test.next.clone() else { return Ok(Outcome::Skip("there is no second server".to_owned())) };
+        if self.calls.acp.on(Some(&to)).timeout(ANSWER_LIMIT).objects().get(Kind::Node, to.as_str()).await.is_err() {
+            return Ok(Outcome::Skip(format!("the next server, {to}, does not answer; see: acpctl node list")));
+        }
         let request = MoveSystemRequest {
             name: self.vm.clone(),
             to: to.clone(),
@@ -342,6 +352,9 @@ impl Checks<'_> {
         };
         self.job::<MoveSystem>(HYPERVISOR, request).await?;
         let node = System::read(&self.acp, &self.vm).await?.spec.node;
+        if node != to {
+            return Err(Failure::precondition(format!("the guest is on {node} after its migration to {to}")));
+        }
         let count = self.count(&self.vm, "wrote", 1).await?;
         self.count(&self.vm, "wrote", count + 1).await?;
         Ok(Outcome::Pass(format!("the guest moved to {node} while it ran, and kept writing")))
