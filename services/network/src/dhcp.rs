@@ -22,6 +22,7 @@ use acp_core_network::{
 };
 use acp_io_daemon::{Context, Pace, Reconciler, wall_now};
 use acp_io_failpoint::point;
+use acp_io_netlink::Netlink;
 use acp_io_rpc::{Client, Unit};
 use acp_wire_api::{
     Empty,
@@ -30,7 +31,7 @@ use acp_wire_api::{
 use acp_wire_model::unit::UnitStatus;
 use tokio::sync::watch;
 
-use crate::{config::Config, resolver_probe::Resolvers};
+use crate::{config::Config, effects::renew_address, resolver_probe::Resolvers};
 use hosts::HostsDirectories;
 
 /// Template of the framework for a DHCP server.
@@ -63,6 +64,7 @@ pub(crate) struct Status {
 #[derive(Debug)]
 pub(crate) struct Dhcp {
     client: Client,
+    netlink: Netlink,
     hosts: HostsDirectories,
     reconciler: Reconciler,
     wanted: watch::Receiver<DesiredDhcp>,
@@ -78,12 +80,14 @@ impl Dhcp {
     pub(crate) fn new(
         config: &Config,
         context: &Context,
+        netlink: Netlink,
         wanted: watch::Receiver<DesiredDhcp>,
         status: watch::Sender<Status>,
     ) -> Self {
         let pace = Pace::every(config.reconcile_interval());
         Self {
             client: context.client.clone(),
+            netlink,
             hosts: HostsDirectories::new(&context.paths.state),
             reconciler: context.reconciler("DHCP servers", pace.retry(RETRY_PAUSE, RETRY_PAUSE)),
             wanted,
@@ -139,7 +143,13 @@ impl Dhcp {
                 Some(domain) if !way_out.unheard.contains(&network.uid) => self.resolvers.look(network, domain).await,
                 _ => Resolver::Absent,
             };
-            is_settled &= resolver != Resolver::Starting;
+            if resolver == Resolver::Starting {
+                is_settled = false;
+                // dnsmasq can miss a new address on a busy host, and would then never listen there.
+                if let Err(error) = renew_address(&self.netlink, network).await {
+                    tracing::info!(network = %network.uid, %error, "cannot announce the address of a bridge again");
+                }
+            }
             match resolver {
                 Resolver::Absent => next.silent.insert(network.uid),
                 Resolver::Answers(_) | Resolver::Starting => next.silent.remove(&network.uid),

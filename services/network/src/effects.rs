@@ -3,10 +3,14 @@
 //! **Invariant**: just before a link is changed, it is looked up again and must belong to ACP. It is then addressed by
 //! its index, which the kernel does not soon reuse for another link.
 
-use std::{collections::BTreeSet, io, net::IpAddr};
+use std::{
+    collections::BTreeSet,
+    io,
+    net::{IpAddr, UdpSocket},
+};
 
 use acp_base::Uid;
-use acp_core_network::{Alias, OVERLAY_PORT, ObservedLink, Step, no_ipv6_sysctl, overlay_mac};
+use acp_core_network::{Alias, DesiredNetwork, OVERLAY_PORT, ObservedLink, Step, no_ipv6_sysctl, overlay_mac};
 use acp_io_failpoint::point;
 use acp_io_netlink::{Netlink, NetlinkError, Vxlan};
 use rustix::io::Errno;
@@ -143,6 +147,17 @@ async fn bridge(netlink: &Netlink, network: Uid, name: &str) -> Result<ObservedL
 async fn ours(netlink: &Netlink, name: &str) -> Result<ObservedLink, StepError> {
     let found = find(netlink, name).await?.ok_or_else(|| StepError::Missing(name.to_owned()))?;
     if found.is_ours() { Ok(found) } else { Err(StepError::NotOurs(name.to_owned())) }
+}
+
+/// Makes the kernel report the IPv4 address of a network's bridge again, if the bridge has it.
+pub(crate) async fn renew_address(netlink: &Netlink, network: &DesiredNetwork) -> Result<(), StepError> {
+    let Some(address) = network.address else { return Ok(()) };
+    let bridge = bridge(netlink, network.uid, &network.link).await?;
+    // The other reconciler decides when an address is added.
+    if UdpSocket::bind((address.address(), 0)).is_ok() {
+        netlink.renew_address(bridge.index, address.address().into(), address.prefix()).await?;
+    }
+    Ok(())
 }
 
 fn done_if(result: Result<(), NetlinkError>, is_done: impl Fn(&NetlinkError) -> bool) -> Result<(), StepError> {

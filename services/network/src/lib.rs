@@ -78,7 +78,7 @@ impl Daemon for Network {
 
         let (wanted, wanted_seen) = watch::channel(None);
         let (dhcp_status, dhcp_seen) = watch::channel(dhcp::Status::default());
-        let dhcp = dhcp::Dhcp::new(&config, &context, wanted_seen, dhcp_status);
+        let dhcp = dhcp::Dhcp::new(&config, &context, netlink.clone(), wanted_seen, dhcp_status);
         context.spawn("dhcp", dhcp.run());
 
         // Other users can enter the state directory.

@@ -13,7 +13,8 @@ use futures_util::StreamExt;
 use rtnetlink::{
     AddressMessageBuilder, LinkBridge, LinkBridgePort, LinkMessageBuilder, LinkUnspec, LinkVeth,
     packet_core::{
-        NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+        NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage,
+        NetlinkPayload,
     },
     packet_route::{
         AddressFamily, RouteNetlinkMessage,
@@ -241,6 +242,11 @@ impl Netlink {
     pub async fn add_address(&self, index: u32, address: IpAddr, prefix: u8) -> Result<(), NetlinkError> {
         let message = address_message(index, address, prefix);
         self.request(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL).await
+    }
+
+    /// Replaces an address with itself, so that the kernel tells all listeners about it again. Traffic is not interrupted.
+    pub async fn renew_address(&self, index: u32, address: IpAddr, prefix: u8) -> Result<(), NetlinkError> {
+        self.request(RouteNetlinkMessage::NewAddress(address_message(index, address, prefix)), NLM_F_REPLACE).await
     }
 
     /// Removes an address from a link.
