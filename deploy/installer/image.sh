@@ -13,7 +13,7 @@ cp "$own/grub.cfg" boot/grub
 mkdir config/basefiles EFI/debian
 ln "$parts/host.tar.zst" config/basefiles/DEFAULT.tar.zst
 cp "$package" acp.deb
-md5sum acp.deb config/basefiles/* >md5sum.txt
+find acp.deb config files -type f -exec md5sum {} + >md5sum.txt
 # Debian's signed GRUB reads this file, from the image or from its EFI partition.
 echo 'search --set=root --file /acp.deb; configfile /boot/grub/grub.cfg' >EFI/debian/grub.cfg
 mkfs.vfat -C efi.img 6144 >/dev/null

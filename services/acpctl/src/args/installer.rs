@@ -41,6 +41,9 @@ pub struct InstallerArgs {
 }
 
 fn hostname(text: &str) -> Result<String, &'static str> {
+    if text == "localhost" {
+        return Err("every host has that name: choose another");
+    }
     let is_valid = text.len() <= 63
         && text.starts_with(|first: char| first.is_ascii_lowercase())
         && !text.ends_with('-')

@@ -11,6 +11,7 @@ use std::{
 };
 
 use acp_base::Failure;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use crate::args::InstallerArgs;
 
@@ -20,6 +21,9 @@ const LABEL_OFFSET: u64 = 0x8028;
 
 /// Beginnings of the types of public SSH keys.
 const KEY_TYPES: [&str; 4] = ["ssh-ed25519 ", "ssh-rsa ", "ecdsa-sha2-", "sk-"];
+
+/// Size of the smallest public key, that of Ed25519.
+const KEY_BYTES_MIN: usize = 32;
 
 /// Length of the last part of a join code.
 const SECRET_DIGITS: usize = 64;
@@ -103,6 +107,12 @@ fn answers(args: &InstallerArgs) -> Result<Vec<(&'static str, String)>, Failure>
 
 fn is_neighbour(address: IpAddr, length: u8, other: IpAddr) -> bool {
     let common_bits = match (address, other) {
+        // The first and the last address of a subnet belong to no host.
+        (IpAddr::V4(_), IpAddr::V4(other))
+            if length < 31 && [0, !0 << length].contains(&(other.to_bits() << length)) =>
+        {
+            0
+        }
         (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
         (IpAddr::V6(_), IpAddr::V6(other)) if other.is_unicast_link_local() => return true,
         (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
@@ -125,8 +135,8 @@ fn lines(file: &Path) -> Result<Vec<String>, Failure> {
 
 fn public_keys(file: &Path) -> Result<Vec<String>, Failure> {
     let is_key = |line: &String| {
-        KEY_TYPES.iter().any(|start| line.starts_with(start))
-            && line.split(' ').nth(1).is_some_and(|key| key.starts_with("AAAA") && key.len() >= 68)
+        let key = line.split(' ').nth(1).and_then(|key| STANDARD.decode(key).ok());
+        KEY_TYPES.iter().any(|start| line.starts_with(start)) && key.is_some_and(|key| is_whole_key(&key))
     };
     let keys = Some(lines(file)?).filter(|keys| !keys.is_empty() && keys.iter().all(is_key));
     keys.ok_or_else(|| {
@@ -135,6 +145,16 @@ fn public_keys(file: &Path) -> Result<Vec<String>, Failure> {
             file.display()
         ))
     })
+}
+
+/// Returns whether a public key consists of its type and further fields, each after its length (RFC 4253, 6.6).
+fn is_whole_key(mut key: &[u8]) -> bool {
+    let mut longest = 0;
+    while let Some((length, rest)) = key.split_first_chunk() {
+        let Some((field, rest)) = rest.split_at_checked(u32::from_be_bytes(*length) as usize) else { return false };
+        (key, longest) = (rest, longest.max(field.len()));
+    }
+    key.is_empty() && longest >= KEY_BYTES_MIN
 }
 
 fn token(file: &Path) -> Result<String, Failure> {
@@ -170,6 +190,7 @@ mod tests {
             ("192.0.2.5", 24, "192.0.2.1", true),
             ("192.0.2.5", 25, "192.0.2.129", false),
             ("192.0.2.5", 24, "192.0.2.5", false),
+            ("192.0.2.5", 24, "192.0.2.255", false),
             ("192.0.2.5", 24, "fe80::1", false),
             ("2001:db8::5", 64, "fe80::1", true),
             ("2001:db8::5", 64, "2001:db8:0:1::1", false),
@@ -181,10 +202,15 @@ mod tests {
 
     #[test]
     fn only_public_keys_get_into_an_image() {
-        let (file, key) = (tempfile::NamedTempFile::new().expect("a file"), format!("ssh-ed25519 {}", "A".repeat(68)));
+        let (file, key) = (
+            tempfile::NamedTempFile::new().expect("a file"),
+            format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{}", "A".repeat(43)),
+        );
         let read = |text: &str| fs::write(&file, text).map(|()| public_keys(file.path()).ok()).expect("written");
         assert_eq!(read(&format!("# Anna\r\n{key}\r\n\r\n")), Some(vec![key.clone()]));
-        for text in ["", &key[..40], &format!("{key}\n-----BEGIN OPENSSH PRIVATE KEY-----")] {
+        for text in
+            ["", &key[..40], &key[..76], &key.replace('C', "!"), &format!("{key}\n-----BEGIN OPENSSH PRIVATE KEY-----")]
+        {
             assert_eq!(read(text), None, "{text}");
         }
     }
