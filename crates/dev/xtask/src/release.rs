@@ -78,6 +78,9 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     if is_tagged {
         check_checkout(&workspace(), VERSION)?;
     }
+    if !options.debug && options.version.is_none() {
+        check_unreleased(&workspace(), VERSION)?;
+    }
     if is_complete {
         installer::check_user()?;
     }
@@ -156,7 +159,7 @@ fn fill(new: &Path, earlier: &Path, programs: &Path, tools: &Path, version: &str
     copy(&docs::build(programs)?, "docs")?;
     copy(&workspace().join("CHANGELOG.md"), "CHANGELOG.md")?;
     out::step("tools", |_note| tools::pack(tools, &new.join("tools")))?;
-    out::step("list of components", |_note| sbom::write(&new.join("sbom.cdx.json")))?;
+    out::step("list of components", |_note| sbom::write(&new.join("sbom.cdx.json"), &new.join("tools/licenses.txt")))?;
     let made = out::step("packages", |_note| {
         Ok([package::pack(programs, Some(new), version, keys)?, package::pack_witness(version)?])
     })?;
@@ -215,12 +218,24 @@ pub(crate) fn check_keys(keys: &Path, creates: bool) -> Result<()> {
     Ok(())
 }
 
+fn has_tag(checkout: &Path, version: &str) -> bool {
+    git(checkout, &["rev-parse", "--verify", "--quiet", &format!("refs/tags/v{version}")]).is_ok()
+}
+
+/// Fails if other sources were released with this version. Hosts and lock files would confuse the two.
+fn check_unreleased(checkout: &Path, version: &str) -> Result<()> {
+    ensure!(
+        !has_tag(checkout, version) || git(checkout, &["diff", "--quiet", &format!("v{version}"), "--"]).is_ok(),
+        "version {version} was released with other sources: raise it in Cargo.toml, or add --version"
+    );
+    Ok(())
+}
+
 /// Fails unless a checkout may be released with this version.
 fn check_checkout(checkout: &Path, version: &str) -> Result<()> {
     let advice = "to pack it for your own hosts, add --host-only";
     ensure!(git(checkout, &["status", "--porcelain"])?.is_empty(), "the checkout has changes: commit them; {advice}");
-    let is_new = git(checkout, &["tag", "--list", &format!("v{version}")])?.is_empty();
-    ensure!(is_new, "version {version} is released already: raise it in Cargo.toml; {advice}");
+    ensure!(!has_tag(checkout, version), "version {version} is released already: raise it in Cargo.toml; {advice}");
     let changelog = fs::read_to_string(checkout.join("CHANGELOG.md"))?;
     let has_entry = changelog.lines().any(|line| line.split(' ').take(2).eq(["##", version]));
     ensure!(has_entry, "CHANGELOG.md has no heading \"## {version}\": describe the changes; {advice}");
@@ -304,5 +319,8 @@ mod tests {
             let result = after(script);
             assert!(result.contains(expected), "{script}: {result}");
         }
+        assert!(check_unreleased(checkout.path(), "1.0.0").is_ok());
+        after("echo changed >code");
+        assert!(check_unreleased(checkout.path(), "1.0.0").is_err());
     }
 }

@@ -50,5 +50,6 @@ cat >index.html <<END
 acpctl tools install</pre>
 <p>That installs the provider for Terraform and OpenTofu (run so far only on Linux on amd64), and the <a href="ansible/acp-cluster.tar.gz">collection for Ansible</a>.
 If your machine trusts the certificate of this server, Terraform can also use <code>terraform/</code> below this address as a network mirror.</p>
+<p><a href="licenses.txt">Licences of the libraries</a></p>
 </html>
 END
