@@ -1,12 +1,20 @@
 #!/bin/bash
 # A maintainer makes a release, which Debian's tools accept. Two colleagues get their tools from a node, and share a lock file. The clients for arm64 and Windows work.
 # packages: jq lintian gpgv ansible-core qemu-user libc6-arm64-cross wine wine64 file
-# programs: terraform-provider-acp
+# fixtures: apt-13
+# programs: release
 . "$(dirname "$0")/lib.sh"
 
-release() { (cd "$journeys/../.." && run "$xtask" release --debug --all-platforms --out "$work/site" --keys "$work/keys" "$@"); }
-apt_get() { apt-get -o Dir::Etc::SourceList="$work/sources.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$work/lists" -o Dir::Cache="$work" "$@"; }
-program=$(command -v tofu || command -v terraform)
+release() { (cd "$journeys/../.." && run "$xtask" release --no-tag --out "$work/site" --keys "$work/keys" "$@"); }
+# apt_get RELEASE ARGUMENT...: runs the apt of Debian 12 or 13, with the release as its only source.
+apt_get() {
+    local root=/
+    [ "$1" = 12 ] || root=$fixtures/apt-13/tree
+    mkdir -p "$root$work" "apt-$1/lists/partial"
+    unshare --mount sh -ec 'mount --bind "$PWD" "$0$PWD"; exec chroot "$0" env --chdir "$PWD/apt-$@"' "$root" "$1" apt-get \
+        -o Dir::Etc::SourceList="$work/sources.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$work/apt-$1/lists" -o Dir::Cache="$work/apt-$1" "${@:2}"
+}
+program=$(command -v tofu || command -v terraform) || { echo 'neither tofu nor terraform is in PATH'; exit 77; }
 # as USER COMMAND...: Ansible refuses streams that do not block.
 as() {
     show "${@:2}"
@@ -33,17 +41,23 @@ run lintian --allow-root --fail-on error site/*.deb
 python3 -m venv venv && venv/bin/pip install --quiet 'cyclonedx-python-lib[json-validation]'
 run venv/bin/python -c 'import sys; from cyclonedx.validation.json import JsonStrictValidator; from cyclonedx.schema import SchemaVersion
 sys.exit(JsonStrictValidator(SchemaVersion.V1_5).validate_str(sys.stdin.read()))' <site/sbom.cdx.json
-mkdir -p lists/partial
 echo "deb [signed-by=$work/site/apt/acp.gpg] copy:$work/site/apt ./" >sources.list
-run apt_get update --error-on=any
-run apt_get download acp acp-witness
-rm acp-witness_*.deb
+for debian in 12 13; do
+    run apt_get $debian update --error-on=any
+    run apt_get $debian download acp acp-witness
+    rm apt-$debian/acp-witness_*.deb
+done
 printf x | dd of="$(echo site/apt/acp-witness_*.deb)" bs=1 seek=200 conv=notrunc status=none
-run prints 'Hash Sum mismatch' apt_get download acp-witness
+for debian in 12 13; do run prints 'Hash Sum mismatch' apt_get $debian download acp-witness; done
 run prints 'was changed, or has other keys' release
 
+step "The client is no larger than that of Incus, which has 16.9 MB, and needs only the C library of RHEL 8"
+run stat --format '%s %n' site/tools/acpctl/*/*
+run not prints . find site/tools/acpctl -type f -size +16900000c
+run not prints 'GLIBC_2\.(29|[3-9][0-9])' sh -c 'readelf --version-info site/tools/acpctl/linux*/acpctl | grep -o "GLIBC_[0-9.]*" | sort -uV | tail -n 1'
+
 step "A node runs the programs of the package, and serves its tools"
-dpkg-deb --extract acp_*.deb root
+dpkg-deb --extract apt-13/acp_*.deb root
 ln -s ../../bin/acpctl root/usr/lib/acp/acpctl
 rm root/usr/lib/acp/host
 run lab up --nodes 1 --bin-dir "$work/root/usr/lib/acp"

@@ -2,6 +2,7 @@
 # Three Debian servers go from the previous release to this one by apt, and back, while pgbench runs. A faulty package and a power cut do no harm.
 # packages: systemd-container openssh-client jq git python3 postgresql-client
 # fixtures: host-tree small-postgres
+# programs: release
 . "$(dirname "$0")/lib.sh"
 . "$journeys/hosts/lib.sh"
 limit_s=900 nodes=(n1 n2 n3)
@@ -99,7 +100,7 @@ pgbench=${servers[-1]}
 eventually has_more_than 100
 
 step "The upgrade"
-(cd "$checkout" && run "$xtask" release --debug --version "$new" --out "$work/site" --keys "$previous/keys")
+(cd "$checkout" && run "$xtask" release --no-tag --version "$new" --out "$work/site" --keys "$previous/keys")
 run upgrade
 all_run "$new"
 
