@@ -95,7 +95,7 @@ run database pgbench --transactions 100
 run on n1 install -d -o acp-backup /srv/backups
 run acpctl --yes repository create nas --location /srv/backups --nodes n1 >/dev/null
 run acpctl backup create nas/db
-serve client env PGHOST=198.18.8.11 pgbench --username postgres --no-vacuum --client 2 --rate 5 --time 7200
+serve client env PGHOST=198.18.8.11 PGUSER=postgres pgbench --no-vacuum --client 2 --rate 5 --time 7200
 pgbench=${servers[-1]}
 eventually has_more_than 100
 
