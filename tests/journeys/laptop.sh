@@ -11,7 +11,7 @@ apt_get() {
     local root=/
     [ "$1" = 12 ] || root=$fixtures/apt-13/tree
     mkdir -p "$root$work" "apt-$1/lists/partial"
-    unshare --mount sh -ec 'mount --bind "$PWD" "$0$PWD"; exec chroot "$0" env --chdir "$PWD/apt-$@"' "$root" "$1" apt-get \
+    at client unshare --mount sh -ec 'mount --bind "$PWD" "$0$PWD"; exec chroot "$0" env --chdir "$PWD/apt-$@"' "$root" "$1" apt-get -o Acquire::http::Proxy=DIRECT \
         -o Dir::Etc::SourceList="$work/sources.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$work/apt-$1/lists" -o Dir::Cache="$work/apt-$1" "${@:2}"
 }
 program=$(command -v tofu || command -v terraform) || { echo 'neither tofu nor terraform is in PATH'; exit 77; }
@@ -41,7 +41,10 @@ run lintian --allow-root --fail-on error site/*.deb
 python3 -m venv venv && venv/bin/pip install --quiet 'cyclonedx-python-lib[json-validation]'
 run venv/bin/python -c 'import sys; from cyclonedx.validation.json import JsonStrictValidator; from cyclonedx.schema import SchemaVersion
 sys.exit(JsonStrictValidator(SchemaVersion.V1_5).validate_str(sys.stdin.read()))' <site/sbom.cdx.json
-echo "deb [signed-by=$work/site/apt/acp.gpg] copy:$work/site/apt ./" >sources.list
+start_site
+serve router python3 -m http.server --directory site 80
+eventually at client curl --fail --silent --output /dev/null http://$router/apt/InRelease
+echo "deb [signed-by=$work/site/apt/acp.gpg] http://$router/apt ./" >sources.list
 for debian in 12 13; do
     run apt_get $debian update --error-on=any
     run apt_get $debian download acp acp-witness
