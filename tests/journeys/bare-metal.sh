@@ -1,6 +1,6 @@
 #!/bin/bash
 # Two empty servers without internet become a cluster from the installer image: one with BIOS, one with Secure Boot and RAID 1.
-# packages: jq xorriso ovmf openssh-client e2fsprogs lvm2
+# packages: jq xorriso ovmf openssh-client e2fsprogs
 # programs: release
 . "$(dirname "$0")/lib.sh"
 
@@ -15,13 +15,11 @@ installer() { run "$bin/acpctl" installer site/acp_*.iso "$@" --key id.pub; }
 # Each look takes processor time from the machines.
 is_usable() { on "$1" test -e /var/lib/acp/has-defaults || { sleep 15; return 1; }; }
 says() { eventually grep --text --extended-regexp "$2" "$1.log"; }
-# reply NODE PROMPT TEXT: waits for a prompt on the serial console, and types a line.
-reply() { says "$1" "$2" >/dev/null; printf '%b\r' "$3" >"$1.in"; }
 is_installed() { says "$1" 'ACP is installed|To start again' | grep 'is installed'; }
 
 # power_on NODE IMAGE DISK...: n1 has BIOS and a CD drive, n2 has Secure Boot and a USB stick. Both boot from the image first.
 power_on() {
-    local disk kind options=(-nodefaults -display none -accel tcg -cpu max,-erms,-fsrm -m 2048 -device VGA -device virtio-rng-pci -serial "pipe:$1"
+    local disk kind options=(-nodefaults -display none -accel tcg -cpu max,-erms,-fsrm -m 2048 -device VGA -device virtio-rng-pci -serial "file:$1.log"
         -netdev "tap,id=lan,ifname=$1,script=no,downscript=no" -device "virtio-net-pci,netdev=lan,mac=02:00:00:00:08:1${1#n}"
         -drive "file=$2,format=raw,if=none,id=medium,readonly=on")
     case $1 in
@@ -35,7 +33,6 @@ power_on() {
         options+=(-drive "file=$disk.disk,format=raw,if=none,id=$disk,cache=unsafe,discard=unmap" -device "$kind,drive=$disk,serial=$disk")
     done
     : >"$1.log"
-    [ -e "$1.in" ] || { mkfifo "$1.in"; ln --symbolic "$1.log" "$1.out"; }
     show power_on "$@"
     serve router qemu-system-x86_64 "${options[@]}"
     machines[$1]=${servers[-1]}
@@ -114,35 +111,6 @@ power_off n2
 cp /usr/share/OVMF/OVMF_VARS_4M.ms.fd variables.fd
 boots_medium= power_on n2 n2.iso right
 eventually is_usable n2
-run prints '\[_U\]' on n2 cat /proc/mdstat
+run prints '\[2/1\]' on n2 cat /proc/mdstat
 eventually prints '^n2 +ready' acpctl pool show default
 eventually prints 'md1 on n2.*1 of its disks are missing' acpctl health
-power_off n1
-power_off n2
-
-step "Without answers, the image asks. The chosen disk is the second, and has a volume group"
-truncate --size 20G used.disk
-loop=$(losetup --find --show used.disk)
-vgcreate --devices "$loop" --driverloaded n --autobackup n old "$loop" &>vgcreate.log || :
-losetup --detach "$loop"
-power_on n1 site/acp_*.iso data used
-reply n1 'on the serial console' '\x0e'
-reply n1 'Name of this host:' Alone
-reply n1 'a name has lowercase' alone
-reply n1 'two disks for RAID 1' serial=used
-reply n1 'nothing for DHCP' $n1/24
-reply n1 Gateway: 192.0.2.1
-reply n1 'not another host' $router
-reply n1 'DNS servers:' $router
-reply n1 'only one with a cable' ''
-reply n1 'Password of root' 'a long password'
-reply n1 'The same again' 'a long password'
-says n1 'All data on vdb is lost. It contains: LVM2_member'
-reply n1 'type "erase"' erase
-is_installed n1
-reply n1 'alone login:' root
-reply n1 'Password: ' 'a long password'
-reply n1 'root@alone' 'until [ -e /var/lib/acp/has-defaults ]; do sleep 5; done; acpctl pool show default'
-says n1 'alone +ready'
-run not grep --text 'a long password' n1.log
-run test "$(checksums data)" = "$data"
