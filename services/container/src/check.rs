@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use acp_wire_model::container::{HealthCheck, Probe};
+use acp_wire_model::container::{HealthCheck, Probe, UNHEALTHY};
 use rustix::{
     fs::{MemfdFlags, memfd_create},
     process::{Pid, Signal},
@@ -16,8 +16,8 @@ use rustix::{
 
 use crate::{children, engine, paths::DIRECTORY, processes, runc};
 
-/// Maximum length of a check's output in a reason, in bytes.
-const OUTPUT_BYTES_MAX: u64 = 200;
+/// Maximum length of a check's output in the log, in bytes.
+const OUTPUT_BYTES_MAX: u64 = 1_024;
 
 /// Exit statuses of `timeout` if the time is over, and if it had to kill the command.
 const TIMED_OUT: u8 = 124;
@@ -63,10 +63,45 @@ impl History {
     }
 }
 
+/// A failed check.
+#[derive(Debug)]
+pub(crate) struct CheckFailure {
+    /// The cause in ACP's own words.
+    cause: String,
+    /// The output of the command, or the path of the request. Both can contain secrets.
+    detail: String,
+}
+
+impl CheckFailure {
+    fn of_command(status: u8, output: &[u8], timeout: Duration) -> Self {
+        let cause = match status {
+            TIMED_OUT | KILLED => format!("no result within {} s", timeout.as_secs()),
+            _ => format!("status {status}"),
+        };
+        Self { cause, detail: String::from_utf8_lossy(output).replace(char::is_control, " ").trim().to_owned() }
+    }
+
+    /// Returns the reason for the status, which all readers and the receivers of alarms see.
+    pub(crate) fn reason(&self) -> String {
+        format!("{UNHEALTHY} ({})", self.cause)
+    }
+
+    /// Returns the line for the log of the container, which needs the scope `operate`.
+    pub(crate) fn log_line(&self) -> String {
+        if self.detail.is_empty() { self.reason() } else { format!("{}: {}", self.reason(), self.detail) }
+    }
+}
+
+impl From<io::Error> for CheckFailure {
+    fn from(error: io::Error) -> Self {
+        Self { cause: error.to_string(), detail: String::new() }
+    }
+}
+
 /// Runs a check once.
-pub(crate) fn run(HealthCheck { probe, timeout, .. }: &HealthCheck) -> io::Result<()> {
+pub(crate) fn run(HealthCheck { probe, timeout, .. }: &HealthCheck) -> Result<(), CheckFailure> {
     match probe {
-        Probe::Tcp(port) => connect(*port, *timeout).map(drop),
+        Probe::Tcp(port) => Ok(connect(*port, *timeout).map(drop)?),
         Probe::Http(port, path) => get(connect(*port, *timeout)?, path, *timeout),
         Probe::Command(command) => execute(command, *timeout),
     }
@@ -79,22 +114,23 @@ fn connect(port: u16, timeout: Duration) -> io::Result<TcpStream> {
     connected.map_err(|error| io::Error::other(format!("port {port}: {}", error.kind())))
 }
 
-fn get(mut stream: TcpStream, path: &str, timeout: Duration) -> io::Result<()> {
+fn get(mut stream: TcpStream, path: &str, timeout: Duration) -> Result<(), CheckFailure> {
     stream.set_read_timeout(Some(timeout))?;
     stream.set_write_timeout(Some(timeout))?;
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes())?;
     let mut line = String::new();
     let read = BufReader::new(stream.take(OUTPUT_BYTES_MAX)).read_line(&mut line);
-    match read.ok().and_then(|_count| line.split_whitespace().nth(1)?.parse::<u16>().ok()) {
-        Some(200..400) => Ok(()),
-        Some(status) => Err(io::Error::other(format!("{} returns status {status}", quoted(path)))),
-        None => Err(io::Error::other(format!("{} does not answer within {} s", quoted(path), timeout.as_secs()))),
-    }
+    let cause = match read.ok().and_then(|_count| line.split_whitespace().nth(1)?.parse::<u16>().ok()) {
+        Some(200..400) => return Ok(()),
+        Some(status) => format!("HTTP status {status}"),
+        None => format!("no HTTP response within {} s", timeout.as_secs()),
+    };
+    Err(CheckFailure { cause, detail: format!("GET {path}") })
 }
 
-fn execute(words: &[String], timeout: Duration) -> io::Result<()> {
+fn execute(words: &[String], timeout: Duration) -> Result<(), CheckFailure> {
     // A pipe would stay open if the command leaves a process behind.
-    let mut output = File::from(memfd_create("check", MemfdFlags::CLOEXEC)?);
+    let mut output = File::from(memfd_create("check", MemfdFlags::CLOEXEC).map_err(io::Error::from)?);
     let (mut command, pid_file) = (Command::new("timeout"), runc::PidFile::new());
     command.args(["--kill-after=1", &timeout.as_secs().to_string()]);
     command.arg(runc::command().get_program()).args(runc::command().get_args());
@@ -107,19 +143,7 @@ fn execute(words: &[String], timeout: Duration) -> io::Result<()> {
     let mut said = Vec::new();
     output.seek(SeekFrom::Start(output.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX)))?;
     output.take(OUTPUT_BYTES_MAX).read_to_end(&mut said)?;
-    let said = String::from_utf8_lossy(&said).replace(char::is_control, " ");
-    match status {
-        0 => Ok(()),
-        TIMED_OUT | KILLED => Err(io::Error::other(format!("no result within {} s", timeout.as_secs()))),
-        _ if said.trim().is_empty() => Err(io::Error::other(format!("status {status}"))),
-        _ => Err(io::Error::other(format!("status {status}: {}", quoted(&said)))),
-    }
-}
-
-/// Quotes the output of a guest. Reports separate their clauses with semicolons and end with their remedy, so it cannot
-/// add either. A support bundle omits quoted text.
-fn quoted(output: &str) -> String {
-    format!("\"{}\"", output.trim().replace(';', ",").replace(['"', '`'], "'"))
+    if status == 0 { Ok(()) } else { Err(CheckFailure::of_command(status, &said, timeout)) }
 }
 
 #[cfg(test)]
@@ -169,5 +193,23 @@ mod tests {
         assert_eq!(never, [Starting, Starting, Starting, Unhealthy]);
         let later = verdicts(&[(1, true), (2, false), (3, true), (4, false), (5, false), (6, true)]);
         assert_eq!(later, [Healthy, Healthy, Healthy, Healthy, Unhealthy, Healthy]);
+    }
+
+    #[test]
+    fn the_output_of_a_check_is_only_in_the_log() {
+        let failure = CheckFailure::of_command(1, b"PW=s3cret\n<!channel>\n", Duration::from_secs(5));
+        assert_eq!(failure.reason(), "its health check fails (status 1)");
+        assert_eq!(failure.log_line(), "its health check fails (status 1): PW=s3cret <!channel>");
+    }
+
+    #[test]
+    fn the_path_of_a_check_is_only_in_the_log() {
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
+        let client = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
+        let (mut server, _from) = listener.accept().expect("a client");
+        server.write_all(b"HTTP/1.1 503 Busy\r\n").expect("sent");
+        let failure = get(client, "/health?token=s3cret", Duration::from_secs(5)).expect_err("it is busy");
+        assert_eq!(failure.reason(), "its health check fails (HTTP status 503)");
+        assert!(failure.log_line().ends_with("GET /health?token=s3cret"), "{failure:?}");
     }
 }

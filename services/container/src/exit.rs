@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use acp_wire_model::resource::CONCEALED;
+
 use crate::paths::MEMORY_EVENTS;
 
 /// Text with which the init process reports that it could not run the program. The error follows.
@@ -16,6 +18,11 @@ pub(crate) fn oom_kills() -> u64 {
 /// Returns the reason for the status. `first_line` is the first line that the container has printed.
 pub(crate) fn describe(status: u8, was_oom_kill: bool, first_line: &str, program: &str) -> String {
     let ended = format!("its program has ended with status {status}");
+    // All readers see the reason. A command that was meant for a shell can begin with `PASSWORD=...`, or be a single word.
+    let program = match program.find(['=', ' ']) {
+        Some(end) => format!("{}{CONCEALED}", &program[..=end]),
+        None => program.to_owned(),
+    };
     match first_line.split_once(NOT_RUN).filter(|(start, _error)| start.contains("catatonit")) {
         _ if status == 0 => ended,
         Some((_start, error)) if error.starts_with("No such file") => {
@@ -44,5 +51,12 @@ mod tests {
         );
         assert_eq!(describe(137, false, "hello", "java"), "its program has ended with status 137");
         assert_eq!(describe(0, true, missing, "java"), "its program has ended with status 0");
+    }
+
+    #[test]
+    fn a_reason_has_no_variable_or_argument_of_the_command() {
+        let missing = "ERROR (catatonit:2): failed to exec pid1: No such file or directory";
+        assert!(describe(1, false, missing, "PW=s3cret").starts_with("cannot run \"PW=***\":"));
+        assert!(describe(1, false, missing, "mysql -ps3cret").starts_with("cannot run \"mysql ***\":"));
     }
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use acp_wire_model::{
-    container::{FINISHED, UNHEALTHY},
+    container::FINISHED,
     system::{Phase as ProgramPhase, Restart},
 };
 use rustix::process::Signal;
@@ -398,9 +398,9 @@ impl Machine {
             let verdict = history.record(check, age, result.is_ok());
             match (std::mem::replace(&mut before, verdict) != verdict, verdict, result) {
                 (true, Verdict::Healthy, _) => self.set_healthy(true, ""),
-                (true, Verdict::Unhealthy, Err(error)) => {
-                    let reason = format!("{UNHEALTHY} ({error})");
-                    console.say(&reason);
+                (true, Verdict::Unhealthy, Err(failure)) => {
+                    let reason = failure.reason();
+                    console.say(&failure.log_line());
                     self.set_healthy(false, &reason);
                     if history.may_restart(check) {
                         self.state().failed_check = Some(reason);
