@@ -12,6 +12,7 @@ mod handle;
 mod registry;
 mod routes;
 pub mod steps;
+mod visibility;
 
 pub use handle::JobHandle;
 pub use registry::{InterruptedJob, Jobs};
