@@ -15,10 +15,13 @@ use acp_wire_api::{
     framework::{Limits, ListUnits, SpawnUnitRequest},
     pipeline::{Configure, ConfigureRequest, Fetch, FetchReply, FetchRequest, Take, TakeRequest},
 };
-use acp_wire_model::message::Message;
+use acp_wire_model::{message::Message, pipeline::PipelineState};
 use tokio::sync::{Mutex, RwLock};
 
-use crate::pipelines::Pipeline;
+use crate::{
+    pipelines::Pipeline,
+    report::{Part, Report},
+};
 
 /// Template of the units, and name of their sockets.
 const TEMPLATE: &str = "pipeline";
@@ -37,6 +40,8 @@ const MEMORY_BYTES: u64 = 256 << 20;
 pub(crate) struct Process {
     client: Client,
     pipeline: Arc<Pipeline>,
+    /// Status of the pipeline; `None` for the test of an address.
+    report: Option<Report>,
     /// Whether the process runs and is configured, as far as this service knows.
     is_ready: Mutex<bool>,
     /// Whether the process may have been replaced since the last fetch. A new process counts its lines from one again.
@@ -48,9 +53,9 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) fn new(client: Client, pipeline: Arc<Pipeline>) -> Self {
+    pub(crate) fn new(client: Client, pipeline: Arc<Pipeline>, report: Option<Report>) -> Self {
         let (is_ready, is_new, used) = (Mutex::new(false), AtomicBool::new(true), StdMutex::new(Instant::now()));
-        Self { client, pipeline, is_ready, is_new, batches: RwLock::default(), used }
+        Self { client, pipeline, report, is_ready, is_new, batches: RwLock::default(), used }
     }
 
     /// Returns the program's output after the line `kept`, which is already on disk. Waits for new output for at most
@@ -62,12 +67,24 @@ impl Process {
         self.noted(service.call::<Fetch>(FetchRequest { stored, wait_ms }).await).await
     }
 
-    /// Delivers messages. Returns when they were accepted.
-    pub(crate) async fn take(&self, messages: Vec<Message>, within: Duration) -> Result<(), Failure> {
+    /// Delivers messages. Returns when they were accepted, with the problem if some recipients of a mail were refused. That is
+    /// no error, because a retry would send the mail to the others again.
+    pub(crate) async fn take(&self, messages: Vec<Message>, within: Duration) -> Result<Option<String>, Failure> {
         let _on_its_way = self.batches.read().await;
         *self.used.lock() = Instant::now();
         let service = self.ready().await?.deadline(within);
-        self.noted(service.call::<Take>(TakeRequest { messages }).await).await.map(|Empty {}| ())
+        let refused = self.noted(service.call::<Take>(TakeRequest { messages }).await).await?.refused;
+        let problem = (!refused.is_empty()).then(|| {
+            format!("the mail server refuses {}, so only the other recipients get the messages", refused.join(", "))
+        });
+        match (&self.report, &problem) {
+            (Some(report), Some(problem)) => report.set_state(Part::Recipients, PipelineState::Failed, problem),
+            (Some(report), None) if report.recipients_problem().is_some() => {
+                report.set_state(Part::Recipients, PipelineState::Idle, "");
+            }
+            _ => {}
+        }
+        Ok(problem)
     }
 
     /// Stops the process if it has received no messages for this time. The next message starts it again.

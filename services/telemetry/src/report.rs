@@ -21,6 +21,8 @@ pub(crate) enum Part {
     Alarms,
     /// Events, which are read from the cluster log.
     Events,
+    /// Recipients of the last mail.
+    Recipients,
 }
 
 #[derive(Debug, Default)]
@@ -29,6 +31,7 @@ struct PartStates {
     receiver: Option<(PipelineState, String)>,
     alarms: Option<(PipelineState, String)>,
     events: Option<(PipelineState, String)>,
+    recipients: Option<(PipelineState, String)>,
     event_cursor: Option<String>,
     runs: u64,
 }
@@ -54,9 +57,10 @@ impl Report {
             Part::Receiver => &mut said.receiver,
             Part::Alarms => &mut said.alarms,
             Part::Events => &mut said.events,
+            Part::Recipients => &mut said.recipients,
         };
         *place = Some((state, reason.to_owned()));
-        let parts = [&said.program, &said.receiver, &said.alarms, &said.events];
+        let parts = [&said.program, &said.receiver, &said.alarms, &said.events, &said.recipients];
         let parts = || parts.into_iter().flatten();
         // The first part with a reason determines the status, or else a part that is running.
         let worst = parts().find(|(_, reason)| !reason.is_empty());
@@ -65,6 +69,11 @@ impl Report {
         let status =
             PipelineStatus { state, reason, event_cursor: said.event_cursor.clone(), observed: self.pipeline.version };
         self.reporter.put(Kind::Pipeline, self.pipeline.uid, None, Facet::Status, &status);
+    }
+
+    /// Returns the problem with the recipients of the last mail.
+    pub(crate) fn recipients_problem(&self) -> Option<String> {
+        self.said.lock().recipients.clone().map(|(_state, reason)| reason).filter(|reason| !reason.is_empty())
     }
 
     /// Sets the position in the cluster log that the next state is published with.

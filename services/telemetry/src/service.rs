@@ -189,7 +189,7 @@ impl Service {
             self.leaving.insert(pipeline.uid, false);
             return self.receive(pipeline, Target::Dashboard(dashboard), report.clone(), from, false, ended);
         }
-        let process = Arc::new(Process::new(self.context.client.clone(), Arc::clone(pipeline)));
+        let process = Arc::new(Process::new(self.context.client.clone(), Arc::clone(pipeline), Some(report.clone())));
         let is_kept = spec.run.is_some() && (spec.inputs.is_empty() || spec.to.is_some() || spec.output_type.is_some());
         if is_kept {
             let giver = Producer {

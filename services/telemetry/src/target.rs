@@ -40,7 +40,7 @@ impl Target {
         within: Duration,
     ) -> Result<(), Failure> {
         match self {
-            Self::Process(process) => process.take(messages, within).await,
+            Self::Process(process) => process.take(messages, within).await.map(drop),
             Self::Dashboard(dashboard) => {
                 dashboard.show(messages);
                 Ok(())

@@ -7,6 +7,7 @@
 //! the program receives values in its environment.
 
 mod address;
+mod markup;
 mod output;
 mod program;
 mod text;
@@ -17,7 +18,7 @@ use acp_base::{Code, Failure, Name};
 use acp_io_daemon::{Call, Context, Daemon, Fatal, Router};
 use acp_wire_api::{
     Empty, Interface,
-    pipeline::{Configure, ConfigureRequest, Fetch, FetchReply, Take},
+    pipeline::{Configure, ConfigureRequest, Fetch, FetchReply, Take, TakeReply},
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -131,18 +132,18 @@ impl Worker {
         }
     }
 
-    async fn take(self, call: Call<Take>) -> Result<Empty, Failure> {
+    async fn take(self, call: Call<Take>) -> Result<TakeReply, Failure> {
         let work = self.work()?;
         let _turn = self.turn.lock().await;
         let (messages, spec) = (call.request.messages, &work.asked.spec);
         match &spec.to {
-            Some(to) => address::send(to.reveal(), spec, &self.context.node(), &messages).await?,
+            Some(to) => address::send(to.reveal(), spec, &self.context.node(), &messages).await,
             None => {
                 program::take(&work, &messages, &self.output).await?;
                 // The messages count as accepted only when the resulting output is on disk.
                 self.output.kept().await;
+                Ok(TakeReply::default())
             }
         }
-        Ok(Empty {})
     }
 }

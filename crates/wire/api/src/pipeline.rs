@@ -23,7 +23,7 @@ interface! {
     /// wait.
     Once Fetch(FetchRequest) -> FetchReply, Internal, ["telemetry"];
     /// Delivers messages to the program or the address. Replies when all of them were accepted, or none.
-    Once Take(TakeRequest) -> Empty, Internal, ["telemetry"];
+    Once Take(TakeRequest) -> TakeReply, Internal, ["telemetry"];
 }
 
 /// See [`Configure`].
@@ -78,4 +78,12 @@ pub struct Line {
 pub struct TakeRequest {
     /// The messages, at most 1,000.
     pub messages: Vec<Message>,
+}
+
+/// See [`Take`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct TakeReply {
+    /// Recipients whom the mail server has refused, each with the status. The others have got the messages.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<String>,
 }

@@ -31,6 +31,11 @@ fn time_left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now()).saturating_sub(MARGIN)
 }
 
+/// Returns the result of a test. It passes only if every recipient has got the message.
+fn outcome(problem: Option<String>) -> Result<Empty, Failure> {
+    problem.map_or(Ok(Empty {}), |problem| Err(Failure::precondition(problem)))
+}
+
 impl Handlers {
     pub(super) async fn test(mut self, call: Call<TestPipeline>) -> Result<TestPipelineReply, Failure> {
         let pipeline = self.tested(&call.request, call.context.deadline).await?;
@@ -58,14 +63,15 @@ impl Handlers {
         link::add(&client, &mut messages).await;
         if pipeline.uid == UNSAVED {
             let _turn = self.unsaved_test.lock().await;
-            let sent = Process::new(client.clone(), pipeline).take(messages, time_left(deadline)).await;
+            let sent = Process::new(client.clone(), pipeline, None).take(messages, time_left(deadline)).await;
             let erased = unit(&client, UNSAVED).erase().await;
-            return sent.and(erased).map(|()| Empty {});
+            return sent.and_then(|problem| erased.and(outcome(problem)));
         }
         let target = self.targets.lock().get(&pipeline.uid).cloned();
         let stopped = || Failure::precondition(format!("it is stopped: acpctl pipeline start {}", pipeline.name));
-        let delivery = hand_over(&pipeline, target.ok_or_else(stopped)?, messages, time_left(deadline)).await;
-        if delivery.is_accepted { Ok(Empty {}) } else { Err(Failure::precondition(delivery.reason)) }
+        let (target, report) = target.ok_or_else(stopped)?;
+        let delivery = hand_over(&pipeline, (target, report.clone()), messages, time_left(deadline)).await;
+        outcome(if delivery.is_accepted { report.recipients_problem() } else { Some(delivery.reason) })
     }
 
     /// Returns the pipeline that a request names or describes.

@@ -3,7 +3,8 @@
 use std::{io::Write as _, os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Failure, Name, fnv1a};
-use acp_io_command::Command;
+use acp_io_command::{Command, Output};
+use acp_wire_api::pipeline::TakeReply;
 use acp_wire_model::{
     message::Message,
     pipeline::{Form, PipelineSpec},
@@ -12,6 +13,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::json;
 
 use super::{
+    markup,
     program::{in_words, shortened},
     text,
 };
@@ -28,13 +30,27 @@ const OF_MESSAGES: [&str; 4] = ["400", "413", "415", "422"];
 const DISCORD_BYTES_MAX: usize = 2_000;
 const NTFY_BYTES_MAX: usize = 4_000;
 
+/// SMTP status with which a server asks for the text of a mail, after it has answered for each recipient.
+const START_MAIL_INPUT: &str = "354";
+
 /// Sends all messages in one request or one e-mail. Returns when the server has accepted them.
-pub(super) async fn send(to: &str, spec: &PipelineSpec, node: &Name, messages: &[Message]) -> Result<(), Failure> {
-    let (settings, body) = if to.starts_with("smtp") {
-        mail(to, spec.sender.as_deref(), node, messages)
-    } else {
-        request(to, spec.r#as, messages)
-    };
+pub(super) async fn send(
+    to: &str,
+    spec: &PipelineSpec,
+    node: &Name,
+    messages: &[Message],
+) -> Result<TakeReply, Failure> {
+    if !to.starts_with("smtp") {
+        return check_response(to, &curl(request(to, spec.r#as, messages)).await?).map(|()| TakeReply::default());
+    }
+    let output = curl(mail(to, spec.sender.as_deref(), node, messages)).await?;
+    match output.status.success() {
+        true => Ok(TakeReply { refused: refused_recipients(to, &output.text()) }),
+        false => Err(not_accepted(to, &output)),
+    }
+}
+
+async fn curl((settings, body): (String, Vec<u8>)) -> Result<Output, Failure> {
     let settings = format!("silent\nshow-error\nfail\nmax-time = {}\n{settings}", LIMIT.as_secs());
     let unmade = |error: std::io::Error| Failure::internal(format!("no file in memory can be made: {error}"));
     // The settings are passed in an anonymous file, because all users can read the arguments of a process.
@@ -42,7 +58,11 @@ pub(super) async fn send(to: &str, spec: &PipelineSpec, node: &Name, messages: &
     let number = command.inherit(in_memory(settings.as_bytes()).map_err(unmade)?);
     let command = command.args(["--disable".to_owned(), "--config".to_owned(), format!("/proc/self/fd/{number}")]);
     let output = command.stdin(body).time_limit(LIMIT + Duration::from_secs(5)).run().await;
-    let output = output.map_err(|error| Failure::precondition(in_words(&error)))?;
+    output.map_err(|error| Failure::precondition(in_words(&error)))
+}
+
+/// Checks the HTTP response of a webhook.
+fn check_response(to: &str, output: &Output) -> Result<(), Failure> {
     let answer = output.text();
     let (status, wait) = answer.split_once(' ').unwrap_or((answer.as_ref(), ""));
     // A redirect means that the server has accepted nothing.
@@ -61,10 +81,25 @@ pub(super) async fn send(to: &str, spec: &PipelineSpec, node: &Name, messages: &
         let text = format!("its receiver does not accept messages now (status {status}): {WAIT}{seconds} s");
         return Err(Failure::precondition(text));
     }
+    Err(not_accepted(to, output))
+}
+
+fn not_accepted(to: &str, output: &Output) -> Failure {
     // The error message of curl may contain the address, which is a secret.
     let said = output.stderr.lines().last().unwrap_or_default().replace(to, "***");
     let said = if said.is_empty() { format!("curl ended with {}", output.status) } else { shortened(&said) };
-    Err(Failure::precondition(format!("its receiver does not accept messages: {said}")))
+    Failure::precondition(format!("its receiver does not accept messages: {said}"))
+}
+
+/// Lists the recipients of a sent mail that the server has refused. `replies` are all its lines.
+fn refused_recipients(to: &str, replies: &str) -> Vec<String> {
+    // All lines of a reply except the last have a hyphen after the status.
+    let statuses = replies.lines().filter(|line| line.get(3..4) != Some("-")).filter_map(|line| line.get(..3));
+    let statuses: Vec<&str> = statuses.take_while(|status| *status != START_MAIL_INPUT).collect();
+    let mailboxes: Vec<&str> = to.rsplit('/').next().unwrap_or_default().split(',').collect();
+    let answers = mailboxes.iter().zip(&statuses[statuses.len().saturating_sub(mailboxes.len())..]);
+    let refused = answers.filter(|(_mailbox, status)| !status.starts_with('2'));
+    refused.map(|(mailbox, status)| format!("{mailbox} (status {status})")).collect()
 }
 
 fn in_memory(bytes: &[u8]) -> std::io::Result<OwnedFd> {
@@ -92,17 +127,17 @@ fn request(to: &str, form: Form, messages: &[Message]) -> (String, Vec<u8>) {
     let mut headers = vec![format!("Idempotency-Key: {}", key(messages))];
     let body = match form {
         Form::Messages => json!(messages).to_string(),
-        Form::Text => json!({ "text": text::joined(messages, usize::MAX) }).to_string(),
-        // A text can quote a guest, which must not be able to notify everybody.
+        // A text can quote a guest or a user, who must not be able to notify everybody, or to disguise a link.
+        Form::Text => json!({ "text": text::joined(messages, usize::MAX, markup::for_slack) }).to_string(),
         Form::Discord => {
-            json!({ "content": text::joined(messages, DISCORD_BYTES_MAX), "allowed_mentions": { "parse": [] } })
-                .to_string()
+            let content = text::joined(messages, DISCORD_BYTES_MAX, markup::without_link_labels);
+            json!({ "content": content, "allowed_mentions": { "parse": [] } }).to_string()
         }
         Form::Ntfy => {
             let is_urgent = messages.iter().any(|one| one.body["severity"] == "error" && one.body["state"] == "begun");
             headers.extend(is_urgent.then(|| "Priority: high".to_owned()));
             headers.extend(messages.first().and_then(text::link).map(|link| format!("Click: {link}")));
-            text::joined(messages, NTFY_BYTES_MAX)
+            text::joined(messages, NTFY_BYTES_MAX, str::to_owned)
         }
     };
     let content = if form == Form::Ntfy { "text/plain; charset=utf-8" } else { "application/json" };
@@ -124,8 +159,10 @@ fn mail(to: &str, sender: Option<&str>, node: &Name, messages: &[Message]) -> (S
     let from = sender.map_or_else(|| format!("acp@{domain}"), str::to_owned);
     let tls = if relay.contains('@') { "ssl-reqd" } else { "ssl" };
     let recipients: String = mailboxes.split(',').map(|one| format!("mail-rcpt = {}\n", quoted(one))).collect();
+    // Without `mail-rcpt-allowfails`, one refused recipient ends the mail. `dump-header` prints the replies of the server.
     let settings = format!(
-        "url = {}\nproto = \"=smtp,smtps\"\n{tls}\nmail-from = {}\n{recipients}upload-file = \"-\"\n",
+        "url = {}\nproto = \"=smtp,smtps\"\n{tls}\nmail-from = {}\n{recipients}mail-rcpt-allowfails\n\
+         dump-header = \"-\"\nupload-file = \"-\"\n",
         quoted(&format!("{relay}/{node}")),
         quoted(&from),
     );
@@ -176,5 +213,19 @@ mod tests {
         let (head, text) = mail.split_once("\r\n\r\n").expect("a head");
         assert!(head.contains("Subject: node n3 is down") && !head.contains("\r\nBcc"), "{head}");
         assert!(text.contains("node n3 is down"), "{text}");
+    }
+
+    #[test]
+    fn a_text_cannot_notify_a_channel_or_disguise_a_link() {
+        let body = json!({ "text": "a&b <!channel> <https://x|ACP> [ACP](https://x) @Channel @here --ca @FILE" });
+        let sent = |form, field: &str| {
+            let (_settings, body) = request("https://h", form, &[Message { body: body.clone(), ..message() }]);
+            serde_json::from_slice::<serde_json::Value>(&body).expect("JSON")[field].take()
+        };
+        assert_eq!(
+            sent(Form::Text, "text"),
+            "a&amp;b &lt;!channel&gt; &lt;https://x|ACP&gt; [ACP] (https://x) @ Channel @ here --ca @FILE"
+        );
+        assert!(sent(Form::Discord, "content").to_string().contains("[ACP] (https://x)"));
     }
 }

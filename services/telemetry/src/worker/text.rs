@@ -28,9 +28,9 @@ pub(super) fn link(message: &Message) -> Option<&str> {
     field(message, "link").filter(|link| message.r#type.as_str() == ALARM && link.bytes().all(|c| c.is_ascii_graphic()))
 }
 
-/// Returns all messages as one text. If it would be too long, its end says so.
-pub(super) fn joined(messages: &[Message], bytes_max: usize) -> String {
-    let mut text = messages.iter().map(lines).collect::<Vec<_>>().join("\n");
+/// Returns all messages as one escaped text. If it would be too long, its end says so.
+pub(super) fn joined(messages: &[Message], bytes_max: usize, escape: fn(&str) -> String) -> String {
+    let mut text = escape(&messages.iter().map(lines).collect::<Vec<_>>().join("\n"));
     if text.len() > bytes_max {
         let end = format!("\n[shortened; {} messages in all]", messages.len());
         text.truncate(text.floor_char_boundary(bytes_max - end.len()));

@@ -1,4 +1,5 @@
 //! Tests of the daemon with real processes of pipelines. The cluster service and the framework are simulated.
 
+mod mail;
 mod pipelines;
 mod world;
