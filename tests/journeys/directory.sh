@@ -43,6 +43,13 @@ edit 'add: objectClass' 'objectClass: extensibleObject' - 'replace: cn' 'cn: adm
 run prints 'no grant|in no group' login eve $secret
 run login anna $secret
 
+step "A name that two groups have gives no rights"
+printf '%s\n' 'dn: ou=club,dc=example,dc=org' 'changetype: add' 'objectClass: organizationalUnit' '' \
+    'dn: cn=admins,ou=club,dc=example,dc=org' 'changetype: add' 'objectClass: groupOfNames' 'member: uid=eve,dc=example,dc=org' '' \
+    'dn: cn=admins,dc=example,dc=org' 'changetype: add' 'objectClass: groupOfNames' 'member: cn=admin,dc=example,dc=org' | run change
+run prints 'no grant|in no group' login eve $secret
+eventually prints 'several groups have that name' acpctl provider list
+
 step "A reset revokes the keys of a user"
 run as tom key create of-tom --scope read >/dev/null
 run prints 'tom is signed out' acpctl --yes user reset tom

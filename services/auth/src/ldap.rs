@@ -3,7 +3,7 @@
 //! **Invariants**: no password is on a command line or is sent without TLS. No text of a caller changes the meaning of a filter.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -15,6 +15,7 @@ use data_encoding::BASE64;
 use serde_json::json;
 
 use crate::{
+    app::denied,
     oidc::{Claims, printable},
     vault::sha256,
 };
@@ -34,6 +35,9 @@ const ATTRIBUTES: &str = "cn displayName entryUUID objectGUID userAccountControl
 /// Selects groups. Users who may change their own entry must not make a group of it.
 const GROUP: &str = "(|(objectClass=groupOfNames)(objectClass=groupOfUniqueNames)(objectClass=groupOfMembers)\
     (objectClass=posixGroup))(!(objectClass=person))(!(uid=*))";
+
+/// Number of names in the filter of one search for groups. Servers limit a result, OpenLDAP to 500 entries.
+const NAMES_PER_SEARCH: usize = 100;
 
 /// Times of Active Directory count 100 ns since 1601.
 const MS_BEFORE_1970: u64 = 11_644_473_600_000;
@@ -58,6 +62,24 @@ impl Entry {
             || self.text("pwdAccountLockedTime") == Some("000001010000Z")
             || self.text("nsAccountLock").is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
+
+    /// Refuses an account of Active Directory that may be disabled. A server omits an attribute that ACP may not read.
+    fn check_state_is_known(&self) -> Result<(), Failure> {
+        if self.0.contains_key("objectguid") && self.text("userAccountControl").is_none() {
+            return Err(denied(
+                "ACP cannot tell whether the account is disabled, because its bind_user may not read userAccountControl; in \
+                 Active Directory, give that user the right \"Read account restrictions\" on user objects",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the names that several of these groups have.
+fn repeated_names(groups: &[Entry], attribute: &str) -> BTreeSet<String> {
+    let mut seen = BTreeSet::new();
+    let names = groups.iter().filter_map(|group| group.text(attribute));
+    names.filter(|name| !seen.insert(*name)).map(str::to_owned).collect()
 }
 
 /// Parses LDIF whose lines are not wrapped.
@@ -95,26 +117,29 @@ fn with_login(login: &str) -> String {
 pub(crate) struct Directory<'a> {
     spec: &'a ProviderSpec,
     authorities: PathBuf,
+    /// The program `ldapsearch`.
+    program: PathBuf,
 }
 
 impl<'a> Directory<'a> {
     /// Stores its certificate authority in the directory `state`, because `ldapsearch` needs a file.
     pub(crate) fn new(spec: &'a ProviderSpec, state: &Path) -> Result<Self, Failure> {
+        let program = PathBuf::from("ldapsearch");
         let Some(text) = &spec.ca else {
-            return Ok(Self { spec, authorities: "/etc/ssl/certs/ca-certificates.crt".into() });
+            return Ok(Self { spec, authorities: "/etc/ssl/certs/ca-certificates.crt".into(), program });
         };
         let authorities = state.join(format!("ldap-{}.pem", to_hex(&sha256(text))));
         if std::fs::read_to_string(&authorities).ok().as_ref() != Some(text) {
             std::fs::write(&authorities, text)
                 .map_err(|error| Failure::unavailable(format!("cannot store its authority: {error}")))?;
         }
-        Ok(Self { spec, authorities })
+        Ok(Self { spec, authorities, program })
     }
 
     /// Runs a search. Returns `None` if the server refuses the login.
     async fn ask(&self, login: Option<(&str, &Secret)>, arguments: &[&str]) -> Result<Option<Vec<Entry>>, Failure> {
         let url = self.spec.ldap.as_deref().unwrap_or_default();
-        let mut command = Command::new("ldapsearch").args(["-x", "-LLL", "-o", "ldif-wrap=no", "-H", url]);
+        let mut command = Command::new(&self.program).args(["-x", "-LLL", "-o", "ldif-wrap=no", "-H", url]);
         command = command.args(url.starts_with("ldap:").then_some("-ZZ")).env("LDAPTLS_CACERT", &self.authorities);
         if let Some((user, password)) = login {
             command = command.args(["-D", user, "-y", "/dev/stdin"]).stdin(password.reveal());
@@ -188,7 +213,24 @@ impl<'a> Directory<'a> {
         self.claims(&user).await.map(Some)
     }
 
+    /// Returns those of these names that several groups have, in different branches or domains. Such a name gives no rights,
+    /// because a grant cannot say which group it means.
+    pub(crate) async fn ambiguous_groups(&self, names: &[String]) -> Result<BTreeSet<String>, Failure> {
+        let mut ambiguous = BTreeSet::new();
+        for names in names.chunks(NAMES_PER_SEARCH) {
+            let any = |attribute: &str| -> String {
+                names.iter().map(|name| format!("({attribute}={})", escaped(name.as_bytes()))).collect()
+            };
+            for (class, attribute) in [(GROUP, "cn"), ("(objectClass=group)", "sAMAccountName")] {
+                let groups = self.search("sub", &format!("(&{class}(|{}))", any(attribute)), &[attribute]).await?;
+                ambiguous.extend(repeated_names(&groups, attribute));
+            }
+        }
+        Ok(ambiguous)
+    }
+
     async fn claims(&self, user: &Entry) -> Result<Claims, Failure> {
+        user.check_state_is_known()?;
         let (guid, dn) = (user.0.get("objectguid"), escaped(user.text("dn").unwrap_or_default().as_bytes()));
         let subject = guid.map(|bytes| to_hex(bytes)).or_else(|| user.text("entryUUID").map(str::to_owned));
         let subject =
@@ -209,12 +251,14 @@ impl<'a> Directory<'a> {
                 "cn",
             ),
         };
-        let groups = self
+        let mut groups: Vec<String> = self
             .search("sub", &filter, &[name])
             .await?
             .iter()
             .filter_map(|group| group.text(name).map(str::to_owned))
             .collect();
+        let ambiguous = self.ambiguous_groups(&groups).await?;
+        groups.retain(|group| !ambiguous.contains(group));
         let all = json!({ "preferred_username": login, "name": user.text("displayName").or(user.text("cn")) });
         Ok(Claims { subject, groups: Some(groups), all })
     }
@@ -243,5 +287,35 @@ mod tests {
             assert_eq!(entries(&format!("dn: cn=a\n{line}"))[0].is_disabled(2 * 86_400_000), has_ended, "{line}");
         }
         assert_eq!((found[0].text("uid"), escaped(b"a*)(\\").as_str()), (Some("a"), r"a\2a\29\28\5c"));
+    }
+
+    /// Looks a user up in a directory that answers each search for users, for the user's groups, and for groups by name.
+    async fn find_in(user: &str, own_groups: &str, groups_by_name: &str) -> Result<Option<Claims>, Failure> {
+        let state = tempfile::tempdir().expect("a directory");
+        let (spec, program) = (ProviderSpec::default(), state.path().join("ldapsearch"));
+        let script = format!(
+            "#!/bin/sh\ncase \"$*\" in *'(member'*) echo '{own_groups}';; *'(cn='*) echo '{groups_by_name}';; \
+             *'=group)'*) ;; *) echo '{user}';; esac\n"
+        );
+        // A file that this process writes could still be open in the child of another test.
+        let install = Command::new("install").arg("/dev/stdin").arg(&program).stdin(script.as_str());
+        assert!(install.run().await.expect("it runs").status.success());
+        Directory { spec: &spec, authorities: PathBuf::new(), program }.find("some-id").await
+    }
+
+    #[tokio::test]
+    async fn an_account_of_active_directory_whose_state_is_hidden_is_not_confirmed() {
+        let bob = "dn: cn=bob\nobjectGUID: 1\nsAMAccountName: bob";
+        let failure = find_in(bob, "", "").await.map(drop).expect_err("he may be disabled");
+        assert!(failure.message.contains("Read account restrictions"), "{failure}");
+        assert!(find_in(&format!("{bob}\nuserAccountControl: 512"), "", "").await.expect("readable").is_some());
+    }
+
+    #[tokio::test]
+    async fn a_name_that_several_groups_have_is_no_group_of_a_user() {
+        let own = "dn: cn=admins,ou=club\ncn: admins\n\ndn: cn=staff\ncn: staff";
+        let all = format!("{own}\n\ndn: cn=admins,ou=it\ncn: admins");
+        let eve = find_in("dn: uid=eve\nentryUUID: 7\nuid: eve", own, &all).await.expect("readable").expect("a user");
+        assert_eq!(eve.groups, Some(vec!["staff".to_owned()]));
     }
 }

@@ -117,6 +117,8 @@ pub(crate) async fn at_directories(app: &App, request: &SignInRequest) -> Result
                 return app.user(confirm(app, &provider.name, claims, &request.origin.from).await?.0).await.map(Some);
             }
             Ok(None) => {}
+            // The password was right, so the caller may know the reason.
+            Err(failure) if failure.code == Code::PermissionDenied => return Err(failure),
             Err(failure) => {
                 // Anybody can try to sign in, and must not learn the details.
                 tracing::warn!(provider = %provider.name, %failure, "cannot check a password");

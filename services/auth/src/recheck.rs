@@ -20,6 +20,7 @@ use acp_wire_model::{
     object::{DeclaredObject, Facet},
     provider::{ProviderSpec, ProviderStatus},
     resource::Secret,
+    user::GrantSpec,
 };
 use serde::{Deserialize, Serialize};
 
@@ -37,8 +38,8 @@ const VERSION: u64 = 1;
 const PERIOD: Duration = Duration::from_secs(60);
 /// Number of confirmations in the log per grace period. With more, they would fill the audit log.
 const CONFIRMATIONS: u64 = 12;
-/// Maximum number of users in a message.
-const USERS_SHOWN: usize = 5;
+/// Maximum number of users or groups in a message.
+const NAMES_SHOWN: usize = 5;
 
 /// Refresh token of a sign-in, encrypted. A provider may send none.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -132,7 +133,7 @@ pub(crate) async fn run(app: Arc<App>, reporter: Reporter) {
 /// Checks a provider and its users. Returns a warning for its status, which is usually empty.
 async fn check_provider(app: &App, provider: &DeclaredObject<ProviderSpec>) -> Result<String, Failure> {
     if provider.spec.ldap.is_some() {
-        return check_directory(app, provider).await.map(|()| String::new());
+        return check_directory(app, provider).await;
     } else if provider.spec.issuer.is_none() {
         return Ok(String::new());
     }
@@ -165,7 +166,7 @@ async fn check_provider(app: &App, provider: &DeclaredObject<ProviderSpec>) -> R
         format!(
             "it has sent no refresh token for {}, so a closed account keeps its access for the grace period; allow refresh \
              tokens or the scope offline_access for the client, then sign in again",
-            listed(&unchecked, USERS_SHOWN)
+            listed(&unchecked, NAMES_SHOWN)
         )
     })
 }
@@ -196,7 +197,7 @@ async fn check_user(
 }
 
 /// Checks all users of a directory. Each controller does that, because it needs nothing of their sign-ins.
-async fn check_directory(app: &App, provider: &DeclaredObject<ProviderSpec>) -> Result<(), Failure> {
+async fn check_directory(app: &App, provider: &DeclaredObject<ProviderSpec>) -> Result<String, Failure> {
     let directory = Directory::new(&provider.spec, &app.context.paths.state)?;
     directory.check().await?;
     let mut result = Ok(());
@@ -216,7 +217,27 @@ async fn check_directory(app: &App, provider: &DeclaredObject<ProviderSpec>) -> 
             result = Err(failure.context(format!("cannot check user {}", user.access.name)));
         }
     }
-    result
+    result?;
+    check_granted_groups(app, provider, &directory).await
+}
+
+/// Returns a warning if a grant names a group that is ambiguous in the directory.
+async fn check_granted_groups(
+    app: &App,
+    provider: &DeclaredObject<ProviderSpec>,
+    directory: &Directory<'_>,
+) -> Result<String, Failure> {
+    let (grants, prefix) = (app.declared::<GrantSpec>().await?, format!("{}:", provider.name));
+    let groups = grants.iter().flat_map(|grant| &grant.spec.groups);
+    let names: Vec<String> = groups.filter_map(|group| group.strip_prefix(&prefix)).map(str::to_owned).collect();
+    let ambiguous = Vec::from_iter(directory.ambiguous_groups(&names).await?);
+    if ambiguous.is_empty() {
+        return Ok(String::new());
+    }
+    Ok(format!(
+        "grants to {} give no rights, because several groups have that name; rename a group, or choose a narrower --base",
+        listed(&ambiguous, NAMES_SHOWN)
+    ))
 }
 
 fn checker(app: &App) -> String {
