@@ -51,6 +51,7 @@ pub(crate) async fn create(api: Api, call: Call<CreateVolume>) -> Result<VolumeR
         format: request.format.unwrap_or(if request.has_files { DiskFormat::Raw } else { DiskFormat::Qcow2 }),
         has_files: request.has_files,
         reserve: request.reserve,
+        is_restoring: is_restoring(&api, &request).await?,
         size_bytes: request.size_bytes,
         backing,
         owner,
@@ -60,6 +61,14 @@ pub(crate) async fn create(api: Api, call: Call<CreateVolume>) -> Result<VolumeR
     let info = api.await_reply(&request.pool, worker.call::<worker_api::Create>(order)).await?;
     api.changed(&request.pool).await;
     Ok(reply(&info))
+}
+
+/// Returns whether a new volume is a disk of an instant restore. Asks the cluster service, because the view may lack a new system.
+async fn is_restoring(api: &Api, request: &CreateVolumeRequest) -> Result<bool, Failure> {
+    let Some(system) = request.system else { return Ok(false) };
+    let spec = api.find_uid(Kind::System, system).await?.and_then(|system| system.spec_as::<SystemSpec>().ok());
+    let mut disks = spec.iter().flat_map(|spec| spec.disks.0.values());
+    Ok(disks.any(|disk| disk.is_restoring() && disk.volume.as_ref() == Some(&request.volume)))
 }
 
 async fn backing(api: &Api, request: &mut CreateVolumeRequest) -> Result<Option<FileRef>, Failure> {
@@ -109,6 +118,7 @@ pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<PreparedC
                     owner: None,
                     has_files: false,
                     reserve: false,
+                    is_restoring: false,
                 };
                 let worker = api.worker(&request.pool);
                 api.await_reply(&request.pool, worker.call::<worker_api::Create>(order)).await?;

@@ -1,5 +1,6 @@
 //! `acp.storage.worker`: worker process of one pool. Only the storage service calls it.
 
+mod create;
 mod other_files;
 
 use acp_base::{ByteSize, Uid};
@@ -10,6 +11,7 @@ use acp_wire_model::{
     snapshot::Label,
     system::{Firmware, VolumeOwner},
 };
+pub use create::CreateRequest;
 pub use other_files::{OpenMirrorReply, OpenMirrorRequest, OpenShareRequest, RemoveMirrorRequest};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -193,31 +195,6 @@ pub struct ScanReply {
     pub stats: PoolStats,
     /// All volumes and images, ordered.
     pub files: Vec<FileInfo>,
-}
-
-/// See [`Create`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct CreateRequest {
-    /// The new volume's name.
-    pub name: String,
-    /// File format.
-    pub format: DiskFormat,
-    /// Size of the disk in bytes; absent: that of the backing file.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub size_bytes: Option<ByteSize>,
-    /// Backing file.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backing: Option<FileRef>,
-    /// The system that it is created for.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub owner: Option<VolumeOwner>,
-    /// Whether to create an empty file system. The format is then `raw`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_files: bool,
-    /// Whether to allocate all its space. The space stays allocated only for a disk with `reserve`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub reserve: bool,
 }
 
 /// See [`struct@Copy`].

@@ -23,18 +23,36 @@ const PROGRAM: &str = "qemu-img";
 /// Format of new layers. With subclusters of 4 KiB, the first write after a snapshot copies nothing from the layer below.
 const SUBCLUSTERS: &str = "cluster_size=128k,extended_l2=on";
 
+/// Format of a volume that QEMU fills with `block-stream`. Before version 8.2, that job aborts QEMU at a cluster of which only
+/// the first subclusters are written (QEMU commit `fc6b211f92`).
+const WHOLE_CLUSTERS: &str = "cluster_size=128k";
+
 /// Creates an empty qcow2 disk of this size in the staged file, optionally with a backing file. The backing file is not opened.
 pub(super) async fn create(
     staged: &StagedFile,
     size: ByteSize,
     backing: Option<&(PoolFile, DiskFormat)>,
 ) -> Result<(), WorkerError> {
+    create_with(staged, size, backing, SUBCLUSTERS).await
+}
+
+/// Creates the empty qcow2 disk of an instant restore.
+pub(super) async fn create_for_restore(staged: &StagedFile, size: ByteSize) -> Result<(), WorkerError> {
+    create_with(staged, size, None, WHOLE_CLUSTERS).await
+}
+
+async fn create_with(
+    staged: &StagedFile,
+    size: ByteSize,
+    backing: Option<&(PoolFile, DiskFormat)>,
+    options: &str,
+) -> Result<(), WorkerError> {
     // `qemu-img` locks and syncs the file dozens of times, which is slow on shared storage.
     let memory = rustix::fs::memfd_create("disk", rustix::fs::MemfdFlags::CLOEXEC)
         .map_err(WorkerError::errno("make the disk"))?;
     let mut command = Command::new(PROGRAM);
     let target = path(command.inherit(memory.try_clone().map_err(WorkerError::io("duplicate a descriptor"))?));
-    command = command.args(["create", "-q", "-u", "-f", "qcow2", "-o", SUBCLUSTERS]);
+    command = command.args(["create", "-q", "-u", "-f", "qcow2", "-o", options]);
     if let Some((place, format)) = backing {
         command = command.arg("-b").arg(place.backing_name(*format)).arg("-F").arg(name(*format));
     }

@@ -96,6 +96,10 @@ impl Worker {
                 }
                 staged
             }
+            DiskFormat::Qcow2 if request.is_restoring && wanted.backing.is_none() => {
+                tool::create_for_restore(&staged, wanted.size).await?;
+                staged
+            }
             DiskFormat::Qcow2 => {
                 tool::create(&staged, wanted.size, wanted.backing.as_ref()).await?;
                 staged

@@ -100,6 +100,7 @@ impl Rig {
             owner: None,
             has_files: false,
             reserve: false,
+            is_restoring: false,
         };
         self.client().call::<api::Create>(request).await
     }

@@ -81,8 +81,16 @@ async fn an_existing_volume_is_reused_only_by_its_system() {
         let owner = owner.clone();
         let size_bytes = Some(SIZE);
         let (name, format) = ("a".to_owned(), DiskFormat::Qcow2);
-        let request =
-            CreateRequest { name, format, size_bytes, backing: None, owner, has_files: false, reserve: false };
+        let request = CreateRequest {
+            name,
+            format,
+            size_bytes,
+            backing: None,
+            owner,
+            has_files: false,
+            reserve: false,
+            is_restoring: false,
+        };
         rig.client().call::<Create>(request).await.map_err(|failure| failure.code)
     };
     let look = async |created_for: &Option<VolumeOwner>| {

@@ -135,6 +135,7 @@ async fn reserved_space_follows_the_top_file() {
     let create = async |size| {
         let (name, format, size_bytes) = ("a".into(), DiskFormat::Qcow2, Some(size));
         let request = api::CreateRequest {
+            is_restoring: false,
             name,
             format,
             size_bytes,
