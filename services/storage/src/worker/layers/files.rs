@@ -3,11 +3,15 @@
 //!
 //! **Invariant**: a copy counts only if nobody wrote to the volume while it was made.
 
-use std::{fs::File, os::unix::fs::MetadataExt as _};
+use std::{
+    fs::File,
+    os::unix::fs::{FileExt as _, MetadataExt as _},
+};
 
 use acp_base::ByteSize;
 use acp_core_storage::{LayerId, PoolFile, check_size};
 use acp_io_failpoint::point;
+use acp_io_sparse_transfer::next_data;
 use acp_wire_api::{
     Empty,
     worker::{CreateRequest, FileInfo, FileRef, FreezeRequest},
@@ -78,7 +82,16 @@ impl Worker {
         check_size(size)?;
         let mut staged = self.copy_layer(&directory, &layer).await?;
         staged.set_owner(request.owner);
-        let staged = blocking(move || staged.grow(size.bytes())).await?;
+        let (staged, is_blank) = blocking(move || {
+            let staged = staged.grow(size.bytes())?;
+            let is_blank = is_blank(staged.file(), size.bytes());
+            Ok((staged, is_blank))
+        })
+        .await?;
+        // A backup stores a disk with `backup=no` as zeros, which no container can mount.
+        if is_blank {
+            tool::make_files(&staged).await?;
+        }
         self.put(self.change().await?, &directory, staged, place, DiskFormat::Raw).await
     }
 
@@ -143,4 +156,13 @@ impl Worker {
         }
         Ok(staged)
     }
+}
+
+/// Returns whether a file has only zeros. `qemu-img` allocates the beginning of a file, so that part is read. Blocks.
+fn is_blank(file: &File, size: u64) -> bool {
+    let start_bytes = size.min(ByteSize::mib(1).0);
+    let mut start = vec![0; usize::try_from(start_bytes).unwrap_or_default()];
+    next_data(file, start_bytes, size) >= size
+        && file.read_exact_at(&mut start, 0).is_ok()
+        && start.iter().all(|byte| *byte == 0)
 }
