@@ -389,6 +389,7 @@ async fn fetch(
         schedule: None,
         started_ms: None,
         replica: None,
+        image: None,
     };
     let request = WriteLayerRequest {
         pool: disk.pool.clone(),

@@ -262,6 +262,7 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteImage>) -> Result<Prepared
         sleep(REPORTS_PAUSE).await;
     };
     check_unused(&name, &[own, others].concat())?;
+    snapshots::check_image_unused(&api, &name, uid).await?;
     let plan = if call.context.is_plan { plan? } else { Plan::default() };
     Ok(PreparedCall::new(plan, remove(api, Image { uid, name, spec })))
 }

@@ -13,6 +13,7 @@ use acp_core_storage::{LayerId, PoolFile};
 use acp_io_daemon::Call;
 use acp_wire_api::{
     Empty,
+    cluster::ListRequest,
     storage::{
         DeleteSnapshot, DeleteSnapshotRequest, EndMerge, EndMergeRequest, FindMerge, FindMergeReply, FreezeVolume,
         KeepLayer, OpenMemory, OpenMemoryRequest, OpenVolumeReply, PACK_MAX, VolumeRequest,
@@ -21,6 +22,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
+    deletion::is_reserved_name,
     job::{Job, SYSTEM_MOVE},
     snapshot::{Consistency, FrozenVolume, Label, SnapshotStatus},
     system::{SystemSpec, SystemStatus},
@@ -262,6 +264,32 @@ async fn refuse_during_migration(api: &Api, system: &Name, declared: Option<&Obj
     Err(Failure::new(Code::Conflict, text))
 }
 
+/// Refuses to delete an image to which the snapshot of a container returns.
+pub(crate) async fn check_image_unused(api: &Api, name: &Name, image: Uid) -> Result<(), Failure> {
+    let request =
+        ListRequest { kind: Some(Kind::Snapshot), selectors: Vec::new(), min_index: None, local: Some(false) };
+    let is_remote = |snapshot: &&Object| snapshot.slots.iter().all(|slot| slot.node() != Some(api.node().as_str()));
+    let reported = api.cluster().list(request).await?;
+    // The view of this node's own snapshots is newer than their published status.
+    let own = api.look(all).into_values();
+    let (snapshots, mut users) =
+        (reported.iter().filter(is_remote).filter_map(Object::status_as).chain(own), BTreeSet::new());
+    for snapshot in snapshots.filter(|one: &SnapshotStatus| one.image == Some(image)) {
+        // The snapshots of a deleted system can still be reported.
+        let system = api.find_uid(Kind::System, snapshot.system_uid).await?;
+        let system = system.filter(|system| !is_reserved_name(&system.name));
+        users.extend(system.map(|system| format!("{}/{}", system.name, snapshot.snapshot)));
+    }
+    let users = Vec::from_iter(users);
+    match users.first() {
+        None => Ok(()),
+        Some(first) => Err(Failure::precondition(format!(
+            "cannot delete image {name}: these snapshots need it: {}; delete them first: acpctl snapshot delete {first}",
+            users.join(", ")
+        ))),
+    }
+}
+
 /// Returns the current name of the system to which a snapshot belongs.
 fn system_of<'a>(view: &'a View, label: &'a Label) -> &'a Name {
     view.systems.get(&label.system).unwrap_or(&label.system_name)
@@ -321,6 +349,7 @@ pub(crate) fn all(view: &View) -> BTreeMap<Uid, SnapshotStatus> {
             volume_ids: Vec::new(),
             schedule: label.schedule,
             is_orphaned: label.schedule.is_some_and(is_orphan),
+            image: label.image,
             allocated_bytes: ByteSize(0),
             reason: problem(label),
         });

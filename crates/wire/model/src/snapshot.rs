@@ -65,6 +65,9 @@ pub struct Label {
     /// Role in a replica; absent: the layer is no part of one. The snapshots of a replica are not listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaPart>,
+    /// Id of the image that a container had. The files on its disks belong to that image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<Uid>,
 }
 
 impl Label {
@@ -83,6 +86,7 @@ impl Label {
             schedule: None,
             started_ms: None,
             replica: None,
+            image: None,
         }
     }
 
@@ -149,6 +153,9 @@ pub struct SnapshotStatus {
     /// Whether its schedule was deleted. Nothing deletes the snapshot automatically any more.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_orphaned: bool,
+    /// Id of the image that a container had. A revert returns to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<Uid>,
     /// Space that only this snapshot uses, in bytes.
     pub allocated_bytes: ByteSize,
     /// Why it cannot be used, as a sentence; empty if it can.

@@ -176,6 +176,7 @@ impl DiskChains {
             schedule: None,
             started_ms: None,
             replica: None,
+            image: self.system.spec.container_image(),
         }
     }
 

@@ -37,9 +37,10 @@ impl ClusterStandIn {
             let uid = uid.unwrap_or_else(new_uid);
             own.write::<Create>(uid, Action::Create { kind, name, uid, spec })
         });
-        routes.once::<Update, _>(|own, call| {
+        routes.planned::<Update, _>(|own, call| {
             let UpdateRequest { kind, uid, patch, runtime, if_version } = call.request;
-            own.write::<Update>(uid, Action::Update { kind, uid, patch, runtime, if_version })
+            let written = own.write::<Update>(uid, Action::Update { kind, uid, patch, runtime, if_version });
+            ready(Ok(PreparedCall::new(Plan::default(), written)))
         });
         routes.once::<AssignSystem, _>(|own, call| {
             let AssignSystemRequest { uid, to, version, reason } = call.request;

@@ -165,6 +165,11 @@ impl VolumeOwner {
 }
 
 impl super::SystemSpec {
+    /// Returns the id of a container's image, if the spec refers to objects by their ids.
+    pub fn container_image(&self) -> Option<Uid> {
+        self.image().filter(|_image| self.is_container())?.as_str().parse().ok()
+    }
+
     /// Returns the images without which it cannot start, even with all its disks: that of a container, and those in CD drives.
     pub fn images_to_start(&self) -> Vec<Name> {
         self.image().filter(|_image| self.is_container()).into_iter().chain(&self.vm.cd).cloned().collect()
