@@ -58,8 +58,7 @@ impl Layout {
         let layout = Self { directory: directory.clone(), name: acp_io_daemon::new_uid().simple() };
         let mut command = Command::new("skopeo").time_limit(config.download_limit());
         let staging = layout.staging(&mut command)?;
-        let login = registry.and_then(login_file).transpose().map_err(WorkerError::io("prepare the login"))?;
-        let login = login.map(|file| format!("--src-authfile=/proc/self/fd/{}", command.inherit(file)));
+        let login = login_option(registry, &mut command).map_err(WorkerError::io("prepare the login"))?;
         let authority =
             registry.and_then(|registry| registry.ca.as_deref()).map(|ca| Self::of_authority(directory, ca));
         let authority = authority.transpose().map_err(WorkerError::io("write the certificate of the registry"))?;
@@ -72,7 +71,7 @@ impl Layout {
             RETRIES,
         ]);
         let command =
-            command.args(login).args(trusted).arg(format!("--src-tls-verify={is_verified}")).arg(source.secret());
+            command.arg(login).args(trusted).arg(format!("--src-tls-verify={is_verified}")).arg(source.secret());
         let fetched = tokio::select! {
             fetched = command.args(["--dest-compress", &format!("dir:{staging}/{}", layout.name)]).run_ok() => fetched,
             error = full(directory) => return Err(error),
@@ -219,6 +218,15 @@ pub(crate) async fn full(directory: &Directory) -> WorkerError {
     }
 }
 
+/// Returns the option of `skopeo` for the login. Without either option, it looks for logins in `/run/containers`, and fails
+/// if Podman has created that directory for root.
+fn login_option(registry: Option<&RegistrySpec>, command: &mut Command) -> io::Result<String> {
+    Ok(match registry.and_then(login_file).transpose()? {
+        Some(file) => format!("--src-authfile=/proc/self/fd/{}", command.inherit(file)),
+        None => "--src-no-creds".to_owned(),
+    })
+}
+
 /// Returns the login as a file in memory, so that the password is neither in arguments nor on a disk.
 fn login_file(registry: &RegistrySpec) -> Option<io::Result<OwnedFd>> {
     let login = format!("{}:{}", registry.user.as_ref()?, registry.password.as_ref()?.reveal());
@@ -238,7 +246,7 @@ fn refused(source: &Source, registry: Option<&RegistrySpec>, error: ProcessError
     if is_said(&["manifest unknown", "name unknown"]) {
         return WorkerError::NotInRegistry(source.to_string());
     }
-    if is_said(&["unauthorized", "denied", "authentication required", "invalid username"]) {
+    if asks_for_login(&said) {
         let reason =
             if registry.is_some_and(|registry| registry.user.is_some()) { "rejects the" } else { "requires a" };
         let text = format!("{host} does not have the image, or {reason} login: {declare} --user USER --password @FILE");
@@ -261,6 +269,12 @@ fn refused(source: &Source, registry: Option<&RegistrySpec>, error: ProcessError
     }
 }
 
+/// Returns whether a message of `skopeo` is a registry's refusal. "permission denied" is an error of this host.
+fn asks_for_login(said: &str) -> bool {
+    let said = said.replace("permission denied", "");
+    ["unauthorized", "denied", "authentication required", "invalid username"].iter().any(|word| said.contains(word))
+}
+
 /// Returns whether `skopeo` rejected an archive because it contains several images.
 fn has_several(error: &ProcessError) -> bool {
     let said = error.stderr();
@@ -277,6 +291,24 @@ fn message(stderr: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pull_without_a_login_reads_no_logins_of_the_host() {
+        let option = |spec: Option<serde_json::Value>| {
+            let spec: Option<RegistrySpec> = spec.map(|spec| serde_json::from_value(spec).expect("a registry"));
+            login_option(spec.as_ref(), &mut Command::new("skopeo")).expect("a file in memory")
+        };
+        assert_eq!(option(None), "--src-no-creds");
+        assert_eq!(option(Some(json!({ "host": "example.org" }))), "--src-no-creds");
+        let with_login = json!({ "host": "example.org", "user": "anna", "password": "secret" });
+        assert!(option(Some(with_login)).starts_with("--src-authfile="));
+    }
+
+    #[test]
+    fn an_unreadable_file_is_no_refusal_of_the_registry() {
+        assert!(asks_for_login("reading manifest 1 in example.org/a: requested access to the resource is denied"));
+        assert!(!asks_for_login("getting username and password: open /run/containers/9/auth.json: permission denied"));
+    }
 
     #[test]
     fn errors_of_skopeo_are_shown_without_the_log_format() {
