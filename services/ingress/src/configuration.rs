@@ -200,7 +200,14 @@ pub(crate) fn configuration(
     Some(text)
 }
 
+/// Returns the directory with the certificate of an ingress. `acme` stays in a spec until the first certificate arrives.
+fn certificate_directory(spec: &IngressSpec) -> Option<&str> {
+    spec.tls.as_deref().filter(|_| !spec.uses_acme())
+}
+
 /// Writes the servers for requests from outside.
+///
+/// **Invariant**: no request for an ingress with `tls` is forwarded from port 80, even while it has no certificate.
 fn from_outside(open: &[(&Uid, &IngressSpec, &IngressRoutes)], site: NodeSettings<'_>, say: &mut impl FnMut(&str)) {
     // Requests for unknown hosts.
     say(&format!("    server {{ {} return 404; }}", listen(80, " default_server", site.has_ipv6)));
@@ -212,6 +219,7 @@ fn from_outside(open: &[(&Uid, &IngressSpec, &IngressRoutes)], site: NodeSetting
         let of_host = || open.iter().filter(|(_, spec, _)| spec.host == *host);
         let plain = of_host().map(|(uid, spec, way)| match &spec.tls {
             None => location(&spec.path, &way.proxied(**uid)),
+            Some(_) if spec.uses_acme() => location(&spec.path, "return 503"),
             Some(_) => location(&spec.path, "return 301 https://$host$request_uri"),
         });
         let (plain, listen_plain) = (closed(plain.collect(), 404), listen(80, "", site.has_ipv6));
@@ -221,7 +229,7 @@ fn from_outside(open: &[(&Uid, &IngressSpec, &IngressRoutes)], site: NodeSetting
         });
         say(&format!("    server {{ {listen_plain} server_name {host};{}{plain} }}", challenge.unwrap_or_default()));
         // Each host has one certificate, whichever of its ingresses contains it.
-        let Some(tls) = of_host().find_map(|(_, spec, _)| spec.tls.as_deref()) else { continue };
+        let Some(tls) = of_host().find_map(|(_, spec, _)| certificate_directory(spec)) else { continue };
         let secure = of_host().filter(|(_, spec, _)| spec.tls.is_some());
         let secure = secure.map(|(uid, spec, way)| location(&spec.path, &way.proxied(**uid)));
         let secure = closed(secure.collect(), 404);

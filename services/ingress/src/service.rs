@@ -234,8 +234,8 @@ impl Service {
         result
     }
 
-    /// Adds the health of local containers to the routes, and replaces `acme` by the directory of the certificate. Until a
-    /// host has one, it is served without TLS.
+    /// Adds the health of local containers to the routes, and replaces `acme` by the directory of the certificate
+    /// once the host has one.
     fn complete(&self, ways: &mut LocalIngresses, mirror: &Mirror) -> Result<(), String> {
         let systems = mirror.objects().filter(|object| object.kind == Kind::System);
         let unhealthy = systems
@@ -247,8 +247,9 @@ impl Service {
             if spec.uses_acme() && way.takes_requests {
                 way.thumbprint = renewal::thumbprint(mirror, spec);
                 let installed = self.renewal.install(mirror, &spec.host);
-                spec.tls =
+                let installed =
                     installed.map_err(|error| format!("cannot write the certificate of {}: {error}", spec.host))?;
+                spec.tls = installed.or(spec.tls.take());
             }
         }
         Ok(())

@@ -64,13 +64,13 @@ fn are_ordered_and_renewed(world: &World) -> Result<()> {
     run(&format!("issuer create default --url https://127.0.0.1:14000/dir --ca @{}", dir.join("ca.pem").display()))?;
     run(&format!("ingress create site --host {HOST} --systems site --tls acme"))?;
 
-    // The issuer cannot resolve the host yet. The site works without TLS meanwhile.
+    // The issuer cannot resolve the host yet. The site is not served without TLS meanwhile.
     wait_for("the failed order to be reported", LIMIT, || {
         let shown = run("ingress show site").map_err(|error| format!("{error:#}"))?;
         if shown.contains("cannot verify the host") { Ok(()) } else { Err(shown) }
     })?;
     let curl = format!("curl -sSf --cacert root.pem --resolve {HOST}:443:127.0.0.1 --resolve {HOST}:80:127.0.0.1");
-    inside(&format!("{curl} http://{HOST}/ | grep hello"))?;
+    inside(&format!("{curl} http://{HOST}/ 2>&1 | grep 'error: 503'"))?;
     let names = ["-dns01", "127.0.0.1:8053", "-defaultIPv6", "", "-http01", "", "-https01", "", "-tlsalpn01", ""];
     let _names = Server::start(world, Command::new("pebble-challtestsrv").args(names))?;
     run("ingress set site --description again")?;

@@ -80,6 +80,17 @@ fn requests_go_straight_to_the_systems_of_this_node() {
 }
 
 #[test]
+fn only_the_challenge_is_answered_until_the_first_certificate_arrives() {
+    let shop = json!({"host": "shop.example.org", "systems": ["web"], "tls": "acme"});
+    let (mut ways, mut peers) = ways_on("n1", &[system("web", "n1", "10.77.0.2"), (Kind::Ingress, "shop", shop)], &[]);
+    peers.addresses.clear();
+    ways.values_mut().for_each(|(_spec, way)| way.thumbprint = Some("print".to_owned()));
+    let text = configuration(&ways, &peers, site()).expect("it answers the challenge");
+    assert!(text.contains("acme-challenge") && text.contains("location / { return 503; }"), "{text}");
+    assert!(!text.contains("proxy_pass") && !text.contains("ssl_certificate"), "{text}");
+}
+
+#[test]
 fn requests_are_proxied_to_systems_on_any_node() {
     let objects = [
         system("web", "n1", "10.77.0.2"),
