@@ -22,6 +22,9 @@ pub struct Config {
     /// With `register`, the default, ACP adds rules for its guests to ufw, firewalld and Docker if they drop their traffic. With
     /// `leave`, `health` only prints these rules.
     pub host_firewall: HostFirewall,
+    /// Whether the node may route packets between its own network cards. By default, it drops them if ACP has switched IP
+    /// forwarding on for its guests.
+    pub router: bool,
 }
 
 /// Treatment of the host's firewall.
@@ -46,6 +49,7 @@ impl Default for Config {
             reconcile_interval_ms: 5_000,
             name_servers: None,
             host_firewall: HostFirewall::Register,
+            router: false,
         }
     }
 }

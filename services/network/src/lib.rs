@@ -9,6 +9,7 @@ mod error;
 mod faults;
 mod filter;
 mod flows;
+mod forwarding;
 mod guests;
 mod handlers;
 mod host_helper;

@@ -101,6 +101,7 @@ pub(crate) struct Service {
     filter: Filter,
     filter_check: LastCheck,
     flows: crate::flows::Flows,
+    forwarding: crate::forwarding::ForwardingRecord,
     /// Table that prevents guests from using the addresses of others.
     guard: Filter,
     /// Links that the table contains.
@@ -163,6 +164,7 @@ impl Service {
             guard: Filter::new(config.nft.clone(), BRIDGE_FAMILY),
             guarded: BTreeSet::new(),
             flows: crate::flows::Flows::default(),
+            forwarding: crate::forwarding::ForwardingRecord::open(&context.paths.state, config.router),
             unfiltered: None,
             tracks_bridges: None,
             guests: Guests::new(context.client.clone()),
@@ -307,6 +309,7 @@ impl Service {
         };
         self.coming.retain(|uid, _system| self.objects.get(*uid).is_none() && (has_tap(uid) || has_socket(uid)));
         desired.note_node_addresses(&seen.observed);
+        desired.own_forwarding = self.forwarding.update(&desired, &seen.observed);
         self.set_overlay_peers(&mut desired, &seen);
         let not_forwarded = desired.remove_unusable_forwards(&seen.observed);
         let desired = &desired;

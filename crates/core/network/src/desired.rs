@@ -207,6 +207,8 @@ pub struct DesiredState {
     pub other_nodes: Vec<GuestAccess>,
     /// Ports of storage servers that are closed to guests.
     pub storage_ports: BTreeSet<StoragePort>,
+    /// IP versions that are forwarded for guests only, and not between the cards of the host.
+    pub own_forwarding: crate::OwnForwarding,
 }
 
 impl DesiredState {
@@ -270,7 +272,8 @@ impl DesiredState {
                 crate::loopback_sysctl(&bridge.link),
             ]
         });
-        let common = [crate::FORWARDING_SYSCTL, crate::BRIDGE_FILTER_SYSCTL].map(str::to_owned);
+        let common =
+            [crate::FORWARDING_SYSCTL, crate::FORWARDING6_SYSCTL, crate::BRIDGE_FILTER_SYSCTL].map(str::to_owned);
         links.chain(common).chain(ipv6::sysctls(self)).collect()
     }
 

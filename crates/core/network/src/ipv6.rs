@@ -33,10 +33,9 @@ fn bridges(desired: &DesiredState) -> impl Iterator<Item = (&DesiredNetwork, Pre
     desired.networks.values().filter_map(|network| Some((network, network.address6?)))
 }
 
-/// Returns the sysctls that [`extend`] needs, except those of the node's own links.
+/// Returns the sysctls of bridges that [`extend`] needs.
 pub(crate) fn sysctls(desired: &DesiredState) -> Vec<String> {
-    let links = bridges(desired).map(|(network, _address)| advertisements_sysctl(&network.link));
-    links.chain(desired.routes_ipv6().then(|| FORWARDING6_SYSCTL.to_owned())).collect()
+    bridges(desired).map(|(network, _address)| advertisements_sysctl(&network.link)).collect()
 }
 
 /// Adds the steps for IPv6 to the plan.

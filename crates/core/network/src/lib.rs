@@ -22,6 +22,7 @@ mod guard;
 pub mod guest_addresses;
 pub mod host_firewall;
 pub mod host_links;
+mod host_routing;
 mod ipv6;
 mod isolation;
 mod link;
@@ -45,6 +46,7 @@ pub use diff::{Plan, Problem, plan};
 pub use expressions::TABLE_NAME;
 pub use firewall::Members;
 pub use guard::{BRIDGE_FAMILY, Sender, bridge_document, refused, tracking_probe};
+pub use host_routing::OwnForwarding;
 pub use ipv6::{FORWARDING6_SYSCTL, advertisements_sysctl};
 pub use isolation::StoragePort;
 pub use link::{

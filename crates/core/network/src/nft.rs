@@ -10,7 +10,7 @@ use crate::{
     desired::{DesiredFirewall, DesiredNetwork, DesiredState},
     expressions::{self, any_of, equals, jump, matches, meta, payload, replacement, subnet, verdict},
     firewall::{chain_name, chains, directions},
-    isolation,
+    host_routing, isolation,
     link::BRIDGE_PREFIX,
     observed::ObservedState,
     overlay, ports,
@@ -19,9 +19,10 @@ use crate::{
 /// Family of the table, for both IP versions.
 pub const TABLE_FAMILY: &str = "inet";
 
-/// Returns the document for `nft -j -f -` that replaces ACP's table in one transaction. Without networks, it removes
-/// the table. It does not change other tables.
+/// Returns the document for `nft -j -f -` that replaces ACP's table in one transaction. If it has no rules, it
+/// removes the table. It does not change other tables.
 ///
+/// - `between_cards` keeps the node from routing between its own networks. It outlasts the last network, as forwarding does.
 /// - `isolate_input` and `isolate_forward` limit the traffic into networks, and from guests to nodes and storage.
 /// - `prerouting`, `output` and `loopback_guard` exist if there are port forwardings to guests.
 /// - `postrouting` replaces the source address of packets from guests in networks with NAT. It also replaces the source
@@ -34,8 +35,10 @@ pub const TABLE_FAMILY: &str = "inet";
 /// A `drop` in a chain of another table still takes effect (see [`host_firewall`](crate::host_firewall)).
 pub fn nft_document(desired: &DesiredState, observed: &ObservedState) -> Value {
     let mut commands = replacement(TABLE_FAMILY);
-    if !desired.bridges.is_empty() {
+    let between_cards = host_routing::rules(desired, observed);
+    if !desired.bridges.is_empty() || !between_cards.is_empty() {
         commands.push(expressions::table(TABLE_FAMILY));
+        commands.extend(between_cards);
         commands.extend(isolation::switches(desired));
     }
     if !desired.networks.is_empty() {

@@ -2,5 +2,6 @@
 
 mod fuzz;
 mod host_links;
+mod host_routing;
 mod nft;
 mod plan;
