@@ -23,6 +23,20 @@ test("the fields of an image become a compose file in which nothing is replaced"
   });
 });
 
+test.each([
+  [["html:/var/www"], ["html:/var/www"]],
+  [["./My Site:/var/www:ro"], ["my-site:/var/www:ro"]],
+  [[" /var/www:ro "], ["var-www:/var/www:ro"]],
+  [
+    ["/a/b", "/a-b"],
+    ["a-b:/a/b", "a-b-2:/a-b"],
+  ],
+])("the data %j is mounted at its directory in the container", (volumes, mounts) => {
+  const project = parse(composeOf({ image: "web", volumes }));
+  expect(project.services.web.volumes).toEqual(mounts);
+  expect(Object.keys(project.volumes)).toEqual(mounts.map((mount) => mount.split(":")[0]));
+});
+
 test("variables are found with their defaults, but not in comments or after two dollar signs", () => {
   const text = "a: $A $$B {C:-1} {D:?} {E-1} {E}\n # $F".replaceAll("{", "$$$&");
   expect(Object.fromEntries(variablesIn(text))).toEqual({ A: false, C: true, D: false, E: false });

@@ -32,17 +32,33 @@ export const nameFrom = (text = ""): string =>
 /** The name that a compose file gives itself. */
 export const nameIn = (text = ""): string => nameFrom(/^name:\s*["']?([\w-]+)/m.exec(text)?.[1]);
 
+/** The entries of `volumes` for the field "Data". It takes a directory, or Docker's form `SOURCE:DIRECTORY[:ro]`. */
+function mountsOf(entries: string[]): { name: string; mount: string }[] {
+  const sources = new Map<string, string>();
+  return entries.map((entry) => {
+    const [source = "", ...rest] = entry.split(":").map((part) => part.trim());
+    const hasSource = rest.length > 0 && !/^(ro|rw|z|Z|nocopy)(,|$)/.test(rest[0]!);
+    const target = (hasSource ? rest : [source, ...rest]).join(":");
+    const stem = nameFrom(source.replaceAll("/", "-"));
+    // Two directories must not share a volume because their names are alike.
+    let name = stem;
+    for (let number = 2; (sources.get(name) ?? source) !== source; number++) name = `${stem}-${number}`;
+    sources.set(name, source);
+    return { name, mount: `${name}:${target}` };
+  });
+}
+
 /** The compose file of one container. */
 export function composeOf({ image = "", ports, volumes = [], environment }: Application): string {
-  const names = volumes.map((path) => nameFrom(path.replaceAll("/", "-")));
+  const mounts = mountsOf(volumes);
   const service = {
     image: image.trim(),
     restart: "unless-stopped",
     ports: ports?.map((port) => (port.includes(":") ? port : `${port.split("/")[0]}:${port}`)),
-    volumes: volumes.length ? volumes.map((path, at) => `${names[at]}:${path}`) : undefined,
+    volumes: mounts.length ? mounts.map(({ mount }) => mount) : undefined,
     environment,
   };
-  const top = names.length ? Object.fromEntries(names.map((name) => [name, {}])) : undefined;
+  const top = mounts.length ? Object.fromEntries(mounts.map(({ name }) => [name, {}])) : undefined;
   // Docker Compose would replace a word with a dollar sign, for example in a password.
   return stringify({ services: { [nameFrom(image)]: service }, volumes: top }, { version: "1.1" }).replaceAll(
     "$",
