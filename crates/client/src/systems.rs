@@ -47,8 +47,6 @@ pub struct ProgramOutput {
     pub output: Vec<u8>,
     /// Standard error.
     pub errors: Vec<u8>,
-    /// Whether the output was truncated by the guest agent.
-    pub is_cut: bool,
 }
 
 /// Reads the data that follows a reply.
@@ -151,6 +149,7 @@ impl<'a> Systems<'a> {
     ///
     /// # Errors
     /// `FailedPrecondition` if the system does not run, its guest has no agent, or the agent refuses.
+    /// `ResourceExhausted` if the agent has dropped a part of the output.
     pub async fn execute(
         self,
         name: &Name,
@@ -160,11 +159,18 @@ impl<'a> Systems<'a> {
     ) -> Result<ProgramOutput, Failure> {
         let monitor = self.monitor(name).await?.deadline(within);
         let (reply, io) = monitor.upgrade::<Execute>(ExecuteRequest { program, arguments }).await?;
-        let ExecuteReply { status, output_bytes, errors_bytes, is_truncated: is_cut } = reply;
+        let ExecuteReply { status, output_bytes, errors_bytes, is_truncated } = reply;
+        if is_truncated {
+            let text = format!(
+                "the program has ended with status {status}, but its output is lost: the guest agent keeps at most 16 MiB; \
+                 write the output to a file in the guest and copy that, or use: acpctl ssh {name} -- COMMAND"
+            );
+            return Err(Failure::new(Code::ResourceExhausted, text).changed(Change::Unknown));
+        }
         let length = output_bytes.saturating_add(errors_bytes).min(OUTPUT_BYTES_MAX);
         let mut output = read(io, length, "the output of the program").await?;
         let errors = output.split_off(usize::try_from(output_bytes).unwrap_or(usize::MAX).min(output.len()));
-        Ok(ProgramOutput { status, output, errors, is_cut })
+        Ok(ProgramOutput { status, output, errors })
     }
 
     /// Returns a client for the monitor of a running system, which provides its console, screen and program execution.

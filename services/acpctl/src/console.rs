@@ -1,6 +1,6 @@
 //! `acpctl system console`: connects the terminal to the serial console of a guest.
 
-mod keyboard;
+pub(crate) mod keyboard;
 pub(crate) mod program;
 
 use std::{ops::ControlFlow, time::Duration};

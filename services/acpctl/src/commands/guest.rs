@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::{console, error, session::Session};
 
 pub(super) mod copy;
+mod input;
 pub(super) mod ssh;
 pub(super) mod tunnel;
 
@@ -74,8 +75,9 @@ pub(super) async fn execute(
     if program.user.is_some() || program.workdir.is_some() {
         return Err(Failure::invalid(format!("{name} is a virtual machine, so --user and --workdir cannot be used")));
     }
-    let (within, mut arguments) = (within.unwrap_or(PROGRAM_LIMIT), program.command.clone());
-    let ended = match session.acp().systems().execute(name, arguments.remove(0), arguments, within).await {
+    let within = within.unwrap_or(PROGRAM_LIMIT);
+    let guest = input::AgentGuest { session, system: &system, name, is_windows: spec.is_windows(), within };
+    let ended = match guest.run(&program.command).await {
         Err(failure) if needs_ssh(&failure, &spec) => {
             let mut ssh = ssh::Login::wait(session, &system, None).await?.as_root(&program.command);
             let late = |_elapsed| {
@@ -93,7 +95,6 @@ pub(super) async fn execute(
                 status: acp_io_platform::exit_code(ended.status).into(),
                 output: ended.stdout,
                 errors: ended.stderr,
-                is_cut: false,
             }
         }
         ended => ended?,
@@ -105,9 +106,6 @@ pub(super) async fn execute(
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let fields = json!({ "status": ended.status, "output": text(&ended.output), "errors": text(&ended.errors) });
         session.out.done("", &fields)?;
-    }
-    if ended.is_cut {
-        error::say("[acp: the output was cut off after 16 MiB, the limit of the guest agent]");
     }
     Ok(u8::try_from(ended.status).unwrap_or(u8::MAX))
 }

@@ -21,7 +21,7 @@ const CHUNKS_MAX: usize = 4;
 
 /// An event of the standard input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum InputEvent {
+pub(crate) enum InputEvent {
     /// Input for the guest.
     Bytes(Vec<u8>),
     /// Last input for the guest, after which the operator left.
@@ -32,7 +32,7 @@ pub(super) enum InputEvent {
 
 /// The standard input.
 #[derive(Debug)]
-pub(super) struct Keyboard {
+pub(crate) struct Keyboard {
     chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
     is_terminal: bool,
 }
@@ -46,7 +46,7 @@ impl Keyboard {
     }
 
     /// Same as [`Self::open`], but without a key that leaves: the program gets all input.
-    pub(super) fn open_whole() -> io::Result<Self> {
+    pub(crate) fn open_whole() -> io::Result<Self> {
         Self::open().map(|keyboard| Self { is_terminal: false, ..keyboard })
     }
 
@@ -56,7 +56,7 @@ impl Keyboard {
     }
 
     /// Returns the next event. Cancel-safe.
-    pub(super) async fn read(&mut self) -> io::Result<InputEvent> {
+    pub(crate) async fn read(&mut self) -> io::Result<InputEvent> {
         match self.chunks.recv().await {
             Some(chunk) => chunk.map(|bytes| sort(bytes, self.is_terminal)),
             None => Ok(InputEvent::End),

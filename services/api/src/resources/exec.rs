@@ -37,14 +37,12 @@ pub(super) struct ProgramEnd {
     output: String,
     /// Standard error. Invalid UTF-8 is replaced.
     errors: String,
-    /// Whether the guest agent has truncated the output.
-    is_truncated: bool,
 }
 
 impl ProgramEnd {
     fn new(status: u32, output: &[u8], errors: &[u8]) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Self { status, output: text(output), errors: text(errors), is_truncated: false }
+        Self { status, output: text(output), errors: text(errors) }
     }
 }
 
@@ -66,10 +64,7 @@ async fn run(call: Call, ProgramStart { mut command }: ProgramStart) -> Result<O
     let program = command.remove(0);
     let within = call.until.saturating_duration_since(Instant::now());
     let ended = call.acp().systems().execute(&system.name, program, command, within).await?;
-    Ok(OkResponse(ProgramEnd {
-        is_truncated: ended.is_cut,
-        ..ProgramEnd::new(ended.status, &ended.output, &ended.errors)
-    }))
+    Ok(OkResponse(ProgramEnd::new(ended.status, &ended.output, &ended.errors)))
 }
 
 async fn run_in_container(call: &Call, system: &Name, command: Vec<String>) -> Result<ProgramEnd, Failure> {

@@ -181,7 +181,10 @@ async fn send(mut archive: impl AsyncRead + Unpin, mut container: WriteHalf<Upgr
 }
 
 /// Receives the archive, if there is one, and the result.
-async fn receive(mut container: ReadHalf<UpgradedStream>, mut archive: impl AsyncWrite + Unpin) -> Result<(), Failure> {
+pub(crate) async fn receive(
+    mut container: ReadHalf<UpgradedStream>,
+    mut archive: impl AsyncWrite + Unpin,
+) -> Result<(), Failure> {
     let (mut buffer, mut chunk, mut errors) = (Vec::new(), vec![0; FRAME_BYTES_MAX], Vec::new());
     loop {
         match Frame::take(&mut buffer).map_err(|error| Failure::internal(error.to_string()))? {
