@@ -15,6 +15,7 @@ use acp_wire_api::storage::FirmwareFile;
 
 pub(super) mod export;
 pub(super) mod import;
+mod networks;
 
 const SYSTEM: &str = "system.yaml";
 const IMAGE: &str = "image.tar";

@@ -15,10 +15,7 @@ use crate::State;
 pub(crate) fn resolve(state: &State, (system, name): (Uid, &Name), spec: &mut SystemSpec) -> Vec<String> {
     let project = state.project_of(name.as_str());
     let mut conflicts = Vec::new();
-    let is_gone = |kind: Kind, name: &Name| {
-        !state.may_use(project, kind, name.as_str())
-            || state.find(kind, name.as_str()).is_none_or(|found| !found.nodes.is_on(&spec.node))
-    };
+    let is_gone = |kind: Kind, name: &Name| is_gone(state, project, &spec.node, kind, name);
     let taken = |claim: Claim| {
         let holder = state.claims().holder(&claim).filter(|holder| *holder != system)?;
         let text = format!("{} belongs to {}", describe_claim(&claim, &spec.node), state.describe(holder));
@@ -73,11 +70,16 @@ pub(crate) fn resolve(state: &State, (system, name): (Uid, &Name), spec: &mut Sy
     conflicts
 }
 
+fn is_gone(state: &State, project: &str, node: &Name, kind: Kind, name: &Name) -> bool {
+    !state.may_use(project, kind, name.as_str())
+        || state.find(kind, name.as_str()).is_none_or(|found| !found.nodes.is_on(node))
+}
+
 impl State {
     /// Removes the conflicts from the spec of a new system, and returns them as clauses.
     ///
     /// # Errors
-    /// If the spec cannot be read.
+    /// If the spec cannot be read, or if a network is missing: another one would not have its isolation and its firewall.
     pub fn resolve_conflicts(&self, name: &Name, asked: &mut serde_json::Value) -> Result<Vec<String>, crate::Refusal> {
         let crate::Spec::System(mut spec) = crate::Spec::read(Kind::System, asked)? else { return Ok(Vec::new()) };
         let project = self.project_of(name.as_str());
@@ -85,6 +87,15 @@ impl State {
             *name = self.resolve(project, kind, name)
         });
         spec.node = self.resolve(project, Kind::Node, &spec.node);
+        for (nic, network) in spec.nics.0.iter().map(|(name, nic)| (name, nic.network.as_ref().unwrap_or(name))) {
+            let network = self.resolve(project, Kind::Network, network);
+            if is_gone(self, project, &spec.node, Kind::Network, &network) {
+                return Err(crate::Refusal::precondition(format!(
+                    "nic {nic}: network {network} does not exist on its node; create it, or choose another one: --network \
+                     {network}=OTHER"
+                )));
+            }
+        }
         let conflicts = resolve(self, (Uid::from_u128(0), name), &mut spec);
         let resolved = serde_json::json!(spec);
         if let Some(identity) = resolved.get("identity") {

@@ -58,6 +58,15 @@ fn a_successor_gets_the_name_but_neither_data_nor_addresses() {
 }
 
 #[test]
+fn an_imported_system_never_gets_another_network_by_itself() {
+    let mut world = World::furnished();
+    world.create(Kind::Network, "default", json!({"address": "10.99.0.1/24"})).expect("the subnet is free");
+    let resolve = |nic: Value| world.state().resolve_conflicts(&name("web"), &mut guest(&nic));
+    assert_says(resolve(json!({"network": "inner"})), "--network inner=OTHER");
+    assert_eq!(resolve(json!({})).expect("its network exists"), [""; 0]);
+}
+
+#[test]
 fn an_address_that_was_taken_meanwhile_is_named_and_can_be_reassigned() {
     let mut world = World::furnished();
     let web = world.guest("web");

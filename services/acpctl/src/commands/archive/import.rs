@@ -78,13 +78,14 @@ async fn import_archive(session: &mut Session, args: &ImportArgs) -> Result<u8, 
         != (acp_wire_api::orchestrator::import::ImportOptions {
             r#as: options.r#as.clone(),
             pool: options.pool.clone(),
+            networks: options.networks.clone(),
             ..Default::default()
         })
         || !args.disks.is_empty()
         || (args.start || args.shutdown || args.login.is_some() || args.fingerprint.is_some())
     {
         return Err(Failure::invalid(
-            "an exported system only accepts a name, --pool and --trust; change the system afterwards",
+            "an exported system only accepts a name, --pool, --network and --trust; change the system afterwards",
         ));
     }
     let file = File::open(&args.file).map_err(|error| image::file_failure(&args.file.to_string_lossy(), &error))?;
@@ -102,6 +103,7 @@ async fn import_archive(session: &mut Session, args: &ImportArgs) -> Result<u8, 
             format!("there is already a system {name}; give another name: acpctl import {} NAME", args.file.display());
         return Err(Failure::new(acp_base::Code::AlreadyExists, text));
     }
+    super::networks::choose(&mut archive.given, &options.networks);
     let new_image = archive.send_image(session, args).await?;
     let request = ImportArchiveRequest {
         name,
