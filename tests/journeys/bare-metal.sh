@@ -43,7 +43,7 @@ step "The image is at most 1.5 times the size of Debian 13's netinst image, whic
 (cd "$journeys/../.." && run "$xtask" release --no-tag --out "$work/site" --keys "$work/keys" --new-keys)
 run test "$(stat --format %s site/acp_*.iso)" -le $((783000000 * 3 / 2))
 ssh-keygen -q -t ed25519 -N '' -f id
-run prints 'other text than public SSH keys' "$bin/acpctl" installer site/acp_*.iso n1.iso --hostname n1 --key id
+run prints 'not a public SSH key' "$bin/acpctl" installer site/acp_*.iso n1.iso --hostname n1 --key id
 start_site --dhcp-host=02:00:00:00:08:11,$n1
 for node in n1 n2; do
     at router ip tuntap add $node mode tap

@@ -23,7 +23,9 @@ pub use name::{Name, NameError};
 pub use recurrence::Recurrence;
 pub use remedy::{Remedy, RemedyType, RemedyView, Risk};
 pub use size::{ByteSize, ByteSizeError};
-pub use text::{by_reason, fnv1a, from_base64, from_hex, listed, sentence, to_base64, to_hex};
+pub use text::{
+    DecodedText, by_reason, decode_text, fnv1a, from_base64, from_hex, listed, sentence, to_base64, to_hex,
+};
 pub use time::{BootInstant, WallTime};
 
 /// Types for the interface descriptions of Varlink.

@@ -4,6 +4,21 @@ use std::{error::Error, fmt::Display};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
+/// Content of a text file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DecodedText {
+    /// The text, without a byte order mark.
+    pub text: String,
+    /// Whether invalid bytes were replaced.
+    pub is_lossy: bool,
+}
+
+/// Decodes a text file: UTF-8, or the encoding that its byte order mark names.
+pub fn decode_text(bytes: &[u8]) -> DecodedText {
+    let (text, _encoding, is_lossy) = encoding_rs::UTF_8.decode(bytes);
+    DecodedText { text: text.into_owned(), is_lossy }
+}
+
 /// Encodes bytes as lower-case hexadecimal digits.
 pub fn to_hex(bytes: &[u8]) -> String {
     let digit = |value: u8| char::from_digit(u32::from(value), 16).unwrap_or('0');

@@ -76,7 +76,7 @@ pub use self::{
 pub(crate) use self::{
     aliases::{instead_of, is_destructive},
     method::has_ids,
-    short::{FIRST, lines as key_lines, quoted},
+    short::{FIRST, quoted},
 };
 
 /// Manage virtual machines, containers, networks and storage on ACP nodes

@@ -22,6 +22,7 @@ mod session;
 mod settled;
 mod short_names;
 mod terminal;
+mod text_file;
 mod trace;
 mod wait;
 

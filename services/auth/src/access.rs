@@ -49,7 +49,12 @@ pub(crate) async fn set_ssh_keys(
 ) -> Result<Empty, Failure> {
     let session = caller.principal().and_then(|principal| principal.session);
     let session = session.ok_or_else(|| denied("only a user has SSH keys: sign in with your own account"))?;
-    app.change(session.user, &caller.actor(), &AccountChange::SshKeys { keys: request.keys }).await.map(|()| Empty {})
+    let mut keys = Vec::new();
+    for (at, item) in request.keys.iter().enumerate() {
+        let read = acp_wire_model::system::ssh_keys::read(item);
+        keys.extend(read.map_err(|error| Failure::invalid(format!("keys[{at}]: {error}")))?);
+    }
+    app.change(session.user, &caller.actor(), &AccountChange::SshKeys { keys }).await.map(|()| Empty {})
 }
 
 fn explanation(user: &UserAccount, grants: &[DeclaredObject<GrantSpec>]) -> AccessExplanation {

@@ -93,7 +93,8 @@ fn disc_and_cloud(world: &World) -> Result<()> {
     );
     let script = format!("#!/bin/sh\ncat /seed/meta-data; echo\n{IN_SHARES}\necho told-$((1+1))\n");
     let script = file("script", script.as_bytes())?;
-    let key = file("key.pub", b"ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 me@home\n")?;
+    let key = format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{} me@home\n", "A".repeat(43));
+    let key = file("key.pub", key.as_bytes())?;
     let told = ["system", "create", "told", "--image", "demo", "--key", &key, "--user-data", &script];
     let shares = ["--share", "docs", "--share", "small", "--share", "fixed,read-only=yes"];
     let told = [&told[..], &shares, &["--network", "default", "--start"]].concat();

@@ -65,6 +65,6 @@ pub fn read_description(bytes: &[u8]) -> Result<Vec<Machine>, ImportError> {
 
 /// Returns whether a file with this beginning is text, and thus may be a description.
 pub fn is_description(head: &[u8]) -> bool {
-    let is_text = text::is_utf16(head) || (!head.is_empty() && !head.contains(&0));
+    let is_text = !head.is_empty() && !acp_base::decode_text(head).text.contains('\0');
     is_text && !disk_file::is_vmdk_descriptor(head)
 }

@@ -2,19 +2,10 @@
 
 use acp_wire_model::resource::BoundedU32;
 
-pub(crate) fn is_utf16(bytes: &[u8]) -> bool {
-    bytes.starts_with(&[0xff, 0xfe])
-}
-
-/// Decodes UTF-8 or UTF-16 leniently. Removes control characters, because parts of the text are shown on terminals.
+/// Decodes a file leniently. Removes control characters, because parts of the text are shown on terminals.
 pub(crate) fn decode(bytes: &[u8]) -> String {
-    let mut text = if is_utf16(bytes) {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(u16::from_le_bytes).collect();
-        String::from_utf16_lossy(&units)
-    } else {
-        String::from_utf8_lossy(bytes).into_owned()
-    };
-    text.retain(|c| c != '\u{feff}' && (!c.is_control() || matches!(c, '\n' | '\t')));
+    let mut text = acp_base::decode_text(bytes).text;
+    text.retain(|c| !c.is_control() || matches!(c, '\n' | '\t'));
     text
 }
 

@@ -1,13 +1,12 @@
 //! Short options for systems, and options whose values are read from files.
 
-use std::fs;
-
 use acp_base::{ByteSize, Name, NameError};
-use acp_wire_model::forward::Forward;
+use acp_wire_model::{forward::Forward, system::ssh_keys};
 use clap::{Arg, ArgAction, ArgMatches, Command, error::ErrorKind, value_parser};
 use serde_json::{Map, Value, json};
 
 use super::{RunCommand, Verb, declared::wrong};
+use crate::text_file;
 
 /// Name that stands for the first network interface in a patch, and for the disk that `--size` means.
 pub(crate) const FIRST: &str = "*";
@@ -127,7 +126,7 @@ fn image(text: &str) -> Result<String, NameError> {
 }
 
 pub(super) fn read(file: &str) -> Result<String, String> {
-    fs::read_to_string(file).map_err(|error| error.to_string())
+    text_file::read(file).map_err(|error| error.to_string())
 }
 
 /// Returns the SSH keys of a file, or the key that is given directly.
@@ -135,14 +134,10 @@ fn keys(text: &str) -> Result<Vec<String>, String> {
     if text == "none" {
         return Ok(Vec::new());
     }
-    let text = if text.contains(" AAAA") { text.to_owned() } else { read(text)? };
-    Ok(lines(&text))
-}
-
-/// Returns the SSH keys in the content of a file.
-pub(crate) fn lines(text: &str) -> Vec<String> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines.map(str::to_owned).collect()
+    if text.contains(" AAAA") {
+        return ssh_keys::read(text).map_err(|error| error.to_string());
+    }
+    text_file::public_keys(text).map_err(|error| error.to_string())
 }
 
 /// Adds the values of the short options to the spec.
@@ -213,14 +208,23 @@ pub(super) fn place_nics(spec: &mut Value, matches: &ArgMatches) -> Result<(), c
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
     fn ssh_keys_are_read_from_a_file_or_given_inline() {
-        let one = "ssh-ed25519 AAAAC3Nz me@home";
+        let one = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@home";
         let file = tempfile::NamedTempFile::new().expect("a file");
         fs::write(file.path(), format!("# the team\n{one}\n\n{one}\n")).expect("written");
         assert_eq!(keys(&file.path().display().to_string()), Ok(vec![one.to_owned(); 2]));
+        let marked = format!("\u{feff}{one}\r\n");
+        for bytes in [marked.encode_utf16().flat_map(u16::to_le_bytes).collect(), marked.into_bytes()] {
+            fs::write(file.path(), bytes).expect("written");
+            assert_eq!(keys(&file.path().display().to_string()), Ok(vec![one.to_owned()]));
+        }
+        fs::write(file.path(), "").expect("written");
+        assert!(keys(&file.path().display().to_string()).expect_err("empty").contains("no public SSH key"));
         assert_eq!(keys(one), Ok(vec![one.to_owned()]));
         assert_eq!(keys("none"), Ok(Vec::new()));
         assert!(keys("/no/such/file").expect_err("missing").contains("No such file"));

@@ -95,8 +95,11 @@ pub(super) fn with_secrets(kind: Kind, mut spec: Value) -> Result<Value, Failure
             true => file.to_owned(),
             false => {
                 let unreadable = |error| Failure::invalid(format!("a secret cannot be read from {file}: {error}"));
-                let text = std::fs::read_to_string(file).map_err(unreadable)?;
-                if pointer.starts_with("/container/files/") { text } else { text.trim_end_matches('\n').to_owned() }
+                if pointer.starts_with("/container/files/") {
+                    std::fs::read_to_string(file).map_err(unreadable)?
+                } else {
+                    crate::text_file::read(file).map_err(unreadable)?.trim_end_matches('\n').to_owned()
+                }
             }
         });
     }
@@ -121,11 +124,11 @@ pub(super) async fn change(
         found => found?,
     };
     check_unset(&object.spec, &patch)?;
-    if (kind == Kind::Provider && patch.get("issuer").is_some()) || patch["vm"].get("cloud_init").is_some() {
+    if kind == Kind::Provider && patch.get("issuer").is_some() {
         let step = PlanStep { spec: Some(patch.clone()), ..PlanStep::new(PlanAction::Update, kind, name.clone()) };
         for plan in session.acp().objects().plan(vec![step]).await? {
             plan.warnings.iter().for_each(|warning| crate::error::say(&format!("note: {warning}")));
-            for loss in plan.data_loss.iter().filter(|_| kind == Kind::Provider) {
+            for loss in &plan.data_loss {
                 session.confirm(&format!("change the issuer of provider {name}, which loses {loss}"))?;
             }
         }

@@ -15,7 +15,7 @@ use acp_wire_model::{
 use serde_json::{Value, json};
 
 use super::guest::ssh;
-use crate::{args::key_lines, error, secret, session::Session};
+use crate::{error, secret, session::Session, text_file};
 
 /// Size below which an image is an appliance, for which no key is created.
 const CLOUD_IMAGE_MIN: ByteSize = ByteSize::mib(128);
@@ -93,6 +93,10 @@ pub(super) fn key_files() -> Vec<PathBuf> {
 }
 
 fn own_keys() -> Vec<String> {
-    let texts = key_files().into_iter().filter_map(|path| fs::read_to_string(path).ok());
-    texts.flat_map(|text| key_lines(&text)).filter(|line| line.contains(" AAAA")).collect()
+    let keys_of = |path: PathBuf| {
+        text_file::public_keys(&path)
+            .inspect_err(|error| error::say(&format!("note: {} is left out: {error}", path.display())))
+            .unwrap_or_default()
+    };
+    key_files().into_iter().flat_map(keys_of).collect()
 }

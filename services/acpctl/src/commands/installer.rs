@@ -3,7 +3,7 @@
 //! Each answer is a file in `/answers`, with one value in each line. `deploy/installer/config/check` reads them.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io::{self, Read as _, Seek as _},
     net::IpAddr,
     path::Path,
@@ -11,19 +11,12 @@ use std::{
 };
 
 use acp_base::Failure;
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-use crate::args::InstallerArgs;
+use crate::{args::InstallerArgs, text_file};
 
 /// Label of the installer image, and its position in an ISO 9660 file system.
 const LABEL: &[u8; 13] = b"ACP_INSTALLER";
 const LABEL_OFFSET: u64 = 0x8028;
-
-/// Beginnings of the types of public SSH keys.
-const KEY_TYPES: [&str; 4] = ["ssh-ed25519 ", "ssh-rsa ", "ecdsa-sha2-", "sk-"];
-
-/// Size of the smallest public key, that of Ed25519.
-const KEY_BYTES_MIN: usize = 32;
 
 /// Length of the last part of a join code.
 const SECRET_DIGITS: usize = 64;
@@ -123,8 +116,8 @@ fn is_neighbour(address: IpAddr, length: u8, other: IpAddr) -> bool {
 
 /// Returns the lines of a file, without empty ones and comments.
 fn lines(file: &Path) -> Result<Vec<String>, Failure> {
-    let text = fs::read_to_string(file)
-        .map_err(|error| Failure::invalid(format!("cannot read {}: {error}", file.display())))?;
+    let text =
+        text_file::read(file).map_err(|error| Failure::invalid(format!("cannot read {}: {error}", file.display())))?;
     Ok(text
         .lines()
         .map(str::trim)
@@ -134,27 +127,7 @@ fn lines(file: &Path) -> Result<Vec<String>, Failure> {
 }
 
 fn public_keys(file: &Path) -> Result<Vec<String>, Failure> {
-    let is_key = |line: &String| {
-        let key = line.split(' ').nth(1).and_then(|key| STANDARD.decode(key).ok());
-        KEY_TYPES.iter().any(|start| line.starts_with(start)) && key.is_some_and(|key| is_whole_key(&key))
-    };
-    let keys = Some(lines(file)?).filter(|keys| !keys.is_empty() && keys.iter().all(is_key));
-    keys.ok_or_else(|| {
-        Failure::invalid(format!(
-            "{} contains other text than public SSH keys: use a file like id_ed25519.pub",
-            file.display()
-        ))
-    })
-}
-
-/// Returns whether a public key consists of its type and further fields, each after its length (RFC 4253, 6.6).
-fn is_whole_key(mut key: &[u8]) -> bool {
-    let mut longest = 0;
-    while let Some((length, rest)) = key.split_first_chunk() {
-        let Some((field, rest)) = rest.split_at_checked(u32::from_be_bytes(*length) as usize) else { return false };
-        (key, longest) = (rest, longest.max(field.len()));
-    }
-    key.is_empty() && longest >= KEY_BYTES_MIN
+    text_file::public_keys(file).map_err(|error| Failure::invalid(format!("cannot use {}: {error}", file.display())))
 }
 
 fn token(file: &Path) -> Result<String, Failure> {
@@ -206,7 +179,7 @@ mod tests {
             tempfile::NamedTempFile::new().expect("a file"),
             format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{}", "A".repeat(43)),
         );
-        let read = |text: &str| fs::write(&file, text).map(|()| public_keys(file.path()).ok()).expect("written");
+        let read = |text: &str| std::fs::write(&file, text).map(|()| public_keys(file.path()).ok()).expect("written");
         assert_eq!(read(&format!("# Anna\r\n{key}\r\n\r\n")), Some(vec![key.clone()]));
         for text in
             ["", &key[..40], &key[..76], &key.replace('C', "!"), &format!("{key}\n-----BEGIN OPENSSH PRIVATE KEY-----")]

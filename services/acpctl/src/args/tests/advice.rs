@@ -201,8 +201,11 @@ fn words(text: &str) -> Vec<String> {
 
 /// Replaces a word that stands for a value of the operator.
 fn with_value(word: String) -> String {
+    if word.strip_suffix(".pub").is_some() {
+        return format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{}", "A".repeat(43));
+    }
     // Example files do not exist here, so use an existing one.
-    if [".pub", ".sh", ".yaml"].iter().any(|end| word.ends_with(end)) {
+    if [".sh", ".yaml"].iter().any(|end| word.ends_with(end)) {
         return "Cargo.toml".to_owned();
     }
     let is_placeholder = word.starts_with(|c: char| c.is_ascii_uppercase()) && !word.contains(char::is_lowercase);

@@ -30,7 +30,7 @@ pub(super) type DesiredObjects = BTreeMap<(Kind, Name), Value>;
 pub(super) fn read(paths: &[PathBuf]) -> Result<(DesiredObjects, Vec<String>), Failure> {
     let (mut objects, mut origins, mut notes) = (DesiredObjects::new(), BTreeMap::new(), Vec::new());
     for file in paths.iter().map(|path| files(path)).collect::<Result<Vec<_>, _>>()?.concat() {
-        let text = fs::read_to_string(&file).map_err(|error| unreadable(&file, &error))?;
+        let text = crate::text_file::read(&file).map_err(|error| unreadable(&file, &error))?;
         let found = objects_in(&text).map_err(|failure| failure.context(file.display().to_string()))?;
         for (kind, name, mut spec) in found {
             if let Some(first) = origins.insert((kind, name.clone()), file.clone()) {
@@ -55,9 +55,11 @@ fn include_files(kind: Kind, spec: &mut Value, directory: &Path) -> Result<Vec<S
     let secrets = secret_pointers(kind, spec);
     for (pointer, path) in found {
         let path = directory.join(path);
-        let text = fs::read_to_string(&path).map_err(|error| unreadable(&path, &error))?;
+        let is_verbatim = pointer.starts_with("/container/files/");
+        let text = if is_verbatim { fs::read_to_string(&path) } else { crate::text_file::read(&path) };
+        let text = text.map_err(|error| unreadable(&path, &error))?;
         // Editors end a password with a line break. The file of a container stays as it is.
-        let is_password = secrets.contains(&format!("{pointer}/file")) && !pointer.starts_with("/container/files/");
+        let is_password = secrets.contains(&format!("{pointer}/file")) && !is_verbatim;
         if let Some(value) = spec.pointer_mut(&pointer) {
             *value = json!(if is_password { text.trim_end_matches('\n') } else { &text });
         }
