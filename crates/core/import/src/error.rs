@@ -27,6 +27,11 @@ pub enum ImportError {
 }
 
 impl ImportError {
+    /// Returns the error for a machine or a container with another kind of processor.
+    pub(crate) fn not_x86() -> Self {
+        Self::Unsupported("only systems with x86 processors can be imported".to_owned())
+    }
+
     /// Returns the error for a setting with an invalid value.
     pub(crate) fn setting(what: &str, value: &str) -> Self {
         Self::Unsupported(format!("{value:?} is not a valid value for {what}; correct the description"))

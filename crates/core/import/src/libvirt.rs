@@ -16,7 +16,7 @@ use crate::{
 
 pub(crate) fn read(domain: &Key) -> Result<Machine, ImportError> {
     if !matches!(domain.peek("os/type/arch"), "" | "x86_64" | "i686") || domain.peek("os/type") == "exe" {
-        return Err(ImportError::Unsupported("only virtual machines with x86 processors can be imported".to_owned()));
+        return Err(ImportError::not_x86());
     }
     let is_efi = [domain.take("os/firmware") == "efi", domain.take("os/loader/type") == "pflash"].contains(&true);
     let unit = unit_bytes(first_of([domain.take("memory/unit"), "KiB"]));

@@ -124,7 +124,16 @@ impl Nic {
     }
 }
 
+/// Returns whether a type of guest belongs to another processor than x86. VMware writes `arm-debian12-64` or
+/// `armUbuntu64Guest`, VirtualBox `Debian_arm64`, and oVirt `rhel_8_ppc64`.
+pub(crate) fn is_foreign_guest(guest_type: &str) -> bool {
+    let guest_type = guest_type.to_ascii_lowercase();
+    guest_type.starts_with("arm")
+        || ["_arm", "aarch64", "ppc64", "s390x"].iter().any(|processor| guest_type.contains(processor))
+}
+
 /// Changes that several formats have.
+pub(crate) const FIREWALL: &str = "its firewall rules, if it has any, are not imported; to give it some before it starts: acpctl firewall create --help";
 pub(crate) const TPM: &str =
     "the guest gets a new TPM without its keys; suspend BitLocker first, or have the recovery key ready";
 pub(crate) const CD: &str = "the drive is empty; import the disc as an image, and insert it with system set --cd";

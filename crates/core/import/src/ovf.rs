@@ -4,7 +4,7 @@ use acp_wire_model::system::{Clock, Firmware};
 
 use crate::{
     Disk, DiskSource, FileReference, ImportError, Machine, Nic,
-    machine::{CD, NESTED, NONPERSISTENT, TPM},
+    machine::{CD, NESTED, NONPERSISTENT, TPM, is_foreign_guest},
     text::{base_name, exponent, first_of, numbered, unescape},
     tree::Key,
     vmx,
@@ -114,7 +114,21 @@ fn separate(parent: &mut Key, systems: &mut Vec<Key>, collections: &mut Vec<Key>
     }
 }
 
+/// Returns whether a machine has another processor than x86. Only the extensions of vendors tell.
+fn is_foreign(system: &Key) -> bool {
+    let sections = system.all("OperatingSystemSection");
+    let mut guest_types = sections.flat_map(|section| section.all("osType")).chain(system.find("Machine/OSType"));
+    // oVirt writes its type as the description, where others write free text.
+    let description = system.peek("OperatingSystemSection/Description");
+    guest_types.any(|guest_type| is_foreign_guest(&guest_type.value))
+        || (description.contains('_') && is_foreign_guest(description))
+        || !matches!(system.peek("Machine/Platform/architecture"), "" | "x86")
+}
+
 fn machine(envelope: &Key, system: &Key) -> Result<Machine, ImportError> {
+    if is_foreign(system) {
+        return Err(ImportError::not_x86());
+    }
     let mut machine =
         Machine { name: first_of([system.take("Name"), system.take("id")]).to_owned(), ..Machine::default() };
     let items = items(envelope, system);

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::{
     Disk, DiskSource, FileReference, ImportError, Machine, Nic,
-    machine::{CD, DEVICE, SHARE, SUSPENDED, TPM},
+    machine::{CD, DEVICE, FIREWALL, SHARE, SUSPENDED, TPM},
     text::{bounded, first_of, has_extension, mebibytes, numbered, unescape},
     tree::Key,
 };
@@ -59,7 +59,7 @@ fn to_key(name: &str, value: &str) -> Key {
 
 fn machine(root: &Key, description: &str) -> Result<Machine, ImportError> {
     if !matches!(root.peek("arch"), "" | "x86_64") {
-        return Err(ImportError::Unsupported("only virtual machines with x86 processors can be imported".to_owned()));
+        return Err(ImportError::not_x86());
     } else if root.children.len() > crate::DEVICES_MAX {
         return Err(ImportError::Unsupported(format!("it has more than {} settings", crate::DEVICES_MAX)));
     }
@@ -222,7 +222,7 @@ fn add_nic(machine: &mut Machine, card: &Key) {
     };
     // This is the default of a new machine. The rules are in another file, if there are any.
     if card.flag("firewall") == Some(true) {
-        machine.omit("firewall rules, if it has any");
+        card.change("firewall", FIREWALL);
     }
     let queues = &mut machine.settings.vm.nic_queues;
     *queues = card.read("queues", bounded).or(*queues);

@@ -6,6 +6,8 @@ use acp_wire_model::{merge, notes::NOTES};
 use serde_json::{Value, json};
 
 use crate::{
+    ImportError,
+    machine::FIREWALL,
     proxmox,
     text::{mebibytes, numbered, unescape},
     to_name,
@@ -27,8 +29,14 @@ pub struct ImportedContainer {
 }
 
 /// Reads the settings of a container.
-pub fn read_container(text: &str, options: &ImportOptions) -> ImportedContainer {
+///
+/// # Errors
+/// If its programs are not for x86.
+pub fn read_container(text: &str, options: &ImportOptions) -> Result<ImportedContainer, ImportError> {
     let (comments, root) = proxmox::parse(text);
+    if !matches!(root.take("arch"), "" | "amd64" | "i386") {
+        return Err(ImportError::not_x86());
+    }
     let description = unescape(&comments.iter().map(|line| &line[1..]).collect::<Vec<_>>().join(" "), '%');
     let words =
         |key: &str| Some(root.take(key).split_whitespace().collect::<Vec<_>>()).filter(|words| !words.is_empty());
@@ -60,7 +68,6 @@ pub fn read_container(text: &str, options: &ImportOptions) -> ImportedContainer 
     for key in ["ostype", "swap", "features/nesting", "features/keyctl", "lock", "parent", "tty", "console", "cmode"] {
         root.take(key);
     }
-    root.one_of("arch", &[("amd64|i386", ())]);
     root.flag("unprivileged");
     root.change("protection", "it is not protected against deletion; see: acpctl protect --help");
     root.children.iter().filter(|key| key.name.starts_with("unused")).for_each(Key::skip);
@@ -68,7 +75,7 @@ pub fn read_container(text: &str, options: &ImportOptions) -> ImportedContainer 
     let mut complete = json!({});
     merge(&mut complete, &spec);
     let name = options.r#as.clone().or_else(|| to_name(name.split('.').next()?));
-    ImportedContainer { name, spec: complete, differences: root.differences("proxmox") }
+    Ok(ImportedContainer { name, spec: complete, differences: root.differences("proxmox") })
 }
 
 /// Returns the size of all disks whose files are in the backup. They become one disk.
@@ -112,7 +119,7 @@ fn nic(card: &Key, options: &ImportOptions) -> Option<Value> {
     card.read("name", |name| name.strip_prefix("eth"));
     card.one_of("ip6", &[("auto|manual", ())]);
     if card.flag("firewall") == Some(true) {
-        card.change("firewall", "its firewall rules, if it has any, are not imported");
+        card.change("firewall", FIREWALL);
     }
     card.change("gw", "it gets the gateway of its network");
     let address = match card.take("ip") {
@@ -134,7 +141,8 @@ mod tests {
             net0: name=eth0,bridge=vmbr0,hwaddr=BC:24:11:00:00:01,ip=dhcp,type=veth\nostype: debian\nswap: 512\nunprivileged: 1\n\
             rootfs: local-lvm:vm-101-disk-0,size=8G\nmp0: local-lvm:vm-101-disk-1,mp=/srv,backup=1,size=2G\nmp1: /tank/films,mp=/films\n\
             lxc.apparmor.profile: unconfined\n[old]\ncores: 9\n";
-        let ImportedContainer { name, spec, differences } = read_container(text, &ImportOptions::default());
+        let ImportedContainer { name, spec, differences } =
+            read_container(text, &ImportOptions::default()).expect("it is for x86");
         assert_eq!(name, to_name("pihole"));
         assert_eq!(
             [&spec["cpus"], &spec["memory_bytes"], &spec["disks"]["own"]["size_bytes"]],
@@ -144,5 +152,7 @@ mod tests {
         assert_eq!(spec[NOTES]["description"], "Blocks: ads");
         let keys: Vec<&str> = differences.iter().map(|one| one.key.as_str()).collect();
         assert_eq!(keys, ["features.fuse", "lxc.apparmor.profile", "mp1"]);
+        let of_arm = read_container(&text.replace("amd64", "arm64"), &ImportOptions::default());
+        assert_eq!(of_arm, Err(ImportError::not_x86()));
     }
 }

@@ -7,7 +7,7 @@ use acp_wire_model::system::{Firmware, Os};
 
 use crate::{
     Disk, DiskSource, FileReference, ImportError, Machine, Nic,
-    machine::{CD, DEVICE, NESTED, NONPERSISTENT, SHARE, SUSPENDED, TPM},
+    machine::{CD, DEVICE, NESTED, NONPERSISTENT, SHARE, SUSPENDED, TPM, is_foreign_guest},
     text::{first_of, has_extension, numbered, unescape},
     tree::Key,
 };
@@ -50,6 +50,8 @@ pub(crate) fn read(text: &str) -> Option<Result<Machine, ImportError>> {
 fn machine(root: &Key) -> Result<Machine, ImportError> {
     if root.find("memsize").is_none() && root.find("encryption.data").is_some() {
         return Err(ImportError::Unsupported("the machine is encrypted; remove the encryption in VMware".to_owned()));
+    } else if is_foreign_guest(root.peek("guestos")) {
+        return Err(ImportError::not_x86());
     }
     let mut machine = Machine {
         name: root.take("displayname").to_owned(),

@@ -78,6 +78,34 @@ fn hostile_and_unsupported_descriptions_are_rejected() {
     }
 }
 
+#[test]
+fn machines_for_other_processors_are_rejected_in_every_format() {
+    let ovf = |part: &str| format!("<Envelope><VirtualSystem id='a'>{part}</VirtualSystem></Envelope>");
+    for text in [
+        "config.version = 8\nguestOS = \"arm-debian12-64\"".to_owned(),
+        ovf("<OperatingSystemSection osType='armUbuntu64Guest'/>"),
+        ovf("<OperatingSystemSection><OSType>Debian_arm64</OSType></OperatingSystemSection>"),
+        ovf("<OperatingSystemSection><Description>rhel_8_ppc64</Description></OperatingSystemSection>"),
+        ovf("<Machine OSType='Other'><Platform architecture='ARM'/></Machine>"),
+        "<domain><os><type arch='aarch64'>hvm</type></os></domain>".to_owned(),
+    ] {
+        let error = read_description(text.as_bytes()).expect_err(&text).to_string();
+        assert!(error.contains("x86"), "{error}");
+    }
+    let of_x86 = "<OperatingSystemSection><Description>Armbian</Description></OperatingSystemSection>\
+                  <Machine OSType='Debian_64'><Platform architecture='x86'/></Machine>";
+    read_description(ovf(of_x86).as_bytes()).expect("it is for x86");
+}
+
+#[test]
+fn a_machine_behind_a_firewall_is_only_imported_once_that_is_accepted() {
+    let text = "name: db\nscsi0: local:vm-1-disk-0\nnet0: virtio=BC:24:11:00:00:01,bridge=vmbr0,firewall=1\n";
+    let problems = |options: Value| planned(text, &options).remove(0).0;
+    let open = problems(json!({}));
+    assert!(open.len() == 1 && open[0].ends_with("--accept net0.firewall"), "{open:?}");
+    assert_eq!(problems(json!({ "accept": ["net0.firewall"] })), [""; 0]);
+}
+
 /// Returns the problems and the spec of each machine in a description.
 fn planned(description: &str, options: &Value) -> Vec<(Vec<String>, Value)> {
     let options = serde_json::from_value(options.clone()).expect("options");

@@ -55,7 +55,9 @@ pub(super) async fn import(session: &mut Session, args: &ImportArgs) -> Result<u
             "a container takes only --network, --pool, --cpus, --memory, --new-macs, --accept and --start",
         ));
     }
-    let ImportedContainer { name, mut spec, differences } = read_container(&settings(&args.file)?, &args.options());
+    let container = read_container(&settings(&args.file)?, &args.options());
+    let ImportedContainer { name, mut spec, differences } =
+        container.map_err(|error| Failure::invalid(error.to_string()))?;
     let name = name.ok_or_else(|| Failure::invalid("the container has no name: give one"))?;
     let (mut lines, mut problems) = (vec![format!("System container {name}")], Vec::new());
     lines.extend(differences.iter().map(|one| format!("  {}: {}", one.key, one.text)));
