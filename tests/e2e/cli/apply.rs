@@ -84,7 +84,8 @@ fn whole_life(world: &World) -> Result<()> {
     world.node.run(&["--yes", "network", "delete", "applied"])?;
     world.node.run(&["network", "create", "applied", "--address", "10.97.6.1/24"])?;
     files.write("[]")?;
-    files.apply("--prune --yes", 0, &["2 to delete", "only --prune=data deletes it"])?;
+    files.apply("--prune --yes", 4, &["these files have none of them"])?;
+    files.apply("--manifest shop --prune --yes", 0, &["2 to delete", "only --prune=data deletes it"])?;
     files.apply("--manifest shop --prune=data --yes", 0, &["- system applied", "recycle bin", "1 to delete"])?;
     world.node.run(&["--yes", "trash", "purge", "applied"])?;
     let manifest = world.node.json(&["manifest", "show", "shop"])?;

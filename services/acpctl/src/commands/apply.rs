@@ -49,10 +49,11 @@ pub(super) async fn run(session: &mut Session, mut args: ApplyArgs) -> Result<u8
             manifest.name = acp_wire_model::project::short(&manifest.name, &project.name).to_owned()
         });
     }
+    let is_named_by_directory = args.manifest.is_none();
     args.manifest = manifest_name(&args, &manifests)?
         .map(|name| project.map_or(Ok(name.clone()), |it| it.qualify(name.as_str())))
         .transpose()?;
-    let changes = converge(session, &args, &desired).await?;
+    let changes = converge(session, &args, &desired, is_named_by_directory).await?;
     if changes > 0 && session.out.is_for_people() {
         session.out.writer().text("all changes are made\n")?;
     }
@@ -61,7 +62,12 @@ pub(super) async fn run(session: &mut Session, mut args: ApplyArgs) -> Result<u8
 
 /// Plans the changes, and makes them unless only the plan is wanted. Returns the
 /// number of changes that were made.
-async fn converge(session: &mut Session, args: &ApplyArgs, desired: &DesiredObjects) -> Result<usize, Failure> {
+async fn converge(
+    session: &mut Session,
+    args: &ApplyArgs,
+    desired: &DesiredObjects,
+    is_named_by_directory: bool,
+) -> Result<usize, Failure> {
     let manifests = session.list(Kind::Manifest, Vec::new()).await?;
     let is_own = |manifest: &Object| args.manifest.as_ref().is_some_and(|name| manifest.name == name.as_str());
     let (mut own, others): (Vec<_>, Vec<_>) = manifests.into_iter().partition(is_own);
@@ -70,6 +76,9 @@ async fn converge(session: &mut Session, args: &ApplyArgs, desired: &DesiredObje
     let mut existing = Vec::new();
     for kind in kinds.filter(|kind| kind.is_declared()).collect::<BTreeSet<_>>() {
         existing.extend(session.list(kind, Vec::new()).await?);
+    }
+    if let Some(name) = args.manifest.as_ref().filter(|_| is_named_by_directory) {
+        steps::check_origin(name, desired, &existing, &recorded)?;
     }
     let Run { steps, mut manifest, notes } = steps::find(desired, &existing, &recorded, args.prune)?;
     check_owners(&steps, &others)?;

@@ -18,6 +18,9 @@ use serde_json::Value;
 use super::files::DesiredObjects;
 use crate::args::Prune;
 
+/// Maximum number of objects that a refusal names.
+const NAMED_MAX: usize = 8;
+
 /// A change of one object.
 #[derive(Clone, Debug)]
 pub(super) struct Step {
@@ -39,6 +42,26 @@ pub(super) struct Run {
 /// Returns the key of an object in a manifest.
 pub(super) fn key(uid: Uid) -> Name {
     uid.to_string().parse().expect("a uid is a valid name")
+}
+
+/// Refuses files that have nothing in common with the manifest of their directory's name. Another directory with that
+/// name has probably written it, and the two would prune each other's objects.
+pub(super) fn check_origin(
+    manifest: &Name,
+    desired: &DesiredObjects,
+    existing: &[Object],
+    recorded: &ManifestSpec,
+) -> Result<(), Failure> {
+    let entries: Vec<_> = existing.iter().filter_map(|object| recorded.objects.0.get(&key(object.uid))).collect();
+    if entries.is_empty() || entries.iter().any(|entry| desired.contains_key(&(entry.kind, entry.name.clone()))) {
+        return Ok(());
+    }
+    let names: Vec<String> = entries.iter().map(|entry| format!("{} {}", entry.kind, entry.name)).collect();
+    Err(Failure::precondition(format!(
+        "manifest {manifest} has {}, and these files have none of them; if the files are from another directory, add \
+         --manifest with a new name; if they replace those objects, add --manifest {manifest}",
+        acp_base::listed(&names, NAMED_MAX)
+    )))
 }
 
 /// Returns the steps: renames, then specs in the order of the kinds, then deletions in the opposite order.
@@ -165,3 +188,30 @@ macro_rules! peers {
 }
 
 acp_wire_model::declared!(peers);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn another_directory_with_the_same_name_cannot_use_the_manifest() {
+        let name = |text: &str| text.parse::<Name>().expect("valid");
+        let (kind, uid) = (Kind::Schedule, Uid::from_u128(7));
+        let (spec, runtime, slots) = (json!({}), Default::default(), Vec::new());
+        let nightly = [Object { kind, name: "nightly".to_owned(), uid, version: 1, spec, runtime, slots }];
+        let mut recorded = ManifestSpec::default();
+        recorded.objects.0.insert(key(uid), ManifestEntry { kind, name: name("nightly") });
+        let check = |names: &[&str], existing: &[Object]| {
+            let desired = names.iter().map(|one| ((kind, name(one)), json!({}))).collect();
+            check_origin(&name("infra"), &desired, existing, &recorded)
+        };
+        for foreign in [&["weekly"][..], &[]] {
+            let refusal = check(foreign, &nightly).expect_err("nothing in common").message;
+            assert!(refusal.contains("schedule nightly") && refusal.ends_with("--manifest infra"), "{refusal}");
+        }
+        check(&["nightly", "weekly"], &nightly).expect("the same files, with a new object");
+        check(&["weekly"], &[]).expect("nothing is left to prune");
+    }
+}
