@@ -2,7 +2,7 @@
 
 pub(crate) use acp_base::sentence;
 use acp_base::{Code, Failure, Name};
-use acp_core_cdb::SnapshotError;
+use acp_core_cdb::{SnapshotError, Stall};
 use acp_io_daemon::Fatal;
 use acp_io_log_store::StoreError;
 use acp_io_state_file::RecordError;
@@ -16,6 +16,9 @@ pub(crate) enum RunError {
     /// The stored snapshot is not valid.
     #[error("the cluster database's snapshot cannot be used")]
     Snapshot(#[from] SnapshotError),
+    /// The stored log has an entry that this version would drop.
+    #[error("the cluster database cannot be used")]
+    Replay(#[source] Stall),
     /// The database belongs to another node.
     #[error(
         "the cluster database belongs to node {stored}, but this node is called {given}: rename the node back, or move \
@@ -51,7 +54,7 @@ impl RunError {
             Self::Store(error) => {
                 error.is_data_loss() || matches!(error, StoreError::Newer { .. } | StoreError::Foreign { .. })
             }
-            Self::Snapshot(_) | Self::OtherNode { .. } => true,
+            Self::Snapshot(_) | Self::Replay(_) | Self::OtherNode { .. } => true,
             Self::Record(error) => error.is_for_the_operator(),
             Self::Identity(_) => false,
             Self::Serve(fatal) => matches!(fatal, Fatal::Config(_)),

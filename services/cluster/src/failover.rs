@@ -317,7 +317,15 @@ mod tests {
 
     fn apply(state: &mut State, action: Action) {
         let (index, epoch) = (state.index() + 1, EpochId { number: 1, id: Uid::from_u128(9) });
-        let entry = Entry { index, epoch, time: WallTime(index), actor: "root".into(), request: String::new(), action };
+        let entry = Entry {
+            index,
+            epoch,
+            time: WallTime(index),
+            actor: "root".into(),
+            request: String::new(),
+            action,
+            ruling: None,
+        };
         let outcome = state.apply(&encode(&entry));
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
     }

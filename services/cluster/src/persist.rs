@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use acp_base::{Name, Uid};
-use acp_core_cdb::{Hash, Outcome, State, decode};
+use acp_core_cdb::{Hash, Outcome, Stall, State, decode};
 use acp_io_daemon::new_uid;
 use acp_io_log_store::{RecoveredState, Row, Store, StoreError};
 use acp_wire_model::entry::Action;
@@ -86,23 +86,24 @@ fn renames(row: &Row, node: Uid, name: &Name) -> bool {
         && command["to"] == name.as_str()
 }
 
-/// Applies the stored log from the state's position to its end, or to the first entry that this version cannot apply.
-async fn replay(store: &Store, state: &mut State, last: u64) -> Result<(), StoreError> {
+/// Applies the stored log from the state's position to its end, or to the first entry of a newer version. Each entry has
+/// the outcome that was acknowledged. If this version cannot give it that outcome, nothing is served or changed.
+async fn replay(store: &Store, state: &mut State, last: u64) -> Result<(), RunError> {
     let mut refusals = Vec::new();
     while state.index() < last && state.stalled().is_none() {
         let page = store.read(state.index() + 1, last).await?;
         if page.rows.is_empty() {
-            return Err(StoreError::Broken { index: state.index() + 1 });
+            return Err(StoreError::Broken { index: state.index() + 1 }.into());
         }
         for row in page.rows {
-            match state.apply(&row.bytes) {
-                Outcome::Done(_) => {}
-                Outcome::Refused(refusal) if row.refused.as_ref() == Some(&refusal.message) => {}
-                Outcome::Refused(refusal) => refusals.push((row.index, refusal.message)),
+            match apply_row(state, &row) {
+                Outcome::Refused(refusal) if row.refused.is_none() => refusals.push((row.index, refusal.message)),
+                Outcome::Done(_) | Outcome::Refused(_) => {}
+                Outcome::Stalled(stall @ Stall::Contradiction { .. }) => return Err(RunError::Replay(stall)),
                 Outcome::Stalled(_) => break,
             }
             if state.hash().bytes() != row.hash {
-                return Err(StoreError::Broken { index: row.index });
+                return Err(StoreError::Broken { index: row.index }.into());
             }
         }
     }
@@ -110,4 +111,13 @@ async fn replay(store: &Store, state: &mut State, last: u64) -> Result<(), Store
         store.refuse(refusals).await?;
     }
     Ok(())
+}
+
+/// Applies the next stored entry, with the outcome that it had when it was new.
+fn apply_row(state: &mut State, row: &Row) -> Outcome {
+    let hash = state.hash().link(&row.bytes);
+    match decode(&row.bytes, state.index() + 1) {
+        Ok(entry) => state.follow_stored(entry, hash, row.refused.as_deref()),
+        Err(stall) => state.follow(Err(stall), hash),
+    }
 }

@@ -87,6 +87,17 @@ pub enum Stall {
         /// The new feature level.
         level: u32,
     },
+    /// The cluster has accepted the entry, but this version cannot apply it.
+    #[error(
+        "entry {index} was accepted, but this version of ACP would drop it ({reason}): install the version that has \
+         written it on this node"
+    )]
+    Contradiction {
+        /// Index of the entry.
+        index: u64,
+        /// Reason for which this version refuses it.
+        reason: String,
+    },
     /// The first entry is not a genesis entry, which creates a cluster.
     #[error("the first entry of the log does not create a cluster")]
     NoGenesis,
@@ -151,7 +162,7 @@ mod tests {
 
     fn entry(action: Action) -> Entry {
         let epoch = EpochId { number: 1, id: Uid::from_u128(9) };
-        Entry { index: 7, epoch, time: WallTime(5), actor: "root".into(), request: "r".into(), action }
+        Entry { index: 7, epoch, time: WallTime(5), actor: "root".into(), request: "r".into(), action, ruling: None }
     }
 
     #[test]

@@ -1,6 +1,6 @@
-//! Preserves fields that this version does not know.
+//! Compares specs as JSON, so that fields that this version does not know are preserved.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// Returns the parsed value plus all keys of the original that this version does not know. So fields of a newer version
 /// survive a change by an older one.
@@ -42,6 +42,13 @@ pub(crate) fn forget(value: &mut Value, before: &Value, after: &Value) {
         }
         _ => {}
     }
+}
+
+/// Returns the merge patch that turns one value into another.
+pub(crate) fn difference(old: &Value, new: &Value) -> Value {
+    let (Value::Object(before), Value::Object(after)) = (old, new) else { return new.clone() };
+    let differing = before.keys().chain(after.keys()).filter(|key| old[*key] != new[*key]);
+    differing.map(|key| (key.clone(), difference(&old[key], &new[key]))).collect::<Map<_, _>>().into()
 }
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ impl ClusterStandIn {
         let mut database = self.database.lock();
         let (index, epoch) = (database.state().index() + 1, EpochId { number: 1, id: Self::NODE });
         let (actor, request) = ("test".to_owned(), String::new());
-        let entry = Entry { index, epoch, time: WallTime(index), actor, request, action };
+        let entry = Entry { index, epoch, time: WallTime(index), actor, request, action, ruling: None };
         let outcome = database.apply(&encode(&entry));
         drop(database);
         self.changed.send_replace(());

@@ -245,7 +245,15 @@ impl World {
         for (index, action) in (self.nodes[number].state.index() + 1..).zip(actions) {
             let next = if let Action::EndEpoch { epoch, .. } = &action { Some(*epoch) } else { None };
             let (actor, request, time) = ("simulator".to_owned(), String::new(), WallTime(self.now));
-            self.voters[number].append(Body::Entry(encode(&Entry { index, epoch, time, actor, request, action })));
+            self.voters[number].append(Body::Entry(encode(&Entry {
+                index,
+                epoch,
+                time,
+                actor,
+                request,
+                action,
+                ruling: None,
+            })));
             epoch = next.unwrap_or(epoch);
         }
     }

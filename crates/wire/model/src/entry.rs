@@ -9,6 +9,7 @@ use crate::{
     account::AccountChange,
     deletion::{DeletionChange, VolumeKey},
     object::Kind,
+    ruling::Ruling,
     system::PowerIntent,
 };
 
@@ -29,6 +30,9 @@ pub struct Entry {
     pub request: String,
     /// The change.
     pub action: Action,
+    /// The leader's decision; absent: each replica decides by its own rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ruling: Option<Ruling>,
 }
 
 /// Change of the cluster state. The meaning of a released kind never changes. A replica that does not know a kind stops

@@ -45,6 +45,7 @@ impl World {
             actor: "root".into(),
             request: String::new(),
             action,
+            ruling: None,
         });
         let mut state = self.states.last().expect("one").clone();
         state.apply(&bytes);

@@ -158,6 +158,8 @@ fn cursor(text: &str) -> Result<(&str, u64), Failure> {
 /// Decodes an entry. A rejected one loses its values, because it may have been rejected for a secret in the wrong field.
 fn read_entry(row: &Row) -> Result<Entry, Stall> {
     let mut entry = decode(&row.bytes, row.index)?;
+    // A ruling can have secrets, such as those of an image's template.
+    entry.ruling = None;
     if let (Action::Create { spec: value, .. } | Action::Update { patch: value, .. }, Some(_reason)) =
         (&mut entry.action, &row.refused)
     {

@@ -7,6 +7,7 @@ mod log;
 mod node;
 mod objects;
 mod publish;
+mod replay;
 mod secrets;
 mod source;
 mod watch;

@@ -239,7 +239,15 @@ impl App {
 pub(super) fn decide(backup: &mut State, command: &Command) -> Result<(), Failure> {
     let Draft { actor, request, action, .. } = membership("hub", "restore", command)?;
     let epoch = backup.epoch().ok_or_else(no_log)?;
-    let entry = Entry { index: backup.index() + 1, epoch, time: wall_now().max(backup.time()), actor, request, action };
+    let entry = Entry {
+        index: backup.index() + 1,
+        epoch,
+        time: wall_now().max(backup.time()),
+        actor,
+        request,
+        action,
+        ruling: None,
+    };
     match backup.apply(&encode(&entry)) {
         Outcome::Done(_) => Ok(()),
         Outcome::Refused(refusal) => Err(Failure::new(refusal.code, refusal.message)),

@@ -1,13 +1,13 @@
 //! Task of the leader that creates the log entries and proposes them to Raft in batches.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use acp_base::{Change, Code, Failure, WallTime};
-use acp_core_cdb::encode;
+use acp_core_cdb::State;
 use acp_io_failpoint::point;
 use acp_io_raft::ProposeError;
 use acp_wire_model::entry::{Action, Entry};
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{BYTES_MAX, Draft, ENTRIES_MAX, OrderError, PendingOrder};
@@ -22,6 +22,13 @@ use crate::{
 /// leader has one batch in progress.
 const ATTEMPTS_MAX: usize = 8;
 
+/// Size of a batch with its rulings, in bytes, after which the other entries go into the next one. A ruling can be much
+/// larger than its action, for example with the template of an image.
+const RULED_BYTES_MAX: usize = 2 * BYTES_MAX;
+
+/// Time without proposals after which the trial state is freed. Copying the state takes milliseconds.
+const TRIAL_IDLE: Duration = Duration::from_secs(10);
+
 /// Proposes entries, one batch at a time.
 #[derive(Debug)]
 pub(crate) struct Proposer {
@@ -31,6 +38,8 @@ pub(crate) struct Proposer {
     replica: Replica,
     local_voter: Arc<LocalVoter>,
     clocks: Clocks,
+    /// Copy of the state on which entries are decided before they are proposed.
+    trial: Option<State>,
 }
 
 /// Content of one batch.
@@ -47,7 +56,7 @@ impl Proposer {
         local_voter: Arc<LocalVoter>,
         clocks: Clocks,
     ) -> Self {
-        Self { queue, waiting: VecDeque::new(), replica, local_voter, clocks }
+        Self { queue, waiting: VecDeque::new(), replica, local_voter, clocks, trial: None }
     }
 
     /// Runs until the daemon is drained.
@@ -57,13 +66,22 @@ impl Proposer {
                 Some(next) => Some(next),
                 None => tokio::select! {
                     () = drain.cancelled() => return,
-                    next = self.queue.recv() => next,
+                    next = self.next_order() => next,
                 },
             };
             let Some(first) = next else { return };
             let round = self.gather(first);
             self.settle(round).await;
         }
+    }
+
+    /// Waits for a proposal. Cancel-safe.
+    async fn next_order(&mut self) -> Option<PendingOrder> {
+        if let Ok(next) = timeout(TRIAL_IDLE, self.queue.recv()).await {
+            return next;
+        }
+        self.trial = None;
+        self.queue.recv().await
     }
 
     /// Collects waiting proposals, up to the limits of a batch.
@@ -91,13 +109,13 @@ impl Proposer {
     }
 
     /// Proposes one batch and answers its callers.
-    async fn settle(&self, mut round: Round) {
+    async fn settle(&mut self, mut round: Round) {
         round.orderings = round.orderings.into_iter().filter_map(|ordering| self.admitted(ordering)).collect();
         if round.orderings.is_empty() {
             return;
         }
         let drafts: Vec<Draft> = round.orderings.iter().flat_map(|ordering| ordering.drafts.iter().cloned()).collect();
-        let ordered = self.propose(&drafts).await;
+        let ordered = self.propose_all(&drafts).await;
         if let Ok(decisions) = &ordered {
             metrics::ordered(decisions);
         }
@@ -128,12 +146,26 @@ impl Proposer {
         }
     }
 
-    async fn propose(&self, drafts: &[Draft]) -> Result<Vec<Decision>, OrderError> {
+    async fn propose_all(&mut self, drafts: &[Draft]) -> Result<Vec<Decision>, OrderError> {
+        let mut decisions = self.propose(drafts).await?;
+        while let Some(rest) = drafts.get(decisions.len()..).filter(|rest| !rest.is_empty()) {
+            decisions.extend(self.propose(rest).await.map_err(|_error| {
+                let text = "the leader has committed only a part of the changes";
+                OrderError::Failed(Failure::unavailable(text).changed(Change::Unknown))
+            })?);
+        }
+        Ok(decisions)
+    }
+
+    /// Proposes as many of the first entries as fit into a batch.
+    async fn propose(&mut self, drafts: &[Draft]) -> Result<Vec<Decision>, OrderError> {
         let failed = |failure| OrderError::Failed(failure);
-        let raft = self.local_voter.raft().ok_or(OrderError::NotLeader)?;
+        let local_voter = Arc::clone(&self.local_voter);
+        let raft = local_voter.raft().ok_or(OrderError::NotLeader)?;
         for _attempt in 0..ATTEMPTS_MAX {
             point("hub.batch.taken").map_err(|injected| failed(injected.into()))?;
-            let batch = self.stamp(drafts, self.now().await)?;
+            let now = self.now().await;
+            let batch = self.stamp(drafts, now)?;
             let applied = raft.propose(batch).await.map_err(refused)?;
             point("hub.batch.applied").map_err(|injected| failed(Failure::from(injected).changed(Change::Unknown)))?;
             match applied {
@@ -154,18 +186,30 @@ impl Proposer {
         self.clocks.now(self.replica.here(), &voters).await
     }
 
-    fn stamp(&self, drafts: &[Draft], now: WallTime) -> Result<Vec<u8>, OrderError> {
-        let at = *self.replica.position().borrow();
-        // Time in the log never goes back, whatever the clocks of the leaders show.
-        let time = now.max(at.time);
-        let first = at.index + 1;
-        let entries = drafts.iter().zip(first..).map(|(draft, index)| {
-            let no_epoch = || OrderError::Failed(Failure::precondition("this node's hub has no cluster log"));
-            let epoch = draft.epoch.or(at.epoch).ok_or_else(no_epoch)?;
-            let Draft { actor, request, action, .. } = draft.clone();
-            Ok(Blob(encode(&Entry { index, epoch, time, actor, request, action })))
+    /// Encodes the next batch. Each entry gets its index, its time and its ruling.
+    fn stamp(&mut self, drafts: &[Draft], now: WallTime) -> Result<Vec<u8>, OrderError> {
+        let previous = self.trial.take();
+        let mut trial = self.replica.read(|state| {
+            let is_current = |trial: &State| trial.hash() == state.hash() && trial.stalled() == state.stalled();
+            previous.filter(is_current).unwrap_or_else(|| state.clone())
         });
-        Ok(Batch { first, entries: entries.collect::<Result<_, _>>()? }.encode())
+        // Time in the log never goes back, whatever the clocks of the leaders show.
+        let time = now.max(trial.time());
+        let (first, current) = (trial.index() + 1, trial.epoch());
+        let (mut entries, mut bytes) = (Vec::with_capacity(drafts.len()), 0);
+        for (draft, index) in drafts.iter().zip(first..) {
+            let no_epoch = || OrderError::Failed(Failure::precondition("this node's hub has no cluster log"));
+            let epoch = draft.epoch.or(current).ok_or_else(no_epoch)?;
+            let Draft { actor, request, action, .. } = draft.clone();
+            let (entry, _outcome) = trial.rule_on(Entry { index, epoch, time, actor, request, action, ruling: None });
+            bytes += entry.len();
+            entries.push(Blob(entry));
+            if bytes > RULED_BYTES_MAX {
+                break;
+            }
+        }
+        self.trial = Some(trial);
+        Ok(Batch { first, entries }.encode())
     }
 }
 

@@ -37,7 +37,9 @@ fn take(state: &mut State, snapshot: &mut Vec<u8>, reply: &FollowReply) {
         }
     }
     for entry in &reply.entries {
-        let outcome = state.apply(&from_base64(entry).expect("base64"));
+        let bytes = from_base64(entry).expect("base64");
+        assert!(acp_core_cdb::decode(&bytes, 0).expect("an entry").ruling.is_some(), "the leader has decided it");
+        let outcome = state.apply(&bytes);
         assert!(!matches!(outcome, Outcome::Stalled(_)), "{outcome:?}");
     }
 }

@@ -18,7 +18,15 @@ use crate::{
 fn of_before(peer: &Peer) -> String {
     let action = Action::Genesis { cluster: Uid::from_u128(7), node: peer.uid, node_name: valid(&peer.name) };
     let epoch = EpochId { number: 1, id: Uid::from_u128(8) };
-    let entry = Entry { index: 1, epoch, time: WallTime(5), actor: "hub".to_owned(), request: String::new(), action };
+    let entry = Entry {
+        index: 1,
+        epoch,
+        time: WallTime(5),
+        actor: "hub".to_owned(),
+        request: String::new(),
+        action,
+        ruling: None,
+    };
     let mut state = State::default();
     drop(state.apply(&encode(&entry)));
     to_base64(&state.image().expect("founded").encode())

@@ -129,7 +129,10 @@ impl State {
             // Admission derives `floating` and `partner` from the previous state, so it needs a second pass.
             if *effect != Effect::Delete
                 && (before.is_some() || record.runtime.mirror.is_some())
-                && let Ok((old, new)) = self.updated(Kind::System, record.uid, &json!({}), None, None)
+                && let Some(old) = self.get(record.uid).cloned()
+                && let Ok(new) = self.admitted(&super::judge::Request::change(&old, None), |state| {
+                    state.updated(Kind::System, old.uid, &json!({}), None, None).map(|(_old, new)| new)
+                })
                 && new.value != old.value
             {
                 (*effect, *record) = (Effect::Put, self.insert(Record { version: self.header.index, ..new }));

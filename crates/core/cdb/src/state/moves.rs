@@ -57,12 +57,14 @@ impl State {
             return Ok(self.put(moved(asked, spec)));
         }
         // Only the node changes; addresses and slots are kept.
-        let spec = admit::admit(self, Subject { uid: system, name: &old.name, old: Some(&spec) }, spec.clone())?;
-        let value = keep_unknown(asked, spec.to_value());
-        let mut new = moved(value, spec);
-        if let Spec::System(before) = &old.spec {
-            admit::mirror::follow_move(self, before, &mut new, is_migration)?;
-        }
+        let mut new = self.admitted(&super::judge::Request::change(&old, None), |state| {
+            let spec = admit::admit(state, Subject { uid: system, name: &old.name, old: Some(&spec) }, spec.clone())?;
+            let mut new = moved(keep_unknown(asked, spec.to_value()), spec);
+            if let Spec::System(before) = &old.spec {
+                admit::mirror::follow_move(state, before, &mut new, is_migration)?;
+            }
+            Ok(new)
+        })?;
         if is_leased {
             self.give_lease(system, to);
         } else if old.runtime.is_on() {

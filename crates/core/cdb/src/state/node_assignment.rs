@@ -155,7 +155,8 @@ impl State {
         let mut state = Self::default();
         for action in [genesis].into_iter().chain(level).chain(keep).chain(describe).chain(declare) {
             let (index, time) = (state.header.index + 1, self.header.time);
-            let entry = Entry { index, epoch, time, actor: "root".to_owned(), request: String::new(), action };
+            let entry =
+                Entry { index, epoch, time, actor: "root".to_owned(), request: String::new(), action, ruling: None };
             // The objects were accepted under the same rules, so no replica of this version rejects them.
             drop(state.apply(&encode(&entry)));
         }

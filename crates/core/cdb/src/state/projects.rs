@@ -275,7 +275,9 @@ impl State {
             .insert(name.clone(), ProjectRecord { created_ms: self.header.time.0, ..ProjectRecord::default() });
         let mut effects = next.put(project);
         if let Some((address, name)) = address.zip(qualify(DEFAULT, &name).parse::<Name>().ok()) {
-            let network = next.created(Kind::Network, &name, uid, json!({ "address": address.to_string() }))?;
+            let spec = json!({ "address": address.to_string() });
+            let request = super::judge::Request::create(Kind::Network, &name, uid, &spec);
+            let network = next.admitted(&request, |state| state.created(Kind::Network, &name, uid, spec.clone()))?;
             effects.changes.extend(next.put(network).changes);
         }
         *self = next;

@@ -8,10 +8,10 @@ use acp_wire_model::{
     notes::NOTES,
     resource::{CONCEALED, KindInfo, secret_pointers},
 };
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::State;
-use crate::{admit, refusal::Refusal};
+use crate::{admit, patch::difference, refusal::Refusal};
 
 /// Fields that the cluster sets, and that the rules of systems keep by themselves: an address as long as the network is
 /// the same, and a size as long as the volume is.
@@ -77,13 +77,6 @@ fn keep(old: &Value, new: &mut Value, path: &[&str]) {
             parts.for_each(|(name, part)| keep(&old[name], part, rest));
         }
     }
-}
-
-/// Returns the merge patch that turns one value into another.
-fn difference(old: &Value, new: &Value) -> Value {
-    let (Value::Object(before), Value::Object(after)) = (old, new) else { return new.clone() };
-    let differing = before.keys().chain(after.keys()).filter(|key| old[*key] != new[*key]);
-    differing.map(|key| (key.clone(), difference(&old[key], &new[key]))).collect::<Map<_, _>>().into()
 }
 
 /// Removes the fields from a patch that get their old value again, such as a default that was left out.

@@ -14,6 +14,7 @@ use acp_wire_model::{
     deletion::DeletionChange,
     entry::{Action, Entry},
     notes::with_notes,
+    ruling::Ruling,
     system::PowerIntent,
 };
 use serde_json::{Value, json};
@@ -110,13 +111,16 @@ impl State {
         let (mut parts, described) = (Vec::new(), self.describe_action(&entry.action));
         if let Action::Batch { actions, undoes, .. } = &entry.action {
             let (mut state, undoes) = (self.clone(), Arc::from(undoes.as_slice()));
-            for action in actions {
-                let described = state.describe_action(action);
-                parts.extend(
-                    state
-                        .apply_part(action.clone(), &entry.actor)
-                        .map(|_uids| change(described, action, &state, &undoes)),
-                );
+            let mut apply_parts = |state: &mut Self| {
+                for action in actions {
+                    let described = state.describe_action(action);
+                    let applied = state.apply_part(action.clone(), &entry.actor);
+                    parts.extend(applied.map(|_uids| change(described, action, state, &undoes)));
+                }
+            };
+            match &entry.ruling {
+                Some(Ruling::Accepted(admissions)) => state.following(admissions.clone(), apply_parts),
+                Some(Ruling::Refused { .. }) | None => apply_parts(&mut state),
             }
         }
         match self.apply(bytes) {

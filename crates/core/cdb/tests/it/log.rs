@@ -85,6 +85,7 @@ fn an_unprocessable_entry_stalls_the_log() {
         actor: String::new(),
         request: String::new(),
         action: delete.clone(),
+        ruling: None,
     };
     let cases = [
         (newer, Stall::UnknownKind { index: 2, kind: "teleport".into() }),

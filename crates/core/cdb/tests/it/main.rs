@@ -22,6 +22,7 @@ mod random;
 mod random_cluster;
 mod replace;
 mod rules;
+mod rulings;
 mod sites;
 mod slots;
 mod subnets;

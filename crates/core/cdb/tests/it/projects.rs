@@ -118,7 +118,15 @@ fn a_batch_makes_all_its_changes_or_none() {
 
 fn replay(state: &mut State, actor: &str, action: Action) -> Vec<PastChange> {
     let (index, request) = (state.index() + 1, String::new());
-    let entry = Entry { index, epoch: EPOCH, time: WallTime(2_000 + index), actor: actor.to_owned(), request, action };
+    let entry = Entry {
+        index,
+        epoch: EPOCH,
+        time: WallTime(2_000 + index),
+        actor: actor.to_owned(),
+        request,
+        action,
+        ruling: None,
+    };
     let changes = state.replay_changes(&entry, &encode(&entry));
     assert!(!changes.is_empty(), "{entry:?}");
     changes

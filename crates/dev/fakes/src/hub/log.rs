@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_base::{EpochId, Failure, Name, Uid, from_base64, to_base64};
-use acp_core_cdb::{Hash, Outcome, State, encode};
+use acp_core_cdb::{Hash, Outcome, State};
 use acp_io_daemon::{new_uid, wall_now};
 use acp_wire_api::hub::ProposalResult;
 use acp_wire_model::entry::{Action, Entry};
@@ -80,7 +80,15 @@ impl Log {
         self.forget();
         let action = Action::Genesis { cluster: new_uid(), node, node_name: name.clone() };
         let epoch = EpochId { number: 1, id: new_uid() };
-        self.enter(Entry { index: 1, epoch, time: wall_now(), actor: "hub".into(), request: String::new(), action });
+        self.enter(Entry {
+            index: 1,
+            epoch,
+            time: wall_now(),
+            actor: "hub".into(),
+            request: String::new(),
+            action,
+            ruling: None,
+        });
         Ok(())
     }
 
@@ -103,7 +111,7 @@ impl Log {
         let epoch = self.state.epoch().ok_or_else(no_log)?;
         let (index, time) = (self.state.index() + 1, wall_now().max(self.state.time()));
         let (actor, request) = (actor.to_owned(), request.to_owned());
-        let outcome = self.enter(Entry { index, epoch, time, actor, request, action });
+        let outcome = self.enter(Entry { index, epoch, time, actor, request, action, ruling: None });
         Ok(match outcome {
             Outcome::Done(_) => ProposalResult { index, code: None, refused: None },
             Outcome::Refused(refusal) => {
@@ -114,10 +122,9 @@ impl Log {
     }
 
     fn enter(&mut self, entry: Entry) -> Outcome {
-        let bytes = encode(&entry);
-        let line = format!("entry {}\n", to_base64(&bytes));
-        let outcome = self.push(bytes);
-        self.write(&line);
+        let (bytes, outcome) = self.state.rule_on(entry);
+        self.write(&format!("entry {}\n", to_base64(&bytes)));
+        self.entries.push((bytes, self.state.hash()));
         outcome
     }
 

@@ -8,7 +8,7 @@ const NOT_NOUNS: &str = "Begun Broken Done Found Frozen Heard Held Kept Known Le
     Things To Us What Where While Who Whose Why Within";
 
 /// Nouns that end like participles, and two names that are usual in Rust.
-const NOUNS: &str = "Feed Seed Speed Need Ring Keyring Timing Finding Ordering Mapping Setting Encoding Greeting String Warning Shared Named";
+const NOUNS: &str = "Feed Seed Speed Need Ring Keyring Timing Finding Ordering Mapping Ruling Setting Encoding Greeting String Warning Shared Named";
 
 /// Words that stand for the subject of a doc comment instead of naming it.
 const PRONOUNS: [&str; 6] = ["What", "Whatever", "Who", "Whoever", "Those", "It"];
