@@ -414,9 +414,9 @@ fn inherits(cluster: &Cluster) -> Result<()> {
     cluster.run(NodeId::N1, &["system", "move", name, "n2", "--no-wait"])?;
     wait_for("everything to be on n2", LIMIT, || if points.has_fired(kept) { Ok(()) } else { Err("not yet") })?;
     cluster.kill(NodeId::N3)?;
-    let planned = cluster.run(NodeId::N1, &["node", "remove", "n3", "--plan"])?;
+    let planned = cluster.run(NodeId::N1, &["node", "remove", "n3", "--force", "--plan"])?;
     ensure!(planned.contains(name), "unexpected plan: {planned:?}");
-    cluster.run(NodeId::N1, &["--yes", "node", "remove", "n3"])?;
+    cluster.run(NodeId::N1, &["--yes", "node", "remove", "n3", "--force"])?;
     let disk = format!("data,volume={data}");
     wait_for("its disk to be free on n2", LIMIT, || {
         let create = ["system", "create", name, "--on", "n2", "--disk", &disk];

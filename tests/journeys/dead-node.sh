@@ -53,7 +53,7 @@ run lab kill n2
 eventually prints 'acpctl recover node n2' acpctl health
 run prints '^db: to n[13], from its backup in nas, .* old; it is started' acpctl recover node n2 --plan
 run not acpctl recover node n2 --plan
-run prints 'would be removed with it, although there are copies' acpctl --yes node remove n2
+run prints 'would be removed with it' acpctl --yes node remove n2
 
 step "One command recovers the systems, although its job is killed, and names the one that is lost"
 install -d -m 777 lab/n1/run/failpoints

@@ -84,7 +84,7 @@ fn remedies(systems: &[Object], leases: &[Lease]) -> Vec<String> {
         format!(
             "the disks of {} are on {node}: switch the node on, or continue from their replicas and backups: acpctl recover \
              node {node}; if it is permanently lost, remove it \
-             afterwards with its remaining systems: acpctl node remove {node}",
+             afterwards with its remaining systems: acpctl node remove {node} --force",
             names(&pinned)
         )
     });
@@ -118,6 +118,6 @@ mod tests {
         let both = remedies(&[system("web", true), system("db", false), system("mail", false)]);
         assert!(both.starts_with("other nodes can run web: acpctl system set web --on NODE; "), "{both}");
         assert!(both.contains("the disks of db, mail are on n3"), "{both}");
-        assert!(both.ends_with("acpctl node remove n3"), "{both}");
+        assert!(both.ends_with("acpctl node remove n3 --force"), "{both}");
     }
 }

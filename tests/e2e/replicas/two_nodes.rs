@@ -94,7 +94,7 @@ fn after_a_power_cut(cluster: &Cluster) -> Result<()> {
         cluster.run(n2, &["replica", "show", "n2/db"]).map_err(|error| format!("{error:#}"))
     })?;
     let refused = cluster.acpctl(n2, &["--yes", "node", "remove", "n1"])?;
-    ensure!(refused.stderr.contains("replica promote n2/db"), "the replica would be stranded: {refused:?}");
+    ensure!(refused.stderr.contains("db would be removed with it"), "the replica would be stranded: {refused:?}");
     cluster.run(n2, &["--yes", "replica", "promote", "n2/db"])?;
     cluster.turn_on(n1)?;
     wait_for_return(cluster, n1)

@@ -22,7 +22,8 @@ pub use keys::{
 pub use node_watch::{NodeChange, NodeEvent, NodeFilter, NodePresence, WatchNodesReply};
 pub use nodes::{
     DEFAULT_DOMAIN, DomainRequest, JoinAnswer, JoinOutcome, ListRequestsReply, ListRolesReply, NodeRequest,
-    PendingJoinRequest, ReaddressRequest, RejoinReply, RenameRequest, RequestJoinRequest, Role, RoleRequest, Verdict,
+    PendingJoinRequest, ReaddressRequest, RejoinReply, RemoveNodeRequest, RenameRequest, RequestJoinRequest, Role,
+    RoleRequest, Verdict,
 };
 pub use quorum::{
     Backup as BackupReply, BackupRequest, BootstrapReply, BootstrapRequest, PrepareReply, PrepareRequest, Proposal,
@@ -145,8 +146,9 @@ interface! {
     /// Sends the members that match the filter, then all changes. A slow client gets the newest state, not every change
     /// in between.
     Stream WatchNodes(NodeFilter) -> WatchNodesReply, Read, ["node"], cluster;
-    /// Removes a member from the cluster. All nodes then reject its certificate and the key of its root user.
-    Once RemoveNode(NodeRequest) -> Empty | Empty, Admin, [], node name => DELETE removeNode "/nodes/{node}" "--yes node remove";
+    /// Removes a member from the cluster. All nodes then reject its certificate and the key of its root user. A
+    /// node with systems is refused without `force`.
+    Once RemoveNode(RemoveNodeRequest) -> Empty | Empty, Admin, [], node name => DELETE removeNode "/nodes/{node}" "--yes node remove";
     /// Creates a join token.
     Once CreateToken(CreateTokenRequest) -> CreateTokenReply, Admin, [], cluster => POST createToken "/tokens" "node token create";
     /// Lists the valid join tokens, without their secrets.

@@ -29,13 +29,13 @@ pub enum NodeVerb {
         #[arg(long)]
         force: bool,
     },
-    /// Remove nodes from the cluster, together with the definitions of the systems on them
+    /// Remove nodes without systems from the cluster
     Remove {
         /// The nodes.
         #[command(flatten)]
         nodes: NamesArg,
-        /// Give up its systems, although replicas or backups could bring them back
-        #[arg(long, conflicts_with = "plan")]
+        /// Give up the systems that are still on them
+        #[arg(long)]
         force: bool,
         /// Show what would happen and what prevents it, and change nothing
         #[arg(long)]

@@ -13,7 +13,7 @@ use acp_base::{Code, Failure, Name, listed};
 use acp_wire_api::{
     Empty,
     agent::{GetStatus, ListMembers},
-    hub::{NodeFilter, NodeRequest, Park, RemoveNode},
+    hub::{NodeFilter, NodeRequest, Park, RemoveNode, RemoveNodeRequest},
     plan::Plan,
 };
 use acp_wire_model::{Kind, maintenance::MaintenanceAction, merge, notes::NOTES};
@@ -43,7 +43,10 @@ pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<u8, Fai
         NodeVerb::Rejoin(arguments) => join::again(session, arguments).await,
         NodeVerb::Leave { force } => leave(session, force).await,
         NodeVerb::Remove { nodes, force, plan: false } => remove(session, &nodes.names, force).await,
-        NodeVerb::Remove { nodes, plan: true, .. } => in_turn(session, Kind::Node, &nodes.names, plan_remove).await,
+        NodeVerb::Remove { nodes, force, plan: true } => {
+            let plan = async |session: &mut Session, name: &Name| plan_remove(session, name, force).await;
+            in_turn(session, Kind::Node, &nodes.names, plan).await
+        }
         NodeVerb::Drain { nodes, plan: true, .. } => in_turn(session, Kind::Node, &nodes.names, drain::plan).await,
         NodeVerb::Drain { nodes, stop, wait, .. } => {
             drain::run(session, &nodes.names, DrainOptions { stop, wait }).await
@@ -106,27 +109,25 @@ fn hint(mut failure: Failure, force: bool) -> Failure {
 
 async fn remove(session: &mut Session, names: &[Name], force: bool) -> Result<u8, Failure> {
     let all = listed(names, usize::MAX);
+    let request = |name: &Name| RemoveNodeRequest { name: name.clone(), force };
     let mut effects = Vec::new();
     for name in names {
-        if !force && let Some(obstacle) = super::recover::stranded_by_removal(session, name).await {
-            return Err(Failure::precondition(format!("cannot remove node {name}: {obstacle}")));
-        }
-        effects.extend(session.service(HUB)?.plan::<RemoveNode>(NodeRequest { name: name.clone() }).await?.effects);
+        effects.extend(session.service(HUB)?.plan::<RemoveNode>(request(name)).await?.effects);
     }
     session.confirm(&format!(
         "remove node {all} from the cluster, and revoke the key of its root user; {}",
         listed(&effects, usize::MAX)
     ))?;
     let remove = async |session: &mut Session, name: &Name| {
-        session.call::<RemoveNode>(HUB, NodeRequest { name: name.clone() }).await?;
+        session.call::<RemoveNode>(HUB, request(name)).await?;
         done(session, name, "is removed")
     };
     in_turn(session, Kind::Node, names, remove).await
 }
 
-async fn plan_remove(session: &mut Session, name: &Name) -> Result<u8, Failure> {
-    let mut plan = session.service(HUB)?.plan_with_obstacles::<RemoveNode>(NodeRequest { name: name.clone() }).await?;
-    plan = plan.with_obstacles(super::recover::stranded_by_removal(session, name).await);
+async fn plan_remove(session: &mut Session, name: &Name, force: bool) -> Result<u8, Failure> {
+    let request = RemoveNodeRequest { name: name.clone(), force };
+    let plan = session.service(HUB)?.plan_with_obstacles::<RemoveNode>(request).await?;
     session.out.done(render(name, &plan).trim_end(), &to_value(&plan)?)?;
     Ok(if plan.obstacles.is_empty() { crate::DONE } else { CANNOT })
 }

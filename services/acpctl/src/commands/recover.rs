@@ -6,7 +6,7 @@ use super::cluster::{
     root_key_of,
 };
 use crate::args::SiteArgs;
-use acp_base::{Failure, Name, listed};
+use acp_base::Failure;
 use acp_io_rpc::until;
 use acp_wire_api::{
     Empty, agent,
@@ -28,8 +28,6 @@ use crate::{args::RecoverVerb, error::say, output::now_ms, session::Session};
 /// Time for which other hosts can join, and the interval in which they are counted.
 const JOIN_LIMIT: Duration = Duration::from_secs(24 * 3600);
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
-/// Maximum number of systems in a message.
-const NAMES_MAX: usize = 10;
 /// Exit status of a plan that leaves a system behind.
 const INCOMPLETE: u8 = 1;
 
@@ -148,27 +146,4 @@ fn describe(RecoveredSystem { name, source, target, start, problem }: &Recovered
         (false, problem) => problem,
     };
     format!("{name}: to {target}, {source}; {state}")
-}
-
-/// Returns why a node should not be removed yet: systems would go with it, although they can be recovered.
-pub(super) async fn stranded_by_removal(session: &Session, node: &Name) -> Option<String> {
-    // A recovery has no plan until the node is known to be offline.
-    match recoverable(session, node).await {
-        None => super::replica::stranded_by_removal(session, node).await,
-        found => found,
-    }
-}
-
-async fn recoverable(session: &Session, node: &Name) -> Option<String> {
-    let request = RecoverNodeRequest { name: node.clone(), systems: None, on: None, no_start: false };
-    let plan = session.acp().service(ORCHESTRATOR).ok()?.plan::<RecoverNode>(request).await.ok()?;
-    let rows = plan.details::<RecoverNode>().ok()?.systems.into_iter();
-    let names: Vec<Name> =
-        rows.filter(|row| row.source.is_some() && row.target.is_some()).map(|row| row.name).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "{} would be removed with it, although there are copies; to keep them: acpctl recover node {node}; to give them up, add --force",
-            listed(&names, NAMES_MAX)
-        )
-    })
 }

@@ -75,19 +75,3 @@ pub(super) async fn lost_nodes(session: &Session, source: &str) -> Vec<Name> {
     }
     lost.iter().filter_map(|name| name.parse().ok()).collect()
 }
-
-/// Returns why a node cannot be removed yet: one of its systems would go with it, and its replica could not be promoted.
-pub(super) async fn stranded_by_removal(session: &Session, node: &Name) -> Option<String> {
-    let replicas = session.list(Kind::Replica, Vec::new()).await.ok()?;
-    for status in replicas.iter().filter_map(Object::status_as::<ReplicaStatus>) {
-        let Ok(system) = session.get(Kind::System, &status.system_uid.to_string()).await else { continue };
-        if system.spec["node"] == node.as_str() && status.restore_point.is_some() && status.node != *node {
-            let (name, target) = (&system.name, &status.node);
-            return Some(format!(
-                "system {name} would be removed with it, although {target} has a replica; to keep it: acpctl replica \
-                 promote {target}/{name}; to give it up: acpctl replica delete {target}/{name}"
-            ));
-        }
-    }
-    None
-}

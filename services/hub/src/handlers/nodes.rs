@@ -39,22 +39,26 @@ pub(super) async fn status(app: Arc<App>, _call: Call<api::GetStatus>) -> Result
 }
 
 pub(super) async fn remove(app: Arc<App>, call: Call<api::RemoveNode>) -> Result<PreparedCall<Empty>, Failure> {
-    let (name, command) = (call.request.name.clone(), Command::Remove { name: call.request.name });
-    let (own, obstacle) = app.replica.read(|state| (only_on(state, &name), keeps(state, &name)));
+    let api::RemoveNodeRequest { name, force } = call.request;
+    let command = Command::Remove { name: name.clone() };
+    app.local_voter.has_begun()?;
+    // A system may have come or gone a moment ago. Without a quorum, the obstacle says more than this error.
+    let newest = app.newest(&call.context).await;
+    let (own, obstacle) = app.replica.read(|state| {
+        (only_on(state, &name), keeps(state, &name).or_else(|| state.stranded_by_removal(&name).filter(|_| !force)))
+    });
     let mut effects = vec![format!("the certificate of node {name} is revoked on all nodes")];
     effects.extend(
         own.iter()
             .map(|(kind, name)| format!("{kind} {name} is removed from the cluster too; running guests continue")),
     );
-    if own.iter().any(|(kind, _name)| *kind == Kind::System) {
-        effects.push(format!("to keep a system, move it first, or recover it: acpctl recover node {name}"));
-    }
     if app.snapshot().state.members().values().any(|member| member.name == name && member.controller && !member.learner)
     {
         effects.push("another member becomes a voter instead, if there is one".to_owned());
     }
     let plan = Plan { effects, ..Plan::default() }.with_obstacles(obstacle);
     let plan = plan.check(|all| Failure::precondition(format!("cannot remove node {name}: {}", all.join("; "))))?;
+    newest?;
     app.check_for_plan(&command, &call.context).await?;
     Ok(PreparedCall::new(plan, async move {
         app.command(command, &call.caller, &call.context).await?;

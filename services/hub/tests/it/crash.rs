@@ -12,7 +12,7 @@ use acp_dev_wait::wait_for;
 use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_api::{
     Method,
-    hub::{self as api, BootstrapRequest, CreateTokenRequest, InitClusterRequest, JoinRequest, NodeRequest},
+    hub::{self as api, BootstrapRequest, CreateTokenRequest, InitClusterRequest, JoinRequest},
 };
 
 use crate::{
@@ -85,7 +85,7 @@ async fn live(process: &mut Process<'_>) {
     let joined = process.call::<api::Join>(join).await.expect("it joins");
     assert_eq!((joined.directory.nodes.len(), joined.directory.keys.len()), (2, 1));
     assert_eq!(joined.directory.authority, made.directory.authority);
-    match process.call::<api::RemoveNode>(NodeRequest { name: valid("n2") }).await {
+    match process.call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n2"), force: false }).await {
         Err(failure) if failure.code == Code::NotFound && process.deaths > 0 => {}
         removed => drop(removed.expect("it is a member")),
     }

@@ -4,7 +4,7 @@ use acp_base::{Code, from_hex};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::{
     Scope,
-    hub::{self as api, NodeRequest, SyncKeys, SyncKeysReply, SyncKeysRequest},
+    hub::{self as api, SyncKeys, SyncKeysReply, SyncKeysRequest},
     principal::PrincipalKind,
 };
 
@@ -58,7 +58,7 @@ async fn keys_survive_a_leader_change_and_rotate_after_a_removal() {
     let gone = others.iter().copied().find(|number| *number != second).expect("three");
     let principal = world.peer(gone).principal(PrincipalKind::Node);
     let at = world.leader().await;
-    let request = NodeRequest { name: valid(&world.peer(gone).name) };
+    let request = api::RemoveNodeRequest { name: valid(&world.peer(gone).name), force: false };
     world.hub(at).call::<api::RemoveNode>(request).await.expect("removed");
     let left: Vec<usize> = (0..NODES).filter(|number| *number != gone).collect();
     let next = agreed(&world, &left, |reply| reply.seal != first.seal && reply.keys.len() == 1).await;

@@ -4,7 +4,7 @@ use acp_base::Code;
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::{
     Empty, Scope,
-    hub::{self as api, NodeRequest},
+    hub::{self as api},
     principal::PrincipalKind,
 };
 
@@ -38,6 +38,25 @@ async fn a_member_is_online_while_it_watches() {
 }
 
 #[tokio::test]
+async fn a_node_with_a_system_is_only_removed_by_force() {
+    let directory = directory();
+    let (node, _first) = Node::with_members(directory.path(), &[&Peer::new("n2", 2)]).await;
+    let spec = serde_json::json!({"node": "n2", "cpus": 1, "memory_bytes": 1 << 26});
+    let uid = acp_base::Uid::from_u128(1 << 64);
+    let action = serde_json::json!({"type": "create", "kind": "system", "name": "db", "uid": uid, "spec": spec});
+    let entries = vec![api::Proposal { actor: "root".to_owned(), request: String::new(), action }];
+    let created = node.call::<api::Propose>(api::ProposeRequest { entries }).await.expect("answered");
+    assert_eq!(created.outcomes[0].refused, None);
+    let remove = async |force| node.call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n2"), force }).await;
+    let refused = remove(false).await.expect_err("db would go with it");
+    assert!(refused.code == Code::FailedPrecondition && refused.message.contains("db would be removed"), "{refused}");
+    assert_eq!(node.nodes().await.len(), 2);
+    remove(true).await.expect("db is given up");
+    assert_eq!(node.nodes().await.len(), 1);
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_node_in_no_cluster_can_be_renamed() {
     let directory = directory();
     let node = Node::founded(directory.path()).await;
@@ -57,10 +76,13 @@ async fn a_member_leaves_or_is_removed_with_its_roots_key() {
     assert_eq!(node.directory().await.keys.len(), 2);
     let leave = node.acting(second.principal(PrincipalKind::Node)).await.call::<api::Leave>(Empty {}).await;
     leave.expect("it may leave");
-    node.call::<api::RemoveNode>(NodeRequest { name: valid("n3") }).await.expect("root may");
+    node.call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n3"), force: false }).await.expect("root may");
     let told = node.directory().await;
     assert_eq!((told.nodes.len(), told.keys.len(), told.removed), (1, 0, vec![second.uid, third.uid]));
-    let missing = node.call::<api::RemoveNode>(NodeRequest { name: valid("n3") }).await.expect_err("it is gone");
+    let missing = node
+        .call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n3"), force: false })
+        .await
+        .expect_err("it is gone");
     assert_eq!((missing.code, missing.message.as_str()), (Code::NotFound, "there is no member named n3"));
 
     let (_reply, token) = node.token(1).await;
@@ -79,14 +101,16 @@ async fn the_last_controller_cannot_leave_before_other_members() {
     let refused = [
         node.call::<api::Leave>(Empty {}).await,
         node.acting(first.principal(PrincipalKind::Node)).await.call::<api::Leave>(Empty {}).await,
-        node.call::<api::RemoveNode>(NodeRequest { name: valid("n1") }).await,
+        node.call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n1"), force: false }).await,
     ];
     for refused in refused {
         let failure = refused.expect_err("nobody else signs");
         assert_eq!(failure.code, Code::FailedPrecondition);
         assert!(failure.message.starts_with("n1 is the only controller"), "{failure}");
     }
-    node.call::<api::RemoveNode>(NodeRequest { name: valid("n2") }).await.expect("n1 goes on alone");
+    node.call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n2"), force: false })
+        .await
+        .expect("n1 goes on alone");
     node.call::<api::Leave>(Empty {}).await.expect("the cluster ends with it");
     node.stop().await;
 }
@@ -96,7 +120,7 @@ async fn removing_nodes_and_managing_tokens_require_an_admin() {
     let directory = directory();
     let second = Peer::new("n2", 2);
     let (node, _first) = Node::with_members(directory.path(), &[&second]).await;
-    let remove = || NodeRequest { name: valid("n2") };
+    let remove = || api::RemoveNodeRequest { name: valid("n2"), force: false };
     let token = || api::CreateTokenRequest { lifetime_ms: None, uses: None, no_root_key: false };
     let writer = key("ci", Scope::Write);
     for principal in

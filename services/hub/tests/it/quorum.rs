@@ -6,7 +6,7 @@ use acp_base::{Change, Code, Party, to_base64};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::{
     Empty, Scope,
-    hub::{self as api, BackupRequest, CreateKeyRequest, NodeRequest, RecoverRequest, TransferRequest},
+    hub::{self as api, BackupRequest, CreateKeyRequest, RecoverRequest, TransferRequest},
     principal::PrincipalKind,
 };
 
@@ -101,7 +101,11 @@ async fn a_node_that_left_during_its_promotion_can_vote_again() {
         if is_sent { Ok(()) } else { Err(format!("{status:?}")) }
     });
     learns.await.expect("it is to be the third voter");
-    world.hub(0).call::<api::RemoveNode>(NodeRequest { name: valid("n3") }).await.expect("it goes");
+    world
+        .hub(0)
+        .call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n3"), force: false })
+        .await
+        .expect("it goes");
     deaf.drain.cancel();
     world.start_hub(2);
     world.join(2).await;

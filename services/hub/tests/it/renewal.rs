@@ -6,7 +6,7 @@ use acp_io_daemon::Daemon as _;
 use acp_io_pki::NodeKey;
 use acp_wire_api::{
     Empty, Scope,
-    hub::{self as api, NodeRequest, RenewCertificate, RenewCertificateRequest},
+    hub::{self as api, RenewCertificate, RenewCertificateRequest},
     principal::{Principal, PrincipalKind},
 };
 
@@ -68,7 +68,9 @@ async fn a_removed_node_cannot_renew_its_certificate() {
     let directory = directory();
     let (second, third) = (Peer::new("n2", 2), Peer::new("n3", 3));
     let (node, _first) = Node::with_members(directory.path(), &[&second, &third]).await;
-    node.call::<api::RemoveNode>(NodeRequest { name: valid("n2") }).await.expect("it is a member");
+    node.call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n2"), force: false })
+        .await
+        .expect("it is a member");
     node.acting(third.principal(PrincipalKind::Node)).await.call::<api::Leave>(Empty {}).await.expect("it may leave");
     for peer in [second, third] {
         for kind in [PrincipalKind::Node, PrincipalKind::Renewal] {

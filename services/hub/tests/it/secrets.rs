@@ -6,7 +6,7 @@ use acp_base::{Code, Mutex};
 use acp_core_membership::Digest;
 use acp_wire_api::{
     Empty, Scope,
-    hub::{self as api, CreateKeyRequest, CreateTokenRequest, KeyRequest, NodeRequest, TokenRequest},
+    hub::{self as api, CreateKeyRequest, CreateTokenRequest, KeyRequest, TokenRequest},
     principal::{Principal, PrincipalKind, SessionClaims},
 };
 
@@ -122,7 +122,9 @@ async fn the_service_log_contains_each_change_but_no_secrets() {
     node.join("0123456789", &Peer::new("n3", 3)).await.expect_err("a wrong token");
     let key = node.call::<api::CreateKey>(key("ci")).await.expect("a key");
     node.call::<api::RevokeKey>(KeyRequest { name: "ci".to_owned() }).await.expect("it is there");
-    node.call::<api::RemoveNode>(NodeRequest { name: valid("n2") }).await.expect("it is there");
+    node.call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n2"), force: false })
+        .await
+        .expect("it is there");
     let record = node.everything_kept();
     node.stop().await;
 

@@ -6,7 +6,7 @@ use acp_base::Code;
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::{
     Scope,
-    hub::{self as api, ListNodes, NodeChange, NodeFilter, NodeRequest, RoleRequest, WatchNodes, WatchNodesReply},
+    hub::{self as api, ListNodes, NodeChange, NodeFilter, RoleRequest, WatchNodes, WatchNodesReply},
     principal::PrincipalKind,
 };
 
@@ -134,7 +134,7 @@ async fn a_node_watch_sends_all_nodes_then_changes_and_heartbeats() {
     let (_reply, token) = node.token(1).await;
     node.join(&token, &third).await.expect("it joins");
     assert_eq!(told(&news(&mut all).await), [("n3", NodeChange::Added)]);
-    node.call::<api::RemoveNode>(NodeRequest { name: valid("n2") }).await.expect("removed");
+    node.call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n2"), force: false }).await.expect("removed");
     assert_eq!(told(&news(&mut all).await), [("n2", NodeChange::Removed)]);
     assert_eq!(told(&news(&mut edge).await), [("n2", NodeChange::Removed)]);
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use acp_base::Code;
 use acp_wire_api::{
     Scope,
-    hub::{self as api, CreateKeyRequest, KeyRequest, NodeRequest, WatchDirectory},
+    hub::{self as api, CreateKeyRequest, KeyRequest, WatchDirectory},
     principal::PrincipalKind,
 };
 
@@ -76,7 +76,9 @@ async fn removed_member_is_notified_and_its_watch_ends() {
     let (node, _first) = Node::with_members(directory.path(), &[&second]).await;
     let mut watch = node.acting(second.principal(PrincipalKind::Node)).await.watch(None).await;
     watch.next_directory().await.expect("it comes first");
-    node.call::<api::RemoveNode>(NodeRequest { name: valid("n2") }).await.expect("it is a member");
+    node.call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n2"), force: false })
+        .await
+        .expect("it is a member");
     let (last, continues) = watch.next_directory().await.expect("the last one");
     assert_eq!((last.removed, continues), (vec![second.uid], false));
     let mut again = node.acting(second.principal(PrincipalKind::Node)).await.watch(None).await;

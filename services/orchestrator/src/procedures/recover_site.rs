@@ -10,7 +10,7 @@ use acp_io_rpc::until;
 use acp_wire_api::{
     backup::{ListSeries, ListSeriesRequest},
     cluster::RecoverSiteRequest,
-    hub::{NodeRequest, RemoveNode},
+    hub::{RemoveNode, RemoveNodeRequest},
     hypervisor::StartSystem,
     orchestrator::RecoverSite,
     plan::Plan,
@@ -64,7 +64,7 @@ pub(crate) async fn prepare(
         steps.push(Step::RestoreRest(rest));
     }
     if !lost.is_empty() {
-        let next = "repeat the command to continue; to give up what is left on a node: acpctl node remove NODE";
+        let next = "repeat the command to continue; to give up what is left on a node: acpctl node remove NODE --force";
         steps.extend([Step::RemoveLostNodes(names), Step::FinishRecovery(next.to_owned())]);
     }
     let plan = plan.with_details::<RecoverSite>(&found).without_checking("the data in the copies");
@@ -206,7 +206,9 @@ pub(crate) async fn remove_nodes(calls: &StepCalls<'_>, lost: &[Name]) -> Result
     }
     for name in lost.iter().filter(|name| nodes.iter().any(|node| node.name == name.as_str() && is_lost(node))) {
         if systems.iter().all(|system| system.spec["node"] != name.as_str()) {
-            crate::calls::optional(acp.call::<RemoveNode>("hub", NodeRequest { name: name.clone() }).await)?;
+            crate::calls::optional(
+                acp.call::<RemoveNode>("hub", RemoveNodeRequest { name: name.clone(), force: false }).await,
+            )?;
         }
     }
     Ok(())

@@ -7,6 +7,7 @@ mod defaults;
 mod field_pointers;
 mod fuzz;
 mod golden;
+mod guards;
 mod heard;
 mod history;
 mod ids;

@@ -30,6 +30,18 @@ pub struct NodeRequest {
     pub name: Name,
 }
 
+/// See [`RemoveNode`](super::RemoveNode).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RemoveNodeRequest {
+    /// The node's name.
+    pub name: Name,
+    /// Whether to give up the systems on the node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}
+
 /// See [`Rename`](super::Rename).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

@@ -390,7 +390,10 @@ export const leave = (name: string): Action => ({
   scope: "admin",
 });
 /** Removes a node that does not respond, and revokes its certificate. */
-export const removeNode = (name: string): Action => act("removeNode", "Remove node", { name });
+export const removeNode = (name: string, force?: true): Action => ({
+  ...act("removeNode", "Remove node", { name, force }),
+  ...request("DELETE", "/v1/nodes/{node}", { node: name, force }),
+});
 
 export const transfer = (to: string): Action => act("transferLeadership", "Make leader", { to });
 export const setVoters = (voters: number): Action => act("setVoters", "Save", { voters });

@@ -19,7 +19,7 @@ import { ErrorBoundary, onDemand } from "../../components/ErrorBoundary";
 import { Glyph } from "../../components/Glyph";
 import { Remedies } from "../../components/Remedies";
 import { Tags } from "../../components/Tags";
-import { ask, FormButton, More, type Question } from "../../forms/FormDialog";
+import { ask, FormButton, More, type Question, YES_NO } from "../../forms/FormDialog";
 import { listed, sizeOf, some, span, upper } from "../../lib/format";
 import { useNamed } from "../../lib/hooks";
 import { hostMemory } from "../../lib/memory";
@@ -364,16 +364,18 @@ function useQuestions(member: Node, members: Node[]): (Question | false)[] {
   ];
 }
 
-const removing = (name: string): Question => ({
-  title: "Remove node",
-  about: <Removal node={name} />,
-  make: () => actions.removeNode(name),
-  danger: true,
-});
+const removing = (name: string): Question =>
+  ask({
+    title: "Remove node",
+    about: ({ force }) => <Removal node={name} force={force === "yes" || undefined} />,
+    fields: { force: { label: "Give up the systems on it", value: "no", choices: YES_NO } },
+    make: ({ force }) => actions.removeNode(name, force === "yes" || undefined),
+    danger: true,
+  });
 
 /** The effects of removing a node, and what prevents it. */
-function Removal({ node }: { node: string }) {
-  const plan = request("DELETE", "/v1/nodes/{node}", { node, plan: true }) as ApiRequest<Plan>;
+function Removal({ node, force }: { node: string; force?: true }) {
+  const plan = request("DELETE", "/v1/nodes/{node}", { node, force, plan: true }) as ApiRequest<Plan>;
   const { data, error, refetch } = useQuery({
     queryKey: [plan],
     queryFn: () => sendPlan(plan),

@@ -1,0 +1,117 @@
+//! Checks against deletions and renames that nobody meant. They run before a proposal, and are no rules of the log.
+
+use acp_base::{Name, Uid, WallTime, listed};
+use acp_core_membership::Rejection;
+use acp_wire_model::{
+    Kind,
+    deletion::DeletionChange,
+    entry::{Action, NodeVerdict},
+    notes::NOTES,
+    stack::{STACK_TAG, StackSpec},
+};
+
+use super::{Record, State};
+use crate::{Refusal, Spec, admit::USERS_NAMED_MAX};
+
+/// Returns the stack that an object is tagged with.
+fn stack_tag(record: &Record) -> Option<&str> {
+    record.value[NOTES]["tags"][STACK_TAG].as_str()
+}
+
+impl State {
+    /// Returns why a node should not be removed: it has systems, which would be removed with it.
+    pub fn stranded_by_removal(&self, node: &Name) -> Option<String> {
+        let systems = self.objects(Kind::System).filter(|system| system.nodes.is_only(node) && !system.is_deleted());
+        let names: Vec<&Name> = systems.map(|system| &system.name).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "{} would be removed with it; if the node is running, move them away: acpctl node drain {node}; if it is \
+                 lost, continue from their replicas and backups: acpctl recover node {node}; to give them up, add --force",
+                listed(&names, USERS_NAMED_MAX)
+            )
+        })
+    }
+
+    /// Checks an action that a user makes directly, not through a job.
+    ///
+    /// # Errors
+    /// `Conflict` if it deletes or renames an object that a job works on, `FailedPrecondition` if it breaks a stack.
+    pub fn check_direct(&self, action: &Action, now: WallTime) -> Result<(), Refusal> {
+        let (uid, new_name) = match action {
+            Action::Rename { uid, name, .. } => (uid, Some(name)),
+            Action::Delete { uid, .. }
+            | Action::Deletion {
+                uid,
+                volume: None,
+                change: DeletionChange::Trash | DeletionChange::Purge { .. } | DeletionChange::Untrash { .. },
+                ..
+            } => (uid, None),
+            _ => return Ok(()),
+        };
+        let Some(record) = self.get(*uid).filter(|record| new_name != Some(&record.name)) else { return Ok(()) };
+        self.check_no_job(*uid, now)?;
+        match (&record.spec, new_name) {
+            (Spec::Stack(_), Some(name)) => self.check_stack_rename(&record.name, name),
+            (Spec::Stack(spec), None) => self.check_stack_is_empty(&record.name, spec),
+            (_, Some(name)) => self.check_part_rename(record, name),
+            (_, None) => Ok(()),
+        }
+    }
+
+    /// Refuses an object that a job works on. A job on a lost node does not count, because nobody could end it.
+    fn check_no_job(&self, object: Uid, now: WallTime) -> Result<(), Refusal> {
+        let job = self.members().delegations().into_iter().find(|job| {
+            job.objects.contains(&object) && now.0 < job.expires_ms && self.verdict(job.node) != NodeVerdict::Down
+        });
+        job.map_or(Ok(()), |job| {
+            let refusal = Refusal::from(Rejection::ObjectBusy { job: job.job, procedure: job.procedure });
+            Err(Refusal::new(refusal.code, format!("{refusal}; to end it: acpctl job cancel {}", job.job)))
+        })
+    }
+
+    fn parts_of<'a>(&'a self, stack: &'a Name) -> impl Iterator<Item = &'a Record> {
+        let all =
+            [Kind::System, Kind::Share, Kind::Network, Kind::Mapping].into_iter().flat_map(|kind| self.objects(kind));
+        all.map(AsRef::as_ref)
+            .filter(|record: &&Record| !record.is_deleted() && stack_tag(record) == Some(stack.as_str()))
+    }
+
+    /// Refuses every name but the one that the parts of the stack are tagged with.
+    fn check_stack_rename(&self, stack: &Name, name: &Name) -> Result<(), Refusal> {
+        if self.parts_of(stack).next().is_none() && self.parts_of(name).next().is_some() {
+            return Ok(());
+        }
+        Err(Refusal::precondition(format!(
+            "cannot rename stack {stack}: its containers, networks and volumes are named after it"
+        )))
+    }
+
+    fn check_stack_is_empty(&self, stack: &Name, spec: &StackSpec) -> Result<(), Refusal> {
+        let containers = self.parts_of(stack).filter(|part| part.kind == Kind::System);
+        let has_host = spec.host.as_ref().is_none_or(|host| self.find(Kind::Node, host.as_str()).is_some());
+        let volumes = spec.volumes.keys().filter(|_volume| has_host).map(|volume| format!("volume {volume}"));
+        let parts: Vec<String> = containers.map(|part| format!("container {}", part.name)).chain(volumes).collect();
+        if parts.is_empty() {
+            return Ok(());
+        }
+        Err(Refusal::precondition(format!(
+            "cannot delete stack {stack}: it still has {}; to delete it with its data: acpctl stack down {stack} --volumes",
+            listed(&parts, USERS_NAMED_MAX)
+        )))
+    }
+
+    /// Refuses a name that the next `stack up` would not find. A container can get the name in the file back.
+    fn check_part_rename(&self, part: &Record, name: &Name) -> Result<(), Refusal> {
+        let Some(stack) = stack_tag(part).and_then(|stack| self.find(Kind::Stack, stack)) else { return Ok(()) };
+        let is_in_file =
+            |name: &Name| matches!(&stack.spec, Spec::Stack(spec) if spec.images.contains_key(name.as_str()));
+        let is_part = self.parts_of(&stack.name).any(|one| one.uid == part.uid);
+        if !is_part || (part.kind == Kind::System && is_in_file(name) && !is_in_file(&part.name)) {
+            return Ok(());
+        }
+        Err(Refusal::precondition(format!(
+            "cannot rename {} {}: the compose file of stack {} decides its name; change it there, and then: acpctl stack up",
+            part.kind, part.name, stack.name
+        )))
+    }
+}
