@@ -25,7 +25,7 @@ use acp_wire_model::{
     node::NodeStatus,
     notes::NOTES,
     resource::{Claim, Resource as _},
-    share::leave_volumes,
+    share::leave_shares,
     snapshot::FrozenVolume,
     stack::notes_of_copy,
     system::{DiskSpec, SystemSpec},
@@ -131,7 +131,8 @@ pub(crate) async fn draft(
     let stored: Vec<Object> = from_file(OBJECTS_FILE, read(repository, &backup.id, OBJECTS_FILE).await?)?;
     let (mut left_out, mut notes) = (Vec::new(), object.spec[NOTES].clone());
     if new.is_copy {
-        (left_out, notes) = (leave_volumes(&mut spec, &stored), notes_of_copy(&object));
+        left_out.extend(leave_shares(&mut spec, &stored).iter().map(ToString::to_string));
+        notes = notes_of_copy(&object);
         spec = without_identity(&spec);
     } else {
         give_up_taken(api, &mut spec).await?;

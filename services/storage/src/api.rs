@@ -39,6 +39,8 @@ pub(crate) struct Api {
     pub(crate) uploads: Uploads,
     /// Held while a volume is purged.
     pub(crate) purging: std::sync::Arc<tokio::sync::Mutex<()>>,
+    /// Notified when a share is opened, because its files may have changed.
+    pub(crate) share_opened: std::sync::Arc<tokio::sync::Notify>,
     client: Client,
     view: watch::Receiver<View>,
 }
@@ -60,6 +62,7 @@ impl Api {
             served: TransferLimits::default(),
             uploads: Uploads::default(),
             purging: std::sync::Arc::default(),
+            share_opened: std::sync::Arc::default(),
             client,
             view,
         }

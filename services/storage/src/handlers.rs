@@ -17,6 +17,7 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.planned::<wire::CopyVolume, _>(|own, call| volumes::copy(own.for_call(&call.context), call));
     routes.upgrade::<wire::WriteVolume, _, _, _>(|own, call| sending::taken(own.for_call(&call.context), call));
     routes.upgrade::<wire::ReadVolume, _, _, _>(|own, call| sending::volume(own.for_call(&call.context), call));
+    routes.once::<wire::CheckExport, _>(|own, call| shares::check_export(own.for_call(&call.context), call.request));
     routes
         .upgrade::<wire::ExportVolume, _, _, _>(|own, call| sending::export_volume(own.for_call(&call.context), call));
     routes.upgrade::<wire::ExportImage, _, _, _>(|own, call| sending::export_image(own.for_call(&call.context), call));

@@ -112,6 +112,9 @@ pub(crate) async fn export_volume(
     call: Call<ExportVolume>,
 ) -> Result<(ExportReply, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
     let ExportVolumeRequest { pool, volume, snapshot } = call.request;
+    if let Some(system) = crate::volumes::user_of(&api, &pool, &volume).await? {
+        crate::shares::check_archive(&api, &system).await?;
+    }
     let file = crate::snapshots::file(&api, &pool, &FrozenVolume { volume: volume.clone(), snapshot }).await?;
     crate::volumes::check_restored(&api, &pool, &volume)?;
     let label =

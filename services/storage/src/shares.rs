@@ -1,6 +1,10 @@
 //! Shares: created as soon as they are declared, so that a lack of space is noticed before a system starts.
 
-use std::{os::fd::OwnedFd, time::Duration};
+use std::{
+    fs::File,
+    os::{fd::OwnedFd, unix::fs::FileExt as _},
+    time::Duration,
+};
 
 use acp_base::{Failure, Name, Uid};
 use acp_io_daemon::{Call, Pace};
@@ -8,11 +12,12 @@ use acp_io_rpc::{Mirror, Reporter, find_declared};
 use acp_wire_api::{
     Empty,
     cluster::{GetRequest, ListRequest},
-    storage::{OpenShare, ShareRequest},
+    hypervisor::SystemRequest,
+    storage::{CheckExportReply, OpenShare, ShareRequest},
     worker,
 };
 use acp_wire_model::{
-    Kind,
+    Kind, Object,
     object::{DeclaredObject, Facet},
     share::{HostPath, OpenedShare, ShareSpec, ShareStatus},
     system::SystemSpec,
@@ -27,11 +32,22 @@ use crate::{
 /// Interval between checks of all shares. Shares that could not be created are tried again.
 const INTERVAL: Duration = Duration::from_secs(30);
 
+/// Position of `s_mtime` in a file with ext4: the time of its last writable mount, or 0.
+const MOUNT_TIME_OFFSET: u64 = 1024 + 0x2c;
+
 /// Creates and checks the shares of this node.
 pub(crate) async fn run(api: Api, reporter: Reporter) {
-    let mut mirror = Mirror::new(api.context.client.clone(), vec![Kind::Share]).on_node().with_uids();
+    // When the last system leaves a share, only the report of its files keeps the next one on this node.
+    let mut mirror = Mirror::new(api.context.client.clone(), vec![Kind::Share, Kind::System]).on_node().with_uids();
     let mut reconciler = api.context.reconciler("shares", Pace::every(INTERVAL));
-    while reconciler.due_on(&mut mirror).await {
+    loop {
+        tokio::select! {
+            is_due = reconciler.due_on(&mut mirror) => if !is_due { return },
+            () = api.share_opened.notified() => {
+                reconciler.trigger();
+                continue;
+            }
+        }
         let (shares, mut problem) = (mirror.all::<ShareSpec>(), Ok(()));
         if mirror.is_whole() {
             reporter.retain(Kind::Share, |uid| shares.iter().any(|share| share.uid == uid));
@@ -48,13 +64,32 @@ pub(crate) async fn run(api: Api, reporter: Reporter) {
 }
 
 async fn look(api: &Api, share: &DeclaredObject<ShareSpec>) -> ShareStatus {
-    let opened = open(api, share.uid, &share.spec).await;
-    let reason = opened.err().map(|failure| failure.message).unwrap_or_default();
+    let (opened, reason) = match open(api, share.uid, &share.spec).await {
+        Ok((Empty {}, mut fds)) => (fds.pop(), String::new()),
+        Err(failure) => (None, failure.message),
+    };
+    // The files of a shared pool are on no node, and its server may hang.
+    let is_local = api.look(|view| view.pools.get(&share.spec.pool).is_some_and(|pool| !pool.kept.shared));
+    let has_size = share.spec.size_bytes.is_some();
+    let has_files = match opened.filter(|_opened| is_local) {
+        Some(opened) => tokio::task::spawn_blocking(move || has_files(opened, has_size)).await.unwrap_or_default(),
+        None => false,
+    };
     let path = api.look(|view| view.pools.get(&share.spec.pool).map(PoolView::path)).unwrap_or_default();
     let end = if share.spec.size_bytes.is_some() { ".ext4" } else { "" };
     let own = || if share.spec.volume.is_some() { String::new() } else { format!("{path}/shares/{}{end}", share.uid) };
     let path = share.spec.path.clone().unwrap_or_else(own);
-    ShareStatus { reason, observed: share.version, path }
+    ShareStatus { reason, observed: share.version, path, has_files }
+}
+
+/// Returns whether the directory of a share has entries, or whether its file system was ever mounted for writing.
+fn has_files(share: OwnedFd, has_size: bool) -> bool {
+    if has_size {
+        let mut time = [0; 4];
+        return File::from(share).read_exact_at(&mut time, MOUNT_TIME_OFFSET).is_ok() && time != [0; 4];
+    }
+    let mut entries = rustix::fs::Dir::new(share).into_iter().flatten().map_while(Result::ok);
+    entries.any(|entry| ![c".", c".."].contains(&entry.file_name()))
 }
 
 async fn open(api: &Api, uid: Uid, spec: &ShareSpec) -> Result<(Empty, Vec<OwnedFd>), Failure> {
@@ -74,6 +109,7 @@ pub(crate) async fn open_share(api: Api, call: Call<OpenShare>) -> Result<(Opene
     let found = find_declared(&api.cluster(), request).await?.object;
     let spec = found.spec_as::<ShareSpec>();
     let spec = spec.map_err(|error| Failure::internal(format!("the spec of share {share} cannot be read: {error}")))?;
+    api.share_opened.notify_one();
     let read_only = spec.read_only;
     let host_path =
         spec.path.clone().map(|path| HostPath { grant: Some(found.uid), path, subpath: String::new(), read_only });
@@ -111,4 +147,18 @@ pub(crate) async fn has_volume(api: &Api, pool: &Name, volume: &Name) -> Result<
     let request = ListRequest { kind: Some(Kind::Share), selectors: Vec::new(), min_index: None, local: Some(true) };
     let (shares, pool) = (api.cluster().list(request).await?, api.pool_name(pool));
     Ok(shares.iter().any(|share| share.spec["volume"] == volume.as_str() && share.spec["pool"] == pool.as_str()))
+}
+
+pub(crate) async fn check_export(api: Api, request: SystemRequest) -> Result<CheckExportReply, Failure> {
+    let request = GetRequest { local: Some(true), ..GetRequest::named(Kind::System, &request.name) };
+    let system = find_declared(&api.cluster(), request).await?.object;
+    Ok(CheckExportReply { notes: check_archive(&api, &system).await? })
+}
+
+/// Refuses the export of a system that writes to a share. Returns notes about the shares that it only reads.
+pub(crate) async fn check_archive(api: &Api, system: &Object) -> Result<Vec<String>, Failure> {
+    let spec: SystemSpec =
+        system.spec_as().map_err(|error| Failure::internal(format!("system {}: {error}", system.name)))?;
+    let request = ListRequest { kind: Some(Kind::Share), selectors: Vec::new(), min_index: None, local: Some(true) };
+    acp_wire_model::share::check_export(&system.name, &spec, &api.cluster().list(request).await?)
 }

@@ -15,7 +15,7 @@ use acp_wire_model::{
     snapshot::{FrozenVolume, Label},
     system::VolumeOwner,
 };
-pub use export::{ExportReply, ExportVolumeRequest};
+pub use export::{CheckExportReply, ExportReply, ExportVolumeRequest};
 pub use firmware::{
     FIRMWARE_FILE_BYTES_MAX, FirmwareContent, FirmwareFile, OpenFirmwareRequest, ReadFirmwareReply,
     ReadFirmwareRequest, WriteFirmwareRequest,
@@ -60,7 +60,9 @@ interface! {
     Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["storage", "node"], volume pool volume;
     /// Downloads an unused volume in the same format.
     Upgrade ReadVolume(VolumeRequest) -> ReadReply, Write, [], volume pool volume;
-    /// Sends a disk of a snapshot as one qcow2 file, in pieces. Its system can run meanwhile.
+    /// Checks that the archive of a system would contain all data that the system writes.
+    Once CheckExport(crate::hypervisor::SystemRequest) -> CheckExportReply, Read, [], system name;
+    /// Sends a disk of a snapshot as one qcow2 file, in pieces. Its system can run meanwhile, and must pass `CheckExport`.
     Upgrade ExportVolume(ExportVolumeRequest) -> ExportReply, Write, [], volume pool volume;
     /// Sends the file of an image that this node has, in pieces.
     Upgrade ExportImage(ImageRequest) -> ExportReply, Write, [], image name;

@@ -1,15 +1,17 @@
 //! A share: a directory in a pool or on the host that several systems can use at the same time.
 
+mod copy;
+
 use std::path::Path;
 
 use acp_base::{ByteSize, Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
+pub use self::copy::{MissingMount, check_export, leave_shares, leave_shares_of_archive};
 use crate::{
     Kind, Object,
     resource::{Home, NoStats, Resource},
-    system::SystemSpec,
 };
 
 /// Spec of a share.
@@ -17,7 +19,7 @@ use crate::{
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ShareSpec {
-    /// The nodes of the share. Default: those of its pool. Unless the pool is shared, each node has its own files.
+    /// The nodes of the share. Default: those of its pool. Unless the pool is shared, its systems must be on the node of its files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<Name>>,
     /// The pool. Without a volume, it needs the driver `directory`. Default: `default`.
@@ -52,29 +54,6 @@ pub fn disk_with<'a>(system: &'a Object, share: &Object) -> Option<&'a String> {
 pub fn mounts_disk_of(user: &Object, holder: &Object, shares: &[Object]) -> bool {
     let is_link = |share: &Object| !user.spec["shares"][&share.name].is_null() && disk_with(holder, share).is_some();
     user.uid != holder.uid && user.spec["node"] == holder.spec["node"] && shares.iter().any(is_link)
-}
-
-/// Keeps the copy of a container from mounting the volumes of the original, which are among these shares. It mounts its copy of such
-/// a volume instead, if it has one. Returns a sentence for each mount that is left out.
-pub fn leave_volumes(copy: &mut SystemSpec, shares: &[Object]) -> Vec<String> {
-    let mut notes = Vec::new();
-    for share in shares.iter().filter(|share| share.kind == Kind::Share && share.spec["volume"].is_string()) {
-        let Some(used) = share.name.parse::<Name>().ok().and_then(|name| copy.shares.0.remove(&name)) else { continue };
-        let mut own = copy.disks.0.values_mut().find(|disk| {
-            serde_json::json!(disk.volume) == share.spec["volume"]
-                && disk.mount.as_ref().is_some_and(|mount| mount.starts_with(HIDDEN_DISKS))
-        });
-        for mount in used.mounts() {
-            match own.take_if(|_disk| mount.subpath.is_none()) {
-                Some(disk) => disk.mount = Some(mount.mount),
-                None => notes.push(format!(
-                    "the copy lacks {}, which is the volume {} of the original",
-                    mount.mount, share.name
-                )),
-            }
-        }
-    }
-    notes
 }
 
 /// Files of a node that every container may read.
@@ -158,6 +137,9 @@ pub struct ShareStatus {
     /// The directory, or the file with the file system if it has a size.
     #[serde(default)]
     pub path: String,
+    /// Whether the share has files in the pool on this node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_files: bool,
 }
 
 impl Resource for ShareSpec {

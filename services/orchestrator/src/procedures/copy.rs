@@ -1,7 +1,7 @@
 //! Creates a system or an image from the disks of a system. After a failure, nothing new remains.
 //!
 //! **Invariant**: a clone does not share anything that must be unique. It gets its own volumes, MAC addresses, IP
-//! addresses and ports.
+//! addresses and ports, and writes to no share of the original.
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{Connection, without_identity};
@@ -18,7 +18,7 @@ use acp_wire_model::{
     notes::NOTES,
     replica::ReplicaStatus,
     resource::Named,
-    share::leave_volumes,
+    share::leave_shares,
     snapshot::{FrozenVolume, SnapshotStatus},
     stack::notes_of_copy,
     system::{DiskSpec, SystemSpec},
@@ -75,7 +75,7 @@ pub(crate) async fn prepare_clone(acp: Connection, request: CloneSystemRequest) 
         None => {
             let mut system = System::read(&acp, &origin.uid).await?;
             let (frozen, taken) = find_disks(&system, snapshot).await?;
-            left_out = leave_volumes(&mut system.spec, &acp.objects().list(Kind::Share, Vec::new()).await?);
+            left_out = leave_shares(&mut system.spec, &acp.objects().list(Kind::Share, Vec::new()).await?);
             let mut spec = json!(copy_of(&system.spec, &frozen));
             spec[NOTES] = notes_of_copy(&origin);
             (spec, taken, format!("system {to} is created with the disks of {name}"))
@@ -83,7 +83,7 @@ pub(crate) async fn prepare_clone(acp: Connection, request: CloneSystemRequest) 
     };
     let new = NewSystem { is_kept: false, summary, ..NewSystem::new(new_uid(), to.clone(), spec) };
     let mut plan = new.plan(&acp).await?.without_checking("whether its node can create the disks");
-    plan.warnings.extend(left_out);
+    plan.warnings.extend(left_out.iter().map(ToString::to_string));
     // Several clones of one snapshot can be made at the same time.
     let objects = taken.iter().map(|taken| taken.system).chain([new.uid]).collect();
     let steps = around(taken, Step::CreateSystem(new));

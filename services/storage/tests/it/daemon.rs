@@ -2,6 +2,7 @@
 
 mod copies;
 mod interruptions;
+mod shares;
 
 use std::{
     fs::{self, File},

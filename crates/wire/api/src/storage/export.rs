@@ -6,6 +6,13 @@ use zlink::introspect::Type;
 
 use super::FirmwareContent;
 
+/// See [`CheckExport`](super::CheckExport).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct CheckExportReply {
+    /// Sentences about the shares that the system only reads, and that the archive lacks.
+    pub notes: Vec<String>,
+}
+
 /// See [`ExportVolume`](super::ExportVolume).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]

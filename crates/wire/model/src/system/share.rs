@@ -50,6 +50,11 @@ pub struct ShareMount {
 }
 
 impl SharedSpec {
+    /// Returns whether one of its mounts lets the guest write.
+    pub fn is_writable(&self) -> bool {
+        !self.read_only || self.also.0.values().any(|mount| !mount.read_only)
+    }
+
     /// Returns all its mounts in a container.
     pub fn mounts(&self) -> Vec<ShareMount> {
         let Self { slot: _, mount, read_only, subpath, no_copy, also } = self.clone();

@@ -14,9 +14,10 @@ use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_io_rpc::UpgradedStream;
 use acp_io_sparse_transfer::PlainReader;
 use acp_wire_api::{
-    hypervisor::{TakeSnapshot, TakeSnapshotRequest},
+    hypervisor::{SystemRequest, TakeSnapshot, TakeSnapshotRequest},
     storage::{
-        DeleteSnapshot, DeleteSnapshotRequest, ExportImage, ExportVolume, ExportVolumeRequest, ImageRequest, PACK_MAX,
+        CheckExport, DeleteSnapshot, DeleteSnapshotRequest, ExportImage, ExportVolume, ExportVolumeRequest,
+        ImageRequest, PACK_MAX,
     },
 };
 use acp_wire_model::{Kind, Object, snapshot::SnapshotStatus, system::SystemSpec};
@@ -59,6 +60,8 @@ pub(crate) async fn run(session: &mut Session, ExportArgs { name, file, snapshot
     }
     session.go_to_system(&name).await?;
     let system = session.get(Kind::System, name.as_str()).await?;
+    let checked = session.call_patiently::<CheckExport>("storage", SystemRequest { name: name.clone() }).await;
+    let notes = checked.map_err(|failure| failure.context(format!("cannot export {name}")))?.notes;
     let spec = exported_spec(session, &system, snapshot.as_ref()).await?;
     let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let temporary = UnnamedFile::create(directory).map_err(|error| unwritable(&file, &error))?;
@@ -102,9 +105,7 @@ pub(crate) async fn run(session: &mut Session, ExportArgs { name, file, snapshot
         .and_then(|stored| acp_io_platform::sync_directory(directory).and(stored.metadata()))
         .map_err(|error| unwritable(&file, &error))?
         .len();
-    if !spec.shares.is_empty() && session.out.is_for_people() {
-        error::say("note: the file does not contain the data of its shares");
-    }
+    notes.iter().for_each(|note| error::say(&format!("note: {note}")));
     let sentence = format!("Exported {name} to {} ({}).", file.display(), summary::size(length));
     session.out.done(&sentence, &json!({ "name": name, "file": file, "size_bytes": length })).map(|()| crate::DONE)
 }

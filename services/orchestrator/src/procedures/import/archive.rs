@@ -10,6 +10,7 @@ use acp_wire_model::{
     Kind,
     notes::{NOTES, without_notes},
     resource::CONCEALED,
+    share::leave_shares_of_archive,
     system::{DiskSpec, SystemSpec},
 };
 use serde_json::json;
@@ -80,7 +81,7 @@ pub(crate) async fn prepare(
 /// Removes everything that refers to the resources of a cluster, or grants privileges there. Returns a note for each.
 fn without_local_parts(spec: &mut SystemSpec) -> Vec<String> {
     let mut omitted = Vec::new();
-    omitted.extend(std::mem::take(&mut spec.shares).0.keys().map(|share| format!("share {share}")));
+    omitted.extend(leave_shares_of_archive(spec).iter().map(|share| format!("share {share}")));
     omitted.extend(std::mem::take(&mut spec.devices).0.keys().map(|device| format!("device {device}")));
     omitted.extend(spec.vm.cd.drain(..).map(|image| format!("the CD {image}")));
     omitted.extend(std::mem::take(&mut spec.floating).then(|| "failover".to_owned()));

@@ -1,0 +1,34 @@
+//! The files of shares in reports and in exports.
+
+use std::fs;
+
+use acp_dev_fakes::name;
+use acp_wire_api::{
+    hypervisor::SystemRequest,
+    storage::{CheckExport, ExportVolume, ExportVolumeRequest},
+};
+use acp_wire_model::Kind;
+use serde_json::json;
+
+use super::Node;
+
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn a_written_share_prevents_an_export_and_is_reported_when_its_system_is_gone() {
+    let node = Node::with_pool().await;
+    let share = node.cluster.declare(Kind::Share, "docs", json!({})).uid;
+    let spec = json!({"node": "test", "disks": {"root": {"size_bytes": 1 << 20}}, "shares": {"docs": {}}});
+    node.cluster.declare(Kind::System, "web", spec);
+    let checked = node.client().call::<CheckExport>(SystemRequest { name: name("web") }).await.map(drop);
+    let request = ExportVolumeRequest { pool: name("default"), volume: name("web-root"), snapshot: name("any") };
+    for result in [checked, node.client().upgrade::<ExportVolume>(request).await.map(drop)] {
+        let failure = result.expect_err("the archive would lack the files");
+        assert!(failure.message.starts_with("web writes to share docs"), "{failure}");
+    }
+
+    let statuses = node.wait_statuses(Kind::Share, |all| all.contains_key("docs")).await;
+    assert!(statuses["docs"]["has_files"].is_null(), "{statuses:?}");
+    fs::write(node.pool_file(&format!("shares/{share}/note")), "kept").expect("written");
+    node.cluster.delete(Kind::System, "web");
+    node.wait_statuses(Kind::Share, |all| all["docs"]["has_files"] == true).await;
+}
