@@ -15,6 +15,7 @@ mod history;
 mod host;
 mod leases;
 mod list;
+mod local_shares;
 mod log;
 mod lost_quorum;
 mod maintenance;

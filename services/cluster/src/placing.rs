@@ -29,6 +29,7 @@ use acp_wire_model::{
     notes::Notes,
     object::Facet,
     pool::{PoolState, PoolStatus},
+    share::{ShareSpec, ShareStatus},
     system::{DiskSpec, PowerIntent, SystemSpec},
 };
 use serde::{Deserialize, de::DeserializeOwned};
@@ -163,6 +164,7 @@ impl Placer {
         let (objects, _index) = self.database.list(kinds).await?;
         let mut view = View::default();
         objects.iter().for_each(|object| add(&mut view, &members, object));
+        add_local_shares(&mut view, &objects);
         Ok(view)
     }
 }
@@ -278,6 +280,34 @@ fn add(view: &mut View, members: &Members, object: &Object) {
             view.put(System { name, spec: Arc::new(spec.clone()), is_on: is_on(object, spec) });
         }
         _other => view.set_thing(record.kind, name, thing(object, record)),
+    }
+}
+
+/// Marks the shares in pools that are local to each node, with the nodes that have their files or their volume.
+fn add_local_shares(view: &mut View, objects: &[Object]) {
+    let records = || objects.iter().filter_map(|object| Some((object, object.record.as_deref()?)));
+    let is_local = |pool: &&Record| matches!(&pool.spec, Spec::Pool(spec) if !spec.shared);
+    let pools: BTreeSet<&Name> =
+        records().map(|(_object, record)| record).filter(is_local).map(|one| &one.name).collect();
+    for (object, record) in records() {
+        let Spec::Share(ShareSpec { pool, volume, path: None, .. }) = &record.spec else { continue };
+        let has_files = |slot: &&SlotView| {
+            serde_json::from_str::<ShareStatus>(slot.data.text()).is_ok_and(|status| status.has_files)
+        };
+        let nodes = match volume {
+            _ if !pools.contains(pool) => continue,
+            None => object.slots.iter().filter(has_files).filter_map(node_of).collect(),
+            Some(volume) => {
+                let has_it =
+                    |system: &&System| system.spec.disks.0.values().any(|disk| disk.place() == Some((pool, volume)));
+                view.systems().filter(has_it).map(|holder| holder.spec.node.clone()).collect()
+            }
+        };
+        view.set_thing(
+            Kind::Share,
+            record.name.clone(),
+            Prerequisite { local_files: Some(nodes), ..thing(object, record) },
+        );
     }
 }
 

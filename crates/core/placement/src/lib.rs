@@ -11,6 +11,7 @@
 mod balance;
 mod explain;
 mod fit;
+mod local_shares;
 mod rank;
 mod recovery;
 mod reject_reason;
@@ -23,6 +24,7 @@ mod tests;
 pub use balance::{BalanceFacts, Balancer, Migration, NodeLoad};
 pub use explain::explain;
 pub use fit::{Misfit, Way, departure_obstacles, fit, misfit};
+pub use local_shares::share_obstacle;
 pub use rank::{
     RankedNode, best, common_cpu_model, common_hardware, common_machine_type, failover_obstacle, rank, refusals, turn,
 };

@@ -18,6 +18,7 @@ use acp_wire_model::{
 
 use crate::{
     Way, fit,
+    local_shares::ShareHomes,
     reject_reason::{RejectReason, Share},
     view::{Host, Load, Node, System, View},
 };
@@ -46,6 +47,7 @@ pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
     let source = there.filter(is_live).map(|there| &there.spec.node).filter(|node| !is_away(node));
     let guest = source.and_then(|node| view.status(node)).map(|status| MachineHost::of(status, &system.spec));
     let way = guest.as_ref().map_or(Way::Boot, Way::Live);
+    let homes = ShareHomes::of(view, system);
     let judged = view.loads().map(|(name, node, load)| {
         let own = there.filter(|there| there.spec.node == *name);
         let load = own.map_or(load, |there| load.minus(there));
@@ -53,8 +55,9 @@ pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
         // The disks of a floating system are in shared pools, so they need no space on the new node.
         let brings_disks = own.is_none() && there.is_none_or(|there| !there.spec.floating);
         let needs = (&needs, brings_disks);
-        let share = match stranded {
-            Some(home) if home != name => Err(RejectReason::Disks(home.clone())),
+        let share = match (stranded, homes.obstacle(name)) {
+            (Some(home), _) if home != name => Err(RejectReason::Disks(home.clone())),
+            (_, Some(reason)) => Err(reason),
             _ => judge(view, (system, way), needs, (name, node, load)).map(|share| Share { apart, together, ..share }),
         };
         (name.clone(), share)

@@ -72,6 +72,13 @@ pub enum RejectReason {
     GoingDown,
     /// The disks of the system are on this other node, which is offline.
     Disks(Name),
+    /// The files of a share of the system are in a local pool of another node.
+    ShareElsewhere {
+        /// Name of the share.
+        share: Name,
+        /// The node with its files.
+        home: Name,
+    },
     /// The tags of the node do not match the field `only` of the system. Contains the text.
     Tags(String),
     /// The node can take the system only while that is off. Contains the difference between the two nodes.
@@ -183,6 +190,9 @@ impl fmt::Display for RejectReason {
             Self::GoingDown => f.write_str("is being upgraded, rebooted or shut down"),
             Self::Drained(node) => write!(f, "is drained (acpctl node undrain {node})"),
             Self::Disks(node) => write!(f, "does not have its disks, which are on {node}, and {node} is offline"),
+            Self::ShareElsewhere { share, home } => {
+                write!(f, "does not have the files of share {share}, which are in a local pool of {home}")
+            }
             Self::NotLive(difference) => write!(f, "{difference}, so it can take the system only while that is off"),
             Self::NoKvm => f.write_str("has no working KVM (acpctl health)"),
             Self::Tags(reason) => f.write_str(reason),

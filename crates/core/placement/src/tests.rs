@@ -1,4 +1,5 @@
 mod balance;
+mod local_shares;
 
 use acp_wire_api::hypervisor::MachineHost;
 use std::{

@@ -65,6 +65,8 @@ pub struct Prerequisite {
     pub full: BTreeMap<Name, String>,
     /// For a mapping: the number of working devices on each node.
     pub devices: BTreeMap<Name, usize>,
+    /// For a share in a pool that is local to each node: the nodes that are known to have files of it.
+    pub local_files: Option<BTreeSet<Name>>,
 }
 
 /// An existing or planned system.

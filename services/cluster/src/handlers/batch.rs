@@ -140,6 +140,7 @@ pub(super) async fn apply(app: Arc<App>, call: Call<ApplyBatch>) -> Result<Empty
     }
     for action in &batch.actions {
         app.check_mirror(action).await?;
+        app.check_shares(&call.caller, action).await?;
     }
     let known = batch.objects.iter().filter_map(|uid| Some((*uid, batch.before.get(*uid)?.version)));
     let versions = known.chain(batch.versions).collect::<BTreeMap<_, _>>().into_iter().collect();

@@ -268,6 +268,7 @@ impl App {
             let (asked, is_job) = (action.clone(), caller.is_delegated());
             self.database.look(move |state| state.check_volume_users(&asked, is_job)).await??;
         }
+        self.check_shares(caller, action).await?;
         self.check_mapping(action).await?;
         self.check_project(action).await?;
         self.keeps_an_admin(caller, action).await?;

@@ -158,6 +158,9 @@ impl App {
         self.check_project(action).await?;
         let asked = step.spec.as_ref().filter(|asked| kind == Kind::System && asked["node"].is_null());
         let placed = asked.filter(|_| step.action == PlanAction::Create && !self.peers.borrow().is_alone());
+        if placed.is_none() {
+            self.check_share_node(caller, &preview).await?;
+        }
         match (action, after) {
             (Action::Create { .. }, Some(after)) => {
                 let mut spec = Value::clone(&after.value);

@@ -24,6 +24,7 @@ use super::{
 pub(super) async fn promote(app: Arc<App>, call: Call<PromoteReplica>) -> Result<Empty, Failure> {
     let request = &call.request;
     let no_quorum = catch_up(&app).await?;
+    app.check_shares_follow(&call.caller, &request.system).await?;
     // A promotion that would be refused must not replace the voters.
     let (source, _action) = prepare(&app, request).await?;
     if let Some(no_quorum) = no_quorum {

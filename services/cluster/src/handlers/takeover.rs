@@ -16,6 +16,7 @@ use super::{App, lost_quorum, objects::key, promotion::check_volumes};
 
 pub(super) async fn take_over(app: Arc<App>, call: Call<TakeOverSystem>) -> Result<Empty, Failure> {
     let no_quorum = lost_quorum::catch_up(&app).await?;
+    app.check_shares_follow(&call.caller, &call.request.name).await?;
     // A takeover that would be refused must not replace the voters.
     let (source, action) = prepare(&app, &call.request).await?;
     if let Some(no_quorum) = no_quorum {

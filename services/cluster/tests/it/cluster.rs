@@ -210,6 +210,32 @@ async fn taken_out(near: &Node) {
     wait_for_async("the departure", LIMIT, look).await.expect("it is said");
 }
 
+#[tokio::test]
+async fn a_system_is_refused_on_another_node_than_its_local_share() {
+    let pair = Pair::start().await;
+    pair.enter().await.expect("the far hub answers");
+    let near = &pair.near;
+    near.create(Kind::Pool, "bulk", json!({})).await.expect("a pool");
+    near.create(Kind::Share, "docs", json!({"pool": "bulk"})).await.expect("a share");
+    let with_docs = |node: &str| json!({"node": node, "shares": {"docs": {}}});
+    let first =
+        Action::Create { kind: Kind::System, name: valid("first"), uid: Uid::from_u128(0x300), spec: with_docs("n2") };
+    assert_eq!(pair.far.order("test", "", first).expect("ordered").refused, None);
+
+    let created = near.create(Kind::System, "second", with_docs("n1")).await.expect_err("its files are on n2");
+    let uid = near.create(Kind::System, "second", on_n1()).await.expect("without the share").uid;
+    let patch = json!({"shares": {"docs": {}}});
+    let request = api::UpdateRequest { kind: Kind::System, uid, patch, runtime: None, if_version: None };
+    let changed = near.service().call::<api::Update>(request).await.expect_err("its files are on n2");
+    for failure in [created, changed] {
+        assert!(failure.message.contains("share docs, which are in a local pool of n2"), "{failure}");
+    }
+
+    let request = api::TakeOverSystemRequest { name: valid("first"), target: valid("n1"), backup: Some("1".into()) };
+    let failure = near.service().call::<api::TakeOverSystem>(request).await.expect_err("the files would stay behind");
+    assert!(failure.message.ends_with("acpctl recover node n2 --systems first"), "{failure}");
+}
+
 fn on_n1() -> serde_json::Value {
     let mut spec = system();
     spec["node"] = json!("n1");
