@@ -21,7 +21,7 @@ use acp_wire_api::{
     backup::{FilesRequest, ListFilesReply, ReadFilesReply},
     storage::{ListLayers, ListLayersRequest},
 };
-use acp_wire_model::system::SystemSpec;
+use acp_wire_model::system::{DiskSpec, SystemSpec};
 use tokio::time::timeout;
 
 use crate::{
@@ -131,21 +131,24 @@ async fn open(api: &Api, request: &FilesRequest) -> Result<OpenPath, Failure> {
     // With `--filesystem`, the user looks at a disk as it is.
     let is_mapped = spec.is_container() && request.filesystem.is_none();
     let location = is_mapped.then(|| container::locate(&spec, &request.path)).transpose()?;
+    disks.sort_by_key(|(name, _source)| {
+        let slot = disk_spec(&spec, request, name).and_then(|disk| disk.slot);
+        (slot.is_none(), slot.map(|slot| slot.get()))
+    });
     if let Some(container::Location { disk: (name, disk), .. }) = &location {
-        // A backup names its disks, and a snapshot their volumes.
-        disks.retain(
-            |(its, _source)| if request.snapshot.is_some() { disk.volume.as_ref() == Some(its) } else { its == *name },
-        );
+        disks.retain(|(its, _source)| disk_spec(&spec, request, its) == Some(*disk));
         if disks.is_empty() {
             return Err(Failure::not_found(format!("{} is on disk {name}, which did not exist then", request.path)));
         }
     }
+    let specs: Vec<_> = disks.iter().map(|(name, _source)| disk_spec(&spec, request, name)).collect();
     let found = async {
         let mut fish = Guestfish::start(api, disks).await?;
-        let (mut notes, choices) = mounting::mount(&mut fish, request).await?;
+        let mounts = mounting::mount(&mut fish, request, &specs).await?;
+        let mut notes = mounts.notes.clone();
         let wanted = location.as_ref().map_or(std::slice::from_ref(&request.path), |location| &location.paths[..]);
         notes.extend(location.as_ref().map(|location| location.note.clone()));
-        let choices = if is_mapped { "use a path without symbolic links" } else { &choices };
+        let choices = if is_mapped { "use a path without symbolic links" } else { &mounts.choices };
         let mut existing = None;
         for path in wanted {
             existing = fish.ask(&format!("realpath {}", quoted(path))).await?.pop();
@@ -153,6 +156,7 @@ async fn open(api: &Api, request: &FilesRequest) -> Result<OpenPath, Failure> {
                 break;
             }
         }
+        mounts.check(existing.as_ref().unwrap_or(&request.path))?;
         let Some(path) = existing else {
             let hints: String = notes.iter().map(|note| format!("; {note}")).collect();
             return Err(Failure::not_found(format!("{} does not exist; {choices}{hints}", request.path)));
@@ -165,10 +169,17 @@ async fn open(api: &Api, request: &FilesRequest) -> Result<OpenPath, Failure> {
     timeout(OPEN_LIMIT, found).await.map_err(late)?
 }
 
-/// Returns the spec of the system, and the disks of the backup or the snapshot, the root disk first. A snapshot has no spec of
-/// its own.
+/// Finds a disk of [`sources`] in the spec. A backup names its disks, and a snapshot their volumes.
+fn disk_spec<'a>(spec: &'a SystemSpec, request: &FilesRequest, name: &Name) -> Option<&'a DiskSpec> {
+    match request.snapshot {
+        Some(_) => spec.disks.0.values().find(|disk| disk.volume.as_ref() == Some(name)),
+        None => spec.disks.0.get(name),
+    }
+}
+
+/// Returns the spec of the system, and the disks of the backup or the snapshot. A snapshot has no spec of its own.
 async fn sources(api: &Api, request: &FilesRequest) -> Result<(SystemSpec, Vec<(Name, Source)>), Failure> {
-    let (spec, mut disks): (_, Vec<(Name, Source)>) = match (&request.repository, &request.snapshot) {
+    Ok(match (&request.repository, &request.snapshot) {
         (Some(repository), None) => {
             let repository = api.repository(repository).await?;
             let (_system, all) =
@@ -201,7 +212,5 @@ async fn sources(api: &Api, request: &FilesRequest) -> Result<(SystemSpec, Vec<(
                 "give either a repository, optionally with a time and a cluster, or a snapshot",
             ));
         }
-    };
-    disks.sort_by_key(|(name, _source)| (!name.as_str().ends_with("root"), name.clone()));
-    Ok((spec, disks))
+    })
 }

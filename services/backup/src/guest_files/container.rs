@@ -24,7 +24,9 @@ pub(super) fn locate<'a>(spec: &'a SystemSpec, path: &str) -> Result<Location<'a
     let mounted = || spec.disks.0.iter().filter_map(|disk| Some((disk, disk.1.mount.as_deref()?)));
     let above = mounted().filter_map(|(disk, mount)| Some((disk, mount, Path::new(path).strip_prefix(mount).ok()?)));
     let all = mounted().map(|(_disk, mount)| mount).collect::<Vec<_>>().join(", ");
-    let Some((disk, mount, rest)) = above.max_by_key(|(_disk, mount, _rest)| mount.len()) else {
+    let nearest = above.max_by_key(|(_disk, mount, _rest)| mount.len());
+    check_shares(spec, path, nearest.map_or("", |(_disk, mount, _rest)| mount))?;
+    let Some((disk, mount, rest)) = nearest else {
         return Err(Failure::not_found(format!("{path} is on none of the container's disks, which are at {all}")));
     };
     // These are the directories in which `acp-container` keeps the files.
@@ -37,6 +39,22 @@ pub(super) fn locate<'a>(spec: &'a SystemSpec, path: &str) -> Result<Location<'a
     };
     let paths = paths.iter().map(|path| path.trim_end_matches('/').to_owned()).collect();
     Ok(Location { disk, paths, note })
+}
+
+/// Refuses a path in a share that is mounted below the disk at `disk_mount`. That disk may have outdated files there.
+fn check_shares(spec: &SystemSpec, path: &str, disk_mount: &str) -> Result<(), Failure> {
+    let all = spec.shares.0.iter().flat_map(|(share, used)| used.mounts().into_iter().map(move |one| (share, one)));
+    let above =
+        all.filter(|(_share, one)| one.mount.len() > disk_mount.len() && Path::new(path).starts_with(&one.mount));
+    let Some((share, used)) = above.max_by_key(|(_share, one)| one.mount.len()) else { return Ok(()) };
+    let rest = Path::new(path).strip_prefix(&used.mount).unwrap_or(Path::new(""));
+    let inside = Path::new("/").join(used.subpath.unwrap_or_default()).join(rest).display().to_string();
+    let own = spec.disks.0.values().find(|disk| disk.volume.as_ref() == Some(share));
+    let remedy = match own.and_then(|disk| disk.mount.as_ref()) {
+        Some(hidden) => format!("its volume is a disk of this container, so read {hidden}{inside}"),
+        None => format!("read {inside} of REPOSITORY/share/{share}, or of the container that has its volume as a disk"),
+    };
+    Err(Failure::precondition(format!("{path} is in share {share}; {remedy}")))
 }
 
 /// Lists where a path is if it, or a directory above it, is a `VOLUME` of the image.
@@ -64,6 +82,10 @@ mod tests {
         assert_eq!(place(&spec, "/srv/data/").as_deref(), Some("data:/files"));
         let own = "own:/volumes/%2Fsrv%2Fdatabase /volumes/%2Fsrv/database /layer/written/srv/database";
         assert_eq!(place(&spec, "/srv/database").as_deref(), Some(own));
+        spec.shares = serde_json::from_value(json!({ "db": { "mount": "/srv", "subpath": "a" } })).expect("shares");
+        let refusal = locate(&spec, "/srv/database").expect_err("the share hides the files of the disk");
+        assert!(refusal.message.contains("/a/database of REPOSITORY/share/db"), "{refusal}");
+        assert_eq!(place(&spec, "/srv/data/").as_deref(), Some("data:/files"));
         spec.disks.0.retain(|name, _disk| name.as_str() != "own");
         assert_eq!(place(&spec, "/etc"), None);
     }

@@ -105,7 +105,8 @@ impl Guestfish {
             if timeout(SILENCE, (&mut self.connection).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)).await?? == 0 {
                 return Err(io::Error::other("guestfish has ended"));
             }
-            let line = String::from_utf8_lossy(&line).trim_end_matches('\n').replace(char::is_control, "?");
+            let line =
+                String::from_utf8_lossy(&line).trim_end_matches('\n').replace('\t', " ").replace(char::is_control, "?");
             self.has_cut = bytes > OUTPUT_BYTES_MAX;
             if line == self.end {
                 return Ok(lines);
