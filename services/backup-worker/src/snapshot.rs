@@ -29,6 +29,7 @@ const UNTIL: &str = "until=";
 const KIND: &str = "kind=";
 const GENERATION: &str = "generation=";
 const RUNNING: &str = "running";
+const BEFORE_RESTORE: &str = "before-restore";
 const OMITTED_DISK: &str = "omitted-disk=";
 const IMAGE: &str = "image=";
 const UNREADABLE: &str = "unreadable=";
@@ -51,6 +52,7 @@ pub(crate) fn create(node: &str, state: &BackedUpState, disks: &[(Name, u64)]) -
     add(KIND, &state.kind.name());
     add(GENERATION, &state.generation);
     state.was_running.then(|| add(RUNNING, &""));
+    state.is_before_restore.then(|| add(BEFORE_RESTORE, &""));
     state.omitted_disks.iter().for_each(|disk| add(OMITTED_DISK, disk));
     state.images.iter().for_each(|image| add(IMAGE, image));
     add(INCOMPLETE, &"");
@@ -103,6 +105,7 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
         kind: BackupKind::named(tag(snapshot, KIND).unwrap_or("system"))?,
         generation: tag(snapshot, GENERATION).and_then(|number| number.parse().ok()).unwrap_or_default(),
         was_running: snapshot.tags.contains(RUNNING),
+        is_before_restore: snapshot.tags.contains(BEFORE_RESTORE),
         omitted_disks: all(OMITTED_DISK).filter_map(|name| name.parse().ok()).collect(),
         images: all(IMAGE).filter_map(|image| image.parse().ok()).collect(),
         cluster: uid(CLUSTER)?,
@@ -146,6 +149,7 @@ mod tests {
             kind: BackupKind::Share,
             generation: 2,
             was_running: true,
+            is_before_restore: true,
             omitted_disks: vec!["data".parse().expect("a name")],
             images: vec![Uid::from_u128(6)],
         };

@@ -64,26 +64,58 @@ pub(crate) struct JobDetail {
     pub(crate) snapshot: Option<Name>,
 }
 
-/// Starts the job.
+/// The backups of one job, in the order in which it makes them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Orders {
+    #[serde(flatten)]
+    pub(crate) first: JobDetail,
+    /// The other data that the system of the first one writes to, each with its name in the repository.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) further: Vec<(String, JobDetail)>,
+}
+
+/// Starts the job for one backup.
 pub(crate) fn start(
     api: &Api,
     repository: &Repository,
     system: &Name,
     order: JobDetail,
 ) -> Result<StartedJob, Failure> {
-    api.start((VERB, Kind::Backup, &format!("{}/{}", repository.name, order.kind.path(system))), order, run)
+    start_all(api, repository, system, Orders { first: order, further: Vec::new() })
+}
+
+/// Starts the job for a backup and those that belong to it.
+pub(crate) fn start_all(
+    api: &Api,
+    repository: &Repository,
+    system: &Name,
+    orders: Orders,
+) -> Result<StartedJob, Failure> {
+    api.start((VERB, Kind::Backup, &format!("{}/{}", repository.name, orders.first.kind.path(system))), orders, run)
 }
 
 /// Performs the job. If the daemon shuts down, the job is started again afterwards.
-pub(crate) async fn run(api: Api, job: JobHandle, order: JobDetail) {
+pub(crate) async fn run(api: Api, job: JobHandle, Orders { first, further }: Orders) {
+    let all = async {
+        attempt(&api, &job, &first).await?;
+        for (path, order) in &further {
+            attempt(&api, &job, order).await.map_err(|failure| failure.context(format!("cannot back up {path}")))?;
+        }
+        Ok(())
+    };
+    job.finish(all.await);
+}
+
+/// Makes one backup, and records its result.
+async fn attempt(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Failure> {
     let result = tokio::select! {
         () = job.cancelled() => Err(Failure::new(Code::Cancelled, "the backup was cancelled")),
-        result = perform(&api, &job, &order) => result,
+        result = perform(api, job, order) => result,
     };
     if let Ok(repository) = api.repository_by_id(order.repository).await {
         repository.note(order.system, &result);
     }
-    job.finish(result);
+    result
 }
 
 async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Failure> {

@@ -9,7 +9,7 @@ use acp_wire_api::{
     jobs::StartedJob,
     plan::Plan,
 };
-use acp_wire_model::{Kind, repository::BackupKind};
+use acp_wire_model::{Kind, Object, repository::BackupKind};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -115,11 +115,14 @@ pub(crate) async fn prepare(
     if present.is_some() && request.pool.is_some() && kind == Kind::Share {
         return Err(Failure::invalid("pool: only a new share can be in another pool; add --as NAME"));
     } else if let Some(share) = present.as_ref().filter(|_| kind == Kind::Share && !if_empty) {
-        shares::check_unused(&api, share).await?;
+        check_replaceable(&api, &repository, share).await?;
     }
     let effect = match kind {
         Kind::Share if !if_empty => {
-            format!("the files of share {name} on {here} are replaced by those of {}", WallTime(backup.state.taken_ms))
+            let taken = WallTime(backup.state.taken_ms);
+            format!(
+                "the files of share {name} on {here} are kept as a backup for a week, and replaced by those of {taken}"
+            )
         }
         Kind::Image if images::is_here(&api, &name).await? => format!("{here} already has image {name}"),
         _ => format!("{kind} {name} is restored on {here}"),
@@ -152,9 +155,24 @@ pub(crate) async fn prepare(
     }))
 }
 
+/// Refuses to replace the files of a share if the repository cannot keep them, or while systems use them.
+async fn check_replaceable(api: &Api, repository: &Repository, share: &Object) -> Result<(), Failure> {
+    if repository.spec.read_only {
+        return Err(Failure::invalid(format!(
+            "repository {} is read-only, so it cannot keep the present files of share {}; to restore into a new or empty \
+             share, add --as NAME",
+            repository.name, share.name
+        )));
+    }
+    shares::check_unused(api, share).await
+}
+
 pub(crate) async fn run(api: Api, job: JobHandle, order: JobDetail) {
     let work = async {
         let repository = api.repository_by_id(order.repository).await?;
+        if order.backup.state.kind == BackupKind::Share && !order.if_empty {
+            shares::keep_present_files(&api, &job, &repository, &order.name).await?;
+        }
         job.step("waiting for another restore", None);
         let _turn = repository.shared.restoring.lock().await;
         job.step("fetching the files", None);

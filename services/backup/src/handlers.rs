@@ -85,18 +85,11 @@ async fn create_backup(api: Api, call: Call<CreateBackup>) -> Result<PreparedCal
     }
     let (repository, kind) = (api.repository(&request.repository).await?, request.kind.unwrap_or_default());
     repository.check_writable()?;
-    let (system, notes) = match kind {
+    let (system, mut notes) = match kind {
         BackupKind::System => {
             let system = api.system(request.system.as_str()).await?;
             let unreadable = |error| Failure::internal(format!("system {}: {error}", system.name));
-            let (mut spec, mut notes) = (system.spec_as::<SystemSpec>().map_err(unreadable)?, Vec::new());
-            for share in api.list(Kind::Share).await?.iter().filter(|share| share.spec["volume"].is_string()) {
-                let is_used = spec.shares.0.remove(&crate::api::to_name(&share.name)?).is_some();
-                let is_elsewhere = is_used
-                    && !spec.disks.0.values().any(|disk| serde_json::json!(disk.volume) == share.spec["volume"]);
-                notes.extend(is_elsewhere.then(|| crate::shares::is_in_other_backups(share)));
-            }
-            (system.uid, [omissions(&spec), notes].concat())
+            (system.uid, omissions(&system.spec_as::<SystemSpec>().map_err(unreadable)?))
         }
         BackupKind::Image if request.keep_ms.is_some() => {
             return Err(Failure::invalid("keep_ms: the backup of an image is kept while anything needs it"));
@@ -123,9 +116,19 @@ async fn create_backup(api: Api, call: Call<CreateBackup>) -> Result<PreparedCal
     };
     let name = format!("{}/{}", repository.name, kind.path(&request.system));
     api.jobs.admit(Kind::Backup, &name)?;
-    let plan = Plan { warnings: notes.clone(), ..Plan::effect(format!("backup {name} is created")) };
+    let mut further = Vec::new();
+    // The job of a stack stores the shares itself, once and after all volumes.
+    if kind == BackupKind::System && !call.caller.is_delegated() {
+        let (backups, left_out) = crate::shares::further_backups(&api, &order).await?;
+        further = backups;
+        notes.extend(left_out);
+    }
+    let names = [name].into_iter().chain(further.iter().map(|(path, _order)| format!("{}/{path}", repository.name)));
+    let effects = names.map(|name| format!("backup {name} is created")).collect();
+    let plan = Plan { effects, warnings: notes.clone(), ..Plan::default() };
     Ok(PreparedCall::new(plan.without_checking("whether the repository can store it"), async move {
-        create::start(&api, &repository, &request.system, order).map(|started| StartedJob { notes, ..started })
+        let started = create::start_all(&api, &repository, &request.system, create::Orders { first: order, further });
+        started.map(|started| StartedJob { notes, ..started })
     }))
 }
 
@@ -162,6 +165,7 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
         order.missing = draft.references.missing;
         order.data = draft.references.data;
     }
+    notes.extend(crate::shares::check_restore(&api, &selection).await?);
     let mut plan = Plan { warnings: notes.clone(), ..Plan::default() };
     if call.context.is_plan {
         plan = plan::describe(&api, &request, &selection, plan).await?;

@@ -323,7 +323,8 @@ async fn remove_expired(api: &Api, repository: &Repository, all: &[Series]) -> R
     needed.extend(all.iter().flat_map(|series| &series.backups).flat_map(|backup| &backup.state.images));
     let (record, mut unused_images, mut backups) = (repository.record(), BTreeMap::new(), Vec::new());
     for series in all.iter().filter(|series| series.from.is_none()) {
-        let mut newest = series.backups.iter().rfind(|backup| maintenance::is_intact(backup)).or(series.backups.last());
+        let regular = || series.backups.iter().rev().filter(|backup| !backup.state.is_before_restore);
+        let mut newest = regular().find(|backup| maintenance::is_intact(backup)).or(regular().next());
         let is_image = series.kind == BackupKind::Image;
         if is_image && !needed.contains(&series.system) {
             let since_ms = *unused_images

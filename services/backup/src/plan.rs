@@ -10,9 +10,7 @@ use acp_wire_api::{
 
 use crate::{
     api::Api,
-    create::OBJECTS_FILE,
     deleted_disks::DeletedDisks,
-    files::from_file,
     new_system::backed_up,
     parents::{common, has_layer},
     restore::read,
@@ -24,20 +22,7 @@ use crate::{
 pub(crate) async fn notes(selection: &Selection) -> Vec<String> {
     let Selection { repository, backup, .. } = selection;
     let mut notes = match backed_up(repository, backup).await {
-        Ok((_object, mut spec)) => {
-            let stored = async {
-                from_file::<Vec<acp_wire_model::Object>>(
-                    OBJECTS_FILE,
-                    crate::new_system::read(repository, &backup.id, OBJECTS_FILE).await?,
-                )
-            };
-            let stored = stored.await.unwrap_or_default();
-            // Volumes have no backups of their own.
-            spec.shares.0.retain(|name, _share| {
-                !stored.iter().any(|one| one.name == name.as_str() && one.spec["volume"].is_string())
-            });
-            omissions(&spec)
-        }
+        Ok((_object, spec)) => omissions(&spec),
         // The disks may still be intact, and a restore in place needs nothing else.
         Err(failure) => vec![format!("cannot tell what the backup leaves out: {}", failure.message)],
     };

@@ -52,8 +52,8 @@ pub(crate) fn data_of(repository: &Repository, system: &StoredBackup, objects: &
     let all = repository.listed().unwrap_or_default();
     let newest = |object: &Object| {
         let is_of_node = |one: &StoredBackup| one.state.identity.is_none() || one.node == system.node;
-        let found =
-            all.iter().rfind(|one| one.state.system == object.uid && one.damage.is_none() && is_of_node(one))?;
+        let is_usable = |one: &StoredBackup| one.damage.is_none() && !one.state.is_before_restore;
+        let found = all.iter().rfind(|one| one.state.system == object.uid && is_usable(one) && is_of_node(one))?;
         Some((name_of(object).ok()?, found.clone()))
     };
     objects.iter().filter_map(newest).collect()

@@ -113,15 +113,18 @@ pub(crate) async fn backups(
             backup.warning = format!("damaged: {}", damage.cause);
         } else if !backup.unreadable.is_empty() {
             backup.warning = format!("partial: it lacks {}", backup.unreadable.join("; "));
+        } else if backup.state.is_before_restore {
+            backup.warning = format!("the files that a restore has replaced; to select them: --at {:.8}", backup.id);
         }
     }
     Ok((uid, backups))
 }
 
-/// Finds the last backup whose id or time begins with this text.
+/// Finds the last backup whose id or time begins with this text. The files from before a restore need their id.
 pub(crate) fn find<'a>(backups: &'a [StoredBackup], at: &str, system: &Name) -> Result<&'a StoredBackup, Failure> {
     let is_it = |backup: &&StoredBackup| {
-        backup.id.starts_with(at) || WallTime(backup.state.taken_ms).to_string().starts_with(at)
+        let has_time = WallTime(backup.state.taken_ms).to_string().starts_with(at);
+        (!at.is_empty() && backup.id.starts_with(at)) || (has_time && !backup.state.is_before_restore)
     };
     backups.iter().rfind(is_it).ok_or_else(|| match at {
         "" => Failure::not_found(format!("there is no backup of {system}")),

@@ -3,8 +3,12 @@
 use std::os::fd::OwnedFd;
 
 use acp_base::{Code, Failure, Name, Uid};
+use acp_core_system::coverage::{ShareCoverage, share_coverage};
+use acp_io_daemon::wall_now;
+use acp_io_jobs::JobHandle;
 use acp_io_rpc::{Unit, socket_pair};
 use acp_wire_api::{
+    backup::BackedUpState,
     backup::worker::{BackupRequest, RestoreTree, RestoreTreeRequest},
     framework::SpawnUnitRequest,
     storage::{OpenShare, ShareRequest},
@@ -12,17 +16,22 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind, Object,
     repository::{BackupKind, share_identity},
-    share::HostPath,
-    system::{SystemState, SystemStatus},
+    share::{HostPath, ShareSpec},
+    system::{SystemSpec, SystemState, SystemStatus},
 };
 
 use crate::{
     api::{Api, to_name},
     bandwidth::AtEnd,
-    create::conclude,
+    create::{JobDetail, conclude},
     destination::{BACKUP_LIMIT, Destination},
+    new_system::backed_up,
     repository::Repository,
+    selection::Selection,
 };
+
+/// Time for which the files that a restore has replaced are kept, in milliseconds: a week, like the disks of a system.
+const BEFORE_RESTORE_KEEP_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Returns whether all nodes see the same files of a share.
 pub(crate) async fn is_shared(api: &Api, share: &Object) -> Result<bool, Failure> {
@@ -56,20 +65,71 @@ pub(crate) async fn check_writer(api: &Api, share: &Name) -> Result<(), Failure>
     }
 }
 
-/// Says where the files of a share with a volume are backed up.
-pub(crate) fn is_in_other_backups(share: &Object) -> String {
-    let volume = share.spec["volume"].as_str().unwrap_or_default();
-    format!("the files of share {} are in the backups of the container that has the volume {volume}", share.name)
-}
-
 /// Refuses a share with a volume.
 pub(crate) async fn check_own_backups(api: &Api, share: &Name) -> Result<(), Failure> {
-    match api.find(Kind::Share, share.as_str()).await?.filter(|share| share.spec["volume"].is_string()) {
-        Some(share) => {
-            Err(Failure::precondition(format!("{}; to find it: acpctl volume list", is_in_other_backups(&share))))
-        }
+    match api.find(Kind::Share, share.as_str()).await?.and_then(|share| share.spec_as::<ShareSpec>().ok()?.volume) {
+        Some(volume) => Err(Failure::precondition(format!(
+            "the files of share {share} are in the backups of the container that has the volume {volume}; to find it: \
+             acpctl volume list"
+        ))),
         None => Ok(()),
     }
+}
+
+/// Returns the backups that must follow that of a system, and notes about the shares that they leave out.
+pub(crate) async fn further_backups(
+    api: &Api,
+    first: &JobDetail,
+) -> Result<(Vec<(String, JobDetail)>, Vec<String>), Failure> {
+    let system = api.system(&first.system.to_string()).await?;
+    let (shares, systems) = (api.list(Kind::Share).await?, api.systems(Vec::new()).await?);
+    let ShareCoverage { stored, notes } = share_coverage(&system, &shares, &systems);
+    let order = |object: &Object| {
+        let kind = if object.kind == Kind::Share { BackupKind::Share } else { BackupKind::System };
+        Ok((
+            kind.path(&to_name(&object.name)?),
+            JobDetail { kind, system: object.uid, snapshot: None, ..first.clone() },
+        ))
+    };
+    Ok((stored.into_iter().map(order).collect::<Result<_, Failure>>()?, notes))
+}
+
+/// Names the shares that keep their present files when a system is restored. Refuses a takeover that would leave one behind.
+pub(crate) async fn check_restore(api: &Api, selection: &Selection) -> Result<Vec<String>, Failure> {
+    let Selection { repository, backup, system, new, failed_node } = selection;
+    let (system, spec) = match new {
+        Some(new) if new.is_copy => return Ok(Vec::new()),
+        Some(_deleted) => backed_up(repository, backup).await?,
+        None => {
+            let system = api.system(&system.to_string()).await?;
+            let spec = system.spec_as::<SystemSpec>();
+            (system, spec.map_err(|error| Failure::internal(format!("the spec cannot be read: {error}")))?)
+        }
+    };
+    let (stored, mut notes) = (repository.listed().unwrap_or_default(), Vec::new());
+    for name in spec.shares.0.keys() {
+        let Some(share) = api.find(Kind::Share, name.as_str()).await? else { continue };
+        let Ok(ShareSpec { volume, path, read_only, .. }) = share.spec_as() else { continue };
+        if let Some(node) = failed_node
+            && !(path.is_some() && read_only)
+            && !is_shared(api, &share).await?
+        {
+            return Err(Failure::precondition(format!(
+                "cannot take over system {0} alone: the files of its share {name} are on {node}; to restore both: acpctl \
+                 recover node {node} --systems {0}",
+                system.name
+            )));
+        }
+        let has_backup = stored.iter().any(|one| one.state.system == share.uid && !one.state.is_before_restore);
+        let remedy = match (volume, has_backup) {
+            (Some(volume), _) if spec.disks.0.values().any(|disk| disk.volume.as_ref() == Some(&volume)) => continue,
+            (Some(volume), _) => format!("to get earlier ones, restore the container that has the volume {volume}"),
+            (None, true) => format!("to restore them: acpctl backup restore {}/share/{name}", repository.name),
+            (None, false) => format!("repository {} has no backup of it", repository.name),
+        };
+        notes.push(format!("share {name} keeps its present files; {remedy}"));
+    }
+    Ok(notes)
 }
 
 /// Starts the helper for a share. Returns the connection to it, and a value that ends it.
@@ -104,11 +164,45 @@ async fn start_helper<'a>(
 
 /// Stores the files of the share of a job.
 pub(crate) async fn store(to: &Destination<'_>) -> Result<(), Failure> {
+    store_files(to, false).await
+}
+
+/// Backs up the files that a restore is about to replace. The caller must not hold the lock for restores.
+pub(crate) async fn keep_present_files(
+    api: &Api,
+    job: &JobHandle,
+    repository: &Repository,
+    name: &Name,
+) -> Result<(), Failure> {
+    job.step("waiting for another backup or restore", None);
+    let _turn = repository.shared.turn().await;
+    let share = find(api, name.as_str()).await?;
+    check_unused(api, &share).await?;
+    let order = JobDetail {
+        repository: repository.uid,
+        kind: BackupKind::Share,
+        system: share.uid,
+        schedule: None,
+        until_ms: Some(wall_now().0 + BEFORE_RESTORE_KEEP_MS),
+        snapshot: None,
+    };
+    let stored = async { store_files(&Destination::open(api, job, &order, repository).await?, true).await };
+    stored.await.map_err(|failure| Failure {
+        message: format!(
+            "share {name} is unchanged, because its present files cannot be backed up first: {}; to restore into a new \
+             share, add --as NAME",
+            failure.message
+        ),
+        ..failure
+    })
+}
+
+async fn store_files(to: &Destination<'_>, is_before_restore: bool) -> Result<(), Failure> {
     let share = find(to.api, &to.order.system.to_string()).await?;
     let (name, identity) = (to_name(&share.name)?, identity(to.api, &share).await?);
     let (helper, _end) = start_helper(to.api, &name, true).await?;
     let parent = to.stored(identity).last().map(|backup| backup.id.clone());
-    let state = to.state(BackupKind::Share, (share.uid, identity), name);
+    let state = BackedUpState { is_before_restore, ..to.state(BackupKind::Share, (share.uid, identity), name) };
     conclude(
         to,
         identity,
@@ -167,6 +261,8 @@ async fn replace(
     let (helper, _end) = start_helper(api, name, false).await?;
     let request = RestoreTreeRequest { backup: backup.to_owned(), if_empty };
     repository.worker().deadline(BACKUP_LIMIT).call_fds::<RestoreTree>(request, vec![helper]).await?;
+    // Storage then reports that this node has files, so that new systems with the share are placed here.
+    drop(api.service("storage").call_fds::<OpenShare>(ShareRequest { share: name.clone() }, Vec::new()).await);
     let mut record = repository.record();
     record.restored_shares.insert(share.uid, backup.to_owned());
     repository.save(&record)

@@ -1,24 +1,65 @@
 //! Coverage: the data that a backup leaves out, and the systems that a schedule cannot protect.
 
 use acp_base::{Name, listed};
-use acp_wire_model::{schedule::ScheduleSpec, system::SystemSpec};
+use acp_wire_model::{
+    Kind, Object,
+    notes::Notes,
+    repository::NO_BACKUP,
+    schedule::ScheduleSpec,
+    share::{ShareSpec, disk_with},
+    system::SystemSpec,
+};
 
 /// Maximum number of systems that a sentence names.
 const NAMED_MAX: usize = 5;
 
-/// Returns the data of a system that is not in its backups, as sentences.
+/// Returns the data on the disks and in the image of a system that is not in its backups, as sentences.
 pub fn omissions(spec: &SystemSpec) -> Vec<String> {
-    let shares = spec
-        .shares
-        .0
-        .keys()
-        .filter(|share| spec.disks.0.values().all(|disk| disk.volume.as_ref() != Some(share)))
-        .map(|share| format!("the files of share {share} have backups of their own, as share/{share}"));
     let omitted = spec.disks.0.iter().filter(|(_name, disk)| disk.backup == Some(false));
     let disks = omitted.map(|(name, _disk)| format!("disk {name} has backup=no, so its data is not in the backup"));
     let own_files = (spec.is_container() && !spec.has_own_disk() && !spec.container.read_only)
         .then(|| "files that the container writes outside of its disks are not in the backup".to_owned());
-    shares.chain(disks).chain(own_files).collect()
+    disks.chain(own_files).collect()
+}
+
+/// The data in the shares of a system, for a backup that a person requests.
+#[derive(Debug, Default, PartialEq)]
+pub struct ShareCoverage<'a> {
+    /// The containers whose volumes the system writes to, and then the directories that it writes to.
+    pub stored: Vec<&'a Object>,
+    /// Sentences about the other shares.
+    pub notes: Vec<String>,
+}
+
+/// Selects what must be stored after a system. `systems` are those of its node.
+pub fn share_coverage<'a>(system: &Object, shares: &'a [Object], systems: &'a [Object]) -> ShareCoverage<'a> {
+    let mounts = system.spec_as::<SystemSpec>().map(|spec| spec.shares.0).unwrap_or_default();
+    let mut coverage = ShareCoverage::default();
+    for (name, used) in &mounts {
+        let Some(share) = shares.iter().find(|share| share.name == name.as_str()) else { continue };
+        let Some(spec) = share.spec_as::<ShareSpec>().ok().filter(|_spec| disk_with(system, share).is_none()) else {
+            continue;
+        };
+        let source = if spec.volume.is_some() {
+            systems.iter().find(|holder| disk_with(holder, share).is_some())
+        } else {
+            Some(share)
+        };
+        let is_excluded = |object: &Object| Notes::of(&object.spec).tags.0.keys().any(|tag| tag.as_str() == NO_BACKUP);
+        let reason = match source {
+            None => "no container of this node has its volume".to_owned(),
+            Some(source) if is_excluded(source) => format!("{} {} has the tag {NO_BACKUP}", source.kind, source.name),
+            Some(_source) if spec.read_only || !used.is_writable() => format!("{} only reads it", system.name),
+            Some(source) => {
+                coverage.stored.extend((!coverage.stored.contains(&source)).then_some(source));
+                continue;
+            }
+        };
+        coverage.notes.push(format!("share {name} is not in this backup: {reason}"));
+    }
+    // Each file that a database names is then in the backup.
+    coverage.stored.sort_by_key(|object| object.kind == Kind::Share);
+    coverage
 }
 
 /// Returns whether a schedule does something for a system.
@@ -82,6 +123,36 @@ mod tests {
     fn system(name: &str, mut spec: Value) -> (String, SystemSpec) {
         spec["node"] = json!("n1");
         (name.to_owned(), serde_json::from_value(spec).expect("a spec"))
+    }
+
+    #[test]
+    fn a_manual_backup_includes_all_that_the_system_writes_to() {
+        let object = |kind: Kind, name: &str, spec: Value| -> Object {
+            let uid = acp_base::Uid::from_u128(1);
+            let object = json!({ "kind": kind, "name": name, "uid": uid, "version": 1, "spec": spec });
+            serde_json::from_value(object).expect("an object")
+        };
+        let shares = [
+            ("cache", json!({ acp_wire_model::notes::NOTES: { "tags": { NO_BACKUP: "" } } })),
+            ("docs", json!({})),
+            ("films", json!({})),
+            ("own", json!({ "pool": "default", "volume": "own" })),
+            ("uploads", json!({ "pool": "default", "volume": "uploads" })),
+        ];
+        let shares = shares.map(|(name, spec)| object(Kind::Share, name, spec));
+        let disk = |volume| json!({ "data": { "pool": "default", "volume": volume } });
+        let mounts = json!({ "cache": {}, "docs": {}, "films": { "read_only": true }, "own": {}, "uploads": {} });
+        let systems = [
+            object(Kind::System, "web", json!({ "node": "n1", "disks": disk("own"), "shares": mounts })),
+            object(Kind::System, "app", json!({ "node": "n1", "disks": disk("uploads") })),
+        ];
+        let ShareCoverage { stored, notes } = share_coverage(&systems[0], &shares, &systems);
+        assert_eq!(stored, [&systems[1], &shares[1]]);
+        let expected = [
+            "share cache is not in this backup: share cache has the tag no-backup",
+            "share films is not in this backup: web only reads it",
+        ];
+        assert_eq!(notes, expected);
     }
 
     #[test]

@@ -382,6 +382,9 @@ pub struct BackedUpState {
     /// IDs of the images that the system needs to start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<Uid>,
+    /// Whether these are the files of a share that a restore has replaced. Only its ID selects such a backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_before_restore: bool,
 }
 
 impl BackedUpState {
@@ -402,6 +405,7 @@ impl BackedUpState {
             was_running: false,
             omitted_disks: Vec::new(),
             images: Vec::new(),
+            is_before_restore: false,
         }
     }
 

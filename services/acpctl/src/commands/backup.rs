@@ -132,7 +132,7 @@ async fn restore_data(
     if is_plan {
         return session.out.done(&effect, &details).map(|()| crate::DONE);
     } else if !details.is_new {
-        session.confirm(&format!("restore the backup: {effect}, and the present ones are lost"))?;
+        session.confirm(&format!("restore the backup: {effect}"))?;
     }
     let started =
         acp.call::<RestoreBackup>(BACKUP, RestoreBackupRequest { at: Some(details.backup), ..request }).await?;

@@ -293,6 +293,7 @@ impl Rig {
             generation: 0,
             was_running: false,
             omitted_disks: Vec::new(),
+            is_before_restore: false,
             images: Vec::new(),
             identity: None,
             cluster: Uid::from_u128(self.cluster),

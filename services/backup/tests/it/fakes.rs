@@ -14,7 +14,7 @@ use acp_wire_api::{
         ReadFirmware, ReadFirmwareReply, SetBase,
     },
 };
-use acp_wire_model::{job::JobError, resource::Named, snapshot::Label};
+use acp_wire_model::{job::JobError, repository::BackupKind, resource::Named, share::OpenedShare, snapshot::Label};
 
 #[derive(Debug, Default)]
 struct State {
@@ -23,6 +23,8 @@ struct State {
     /// Parent of the disk in each call.
     parents: Vec<Option<String>>,
     base: Option<Uid>,
+    /// IDs of the backups from which shares were restored.
+    restored: Vec<String>,
     /// Error of the next backup.
     error: Option<Failure>,
     /// Whether the next backup does not end.
@@ -78,6 +80,10 @@ impl Fakes {
         std::mem::take(&mut self.state.lock().parents)
     }
 
+    pub(crate) fn restored(&self) -> Vec<String> {
+        self.state.lock().restored.clone()
+    }
+
     pub(crate) fn base(&self) -> Option<Uid> {
         self.state.lock().base
     }
@@ -102,7 +108,14 @@ impl Fakes {
 }
 
 fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
-    let methods = [ListLayers::NAME, OpenLayer::NAME, SetBase::NAME, NameSnapshot::NAME, ReadFirmware::NAME];
+    let methods = [
+        ListLayers::NAME,
+        OpenLayer::NAME,
+        SetBase::NAME,
+        NameSnapshot::NAME,
+        ReadFirmware::NAME,
+        storage::OpenShare::NAME,
+    ];
     let context = Context::for_test("storage", run, played(storage::interface(), &methods));
     let mut router = Router::new();
     router.once::<ReadFirmware, _, _>(|_call| std::future::ready(Ok(ReadFirmwareReply::default())));
@@ -132,6 +145,7 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         state.layers.retain(|layer| Some(layer.label.restore_point) == call.request.restore_point);
         std::future::ready(Ok(Empty {}))
     });
+    router.once_fds::<storage::OpenShare, _, _>(|_call| std::future::ready(Ok((OpenedShare::default(), Vec::new()))));
     router.once::<NameSnapshot, _, _>(|call| {
         std::future::ready(Ok(NameSnapshotReply { snapshot: call.request.snapshot }))
     });
@@ -159,8 +173,14 @@ fn start_hypervisor(run: &Path, state: &Arc<Mutex<State>>) -> Context {
 }
 
 fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
-    let methods =
-        [worker::Open::NAME, worker::List::NAME, worker::Backup::NAME, worker::Prune::NAME, worker::Forget::NAME];
+    let methods = [
+        worker::Open::NAME,
+        worker::List::NAME,
+        worker::Backup::NAME,
+        worker::Prune::NAME,
+        worker::Forget::NAME,
+        worker::RestoreTree::NAME,
+    ];
     let mut context = Context::for_test("backup-worker", run, played(worker::interface(), &methods));
     context.instance = Some("nas".to_owned());
     fs::create_dir_all(run.join("backup-worker")).expect("a directory for sockets");
@@ -171,6 +191,11 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
     let own = Arc::clone(state);
     router.once::<worker::Forget, _, _>(move |call| {
         own.lock().backups.retain(|backup| !call.request.backups.contains(&backup.id));
+        std::future::ready(Ok(Empty {}))
+    });
+    let own = Arc::clone(state);
+    router.once::<worker::RestoreTree, _, _>(move |call| {
+        own.lock().restored.push(call.request.backup);
         std::future::ready(Ok(Empty {}))
     });
     let own = Arc::clone(state);
@@ -186,7 +211,8 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
     router.stream::<worker::Backup, _, _>(move |call, _sink| {
         let own = Arc::clone(&own);
         async move {
-            assert_eq!(call.fds.len(), 2 * call.request.disks.len() + call.request.files.len());
+            let helpers = usize::from(call.request.state.kind == BackupKind::Share);
+            assert_eq!(call.fds.len(), 2 * call.request.disks.len() + call.request.files.len() + helpers);
             if std::mem::take(&mut own.lock().is_endless) {
                 return std::future::pending().await;
             }
@@ -198,7 +224,7 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
 }
 
 fn back_up(state: &mut State, request: BackupRequest) -> BackupReply {
-    assert!(state.is_held, "the layers can change");
+    assert!(state.is_held || request.disks.is_empty(), "the layers can change");
     state.parents.extend(request.disks.iter().map(|disk| disk.parent.clone()));
     if let Some(error) = state.error.take() {
         let error = Some(JobError::from(&error));

@@ -1,6 +1,7 @@
 //! The daemon with a real database, and fake disks, hypervisor and worker.
 
 mod fakes;
+mod shares;
 
 use std::sync::{
     Arc,
@@ -206,11 +207,11 @@ async fn a_backup_from_the_future_does_not_hide_later_ones() {
 async fn backup_reports_excluded_data() {
     let world = World::start().await;
     world.cluster.declare(Kind::Share, "uploads", json!({}));
-    world.cluster.change(Kind::System, "web", |spec| spec["shares"] = json!({"uploads": {}}));
+    world.cluster.change(Kind::System, "web", |spec| spec["shares"] = json!({"uploads": {"read_only": true}}));
     let request =
         CreateBackupRequest { repository: name("nas"), system: name("web"), keep_ms: None, kind: None, snapshot: None };
     let notes = world.client().call::<CreateBackup>(request).await.expect("it begins").notes;
-    assert_eq!(notes, ["the files of share uploads have backups of their own, as share/uploads"]);
+    assert_eq!(notes, ["share uploads is not in this backup: web only reads it"]);
     world.cluster.declare(Kind::System, "proxy", json!({"node": "test"}));
     world.begin("proxy").await.expect("the settings of a system without volumes are stored");
 }

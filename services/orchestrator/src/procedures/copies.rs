@@ -72,7 +72,7 @@ impl<'a> Copies<'a> {
                 },
                 |reply| reply.backups,
             );
-            let usable = all.into_iter().filter(|backup| {
+            let usable = all.into_iter().filter(|backup| !backup.state.is_before_restore).filter(|backup| {
                 backup.damage.is_none() && (kind == BackupKind::Image || backup.is_not_after(&self.at))
             });
             let source = |backup: acp_wire_api::backup::worker::StoredBackup| Source {

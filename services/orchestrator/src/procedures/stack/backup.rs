@@ -192,7 +192,8 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
             kind: transfer.of.kind,
         };
         let backups = acp.on(Some(&transfer.node)).call::<ListBackups>(BACKUP, request).await;
-        let backups = optional(backups)?.map(|reply| reply.backups).unwrap_or_default();
+        let mut backups = optional(backups)?.map(|reply| reply.backups).unwrap_or_default();
+        backups.retain(|backup| !backup.state.is_before_restore);
         // It was added after the last backup.
         if backups.is_empty() && only.is_none() {
             warnings.push(format!("{} has no backup, and keeps its data", transfer.path()));
@@ -216,9 +217,9 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
         let found = found.ok_or_else(|| {
             Failure::not_found(format!("{path} has no such backup; see: acpctl backup list {repository}"))
         })?;
-        let loss =
-            share.map(|_| format!("; the present files in {} are lost", granted.unwrap_or("it"))).unwrap_or_default();
-        effects.push(format!("{path} gets the data of {}{loss}", WallTime(found.state.taken_ms)));
+        let kept = share
+            .map(|_| format!("; the present files in {} are kept as a backup for a week", granted.unwrap_or("it")));
+        effects.push(format!("{path} gets the data of {}{}", WallTime(found.state.taken_ms), kept.unwrap_or_default()));
         transfer.restores = Some(found.id.clone());
         let request =
             RestoreBackupRequest { restart: transfer.of.kind.is_none(), ..transfer.restore_request(&found.id)? };

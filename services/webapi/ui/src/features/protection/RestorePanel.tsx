@@ -216,11 +216,11 @@ function Choice({
   );
 }
 
-/** Names the shares of a system, whose files no backup contains. */
+/** Names the shares of a system, whose files its restore does not change. */
 function Omissions({ system }: { system?: Resource<"system"> }) {
   const shares = Object.keys(system?.spec.shares ?? {});
   return shares.length ? (
-    <p className="warn small">Shares are not in the backup, and are not restored: {shares.join(", ")}.</p>
+    <p className="warn small">Existing shares keep their present files: {shares.join(", ")}.</p>
   ) : null;
 }
 

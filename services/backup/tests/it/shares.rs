@@ -1,0 +1,62 @@
+//! Backups and restores of the shares of a system.
+
+use acp_base::Failure;
+use acp_wire_api::backup::RestoreBackup;
+use acp_wire_model::Kind;
+use serde_json::json;
+
+use crate::World;
+
+/// Returns a world in which `web` writes to the share `uploads`, after a manual backup of `web`.
+async fn backed_up() -> World {
+    let world = World::start().await;
+    world.cluster.declare(Kind::Share, "uploads", json!({}));
+    world.cluster.change(Kind::System, "web", |spec| spec["shares"] = json!({"uploads": {}}));
+    world.back_up().await.expect("a backup");
+    world
+}
+
+async fn restore(world: &World, at: Option<&str>) -> Result<(), Failure> {
+    let request = json!({"repository": "nas", "kind": "share", "system": "uploads", "at": at});
+    let started = world.client().call::<RestoreBackup>(serde_json::from_value(request).expect("a request")).await?;
+    world.end(started.job.expect("a job")).await
+}
+
+#[tokio::test]
+async fn a_manual_backup_stores_the_shares_that_the_system_writes_to() {
+    let stored = backed_up().await.fakes.stored();
+    assert_eq!(Vec::from_iter(stored.iter().map(|backup| backup.state.path())), ["web", "share/uploads"]);
+}
+
+#[tokio::test]
+async fn the_files_that_a_restore_replaces_can_be_restored_by_their_id() {
+    let world = backed_up().await;
+    world.fakes.fail(Failure::unavailable("the server is away"));
+    let failure = restore(&world, None).await.expect_err("the present files cannot be kept");
+    assert!(
+        failure.message.starts_with("share uploads is unchanged") && world.fakes.restored().is_empty(),
+        "{failure}"
+    );
+
+    restore(&world, None).await.expect("restored");
+    let stored = world.fakes.stored();
+    let [_web, regular, replaced] = &stored[..] else { panic!("three backups: {stored:?}") };
+    assert!(replaced.state.is_before_restore && replaced.state.until_ms.is_some(), "{replaced:?}");
+    restore(&world, None).await.expect("the same again");
+    restore(&world, Some(&replaced.id)).await.expect("undone");
+    assert_eq!(world.fakes.restored(), [regular.id.as_str(), &regular.id, &replaced.id]);
+}
+
+#[tokio::test]
+async fn the_restore_of_a_system_offers_only_backups_of_shares_that_exist() {
+    let world = backed_up().await;
+    world.cluster.declare(Kind::Share, "later", json!({}));
+    world.cluster.change(Kind::System, "web", |spec| spec["shares"]["later"] = json!({}));
+    let request = serde_json::from_value(json!({"repository": "nas", "system": "web"})).expect("a request");
+    let notes = world.client().call::<RestoreBackup>(request).await.expect("it begins").notes;
+    let expected = [
+        "share later keeps its present files; repository nas has no backup of it",
+        "share uploads keeps its present files; to restore them: acpctl backup restore nas/share/uploads",
+    ];
+    assert_eq!(notes[notes.len() - 2..], expected);
+}
