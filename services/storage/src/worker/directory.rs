@@ -113,10 +113,13 @@ impl Root {
         self.pool.shared
     }
 
-    /// Returns whether a cached write could fail after it was acknowledged: in a full thin pool, or when the storage has evicted this
-    /// node. A direct write fails at once, and QEMU pauses its guest.
+    /// Returns whether the page cache is unsafe for disks. A cached write could fail after it was acknowledged: in a full thin pool,
+    /// or when the storage has evicted this node. A direct write fails at once, and QEMU pauses its guest. In a shared pool, the
+    /// target of a migration would also get an outdated length of a file from the cache, and read zeros beyond it.
     pub(super) const fn needs_direct_io(&self) -> bool {
-        matches!(self.pool.driver, PoolDriver::LvmThin | PoolDriver::Cephfs) || self.pool.driver.is_block()
+        self.pool.shared
+            || matches!(self.pool.driver, PoolDriver::LvmThin | PoolDriver::Nfs | PoolDriver::Cephfs)
+            || self.pool.driver.is_block()
     }
 
     /// Returns whether allocated blocks guarantee space, and can be released safely.

@@ -328,3 +328,15 @@ async fn an_abandoned_copy_is_removed() {
     let expected: &[&str] = if was_done { &["volumes/a.qcow2", "volumes/b.qcow2"] } else { &["volumes/a.qcow2"] };
     assert_eq!(rig.files(), expected);
 }
+
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn only_the_disks_of_shared_pools_bypass_the_page_cache() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    for (rig, is_direct) in [(Rig::sharing(directory.path()), true), (Rig::start(), false)] {
+        rig.create("a", Some(ByteSize::mib(1))).await.expect("made");
+        let (_layers, fds) = rig.open("a").await.expect("free");
+        let flags = rustix::fs::fcntl_getfl(&fds[0]).expect("an open file");
+        assert_eq!(flags.contains(rustix::fs::OFlags::DIRECT), is_direct);
+    }
+}
