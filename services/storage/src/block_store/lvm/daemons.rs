@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-use crate::block_store::{failure, require, run};
+use crate::block_store::{entries, failure, require, run};
 
 /// Debian's options of sanlock, and the line with which it turns the watchdog off.
 const SANLOCK_DEFAULTS: &str = "/etc/default/sanlock";
@@ -19,16 +19,38 @@ const WITHOUT_WATCHDOG: &str = "sanlock_opts=\"-w 0\"";
 const KILL_COMMAND: &str = "/etc/lvm/acp-disable-devices";
 const KILL_SETTING: &str = "global/lvmlockctl_kill_command";
 
+/// Identity of Intel's watchdog, which resets its host only after twice its time, and the first wdmd that is known to allow for that.
+const LATE_WATCHDOG: &str = "iTCO_wdt";
+const WDMD_FOR_LATE_WATCHDOG: [u32; 3] = [3, 9, 5];
+
 /// Returns an error if this host cannot use a shared volume group. Changes nothing.
 pub(super) fn check_host() -> io::Result<()> {
     require(&[("lvmlockd", "lvm2-lockd"), ("sanlock", "sanlock")])?;
     if Path::new("/dev/watchdog").exists() {
-        return Ok(());
+        return check_watchdogs(Path::new("/sys/class/watchdog"), &run("wdmd", &["--version"])?);
     }
     failure(
         "this node has no watchdog, which must reset it if it hangs with locks on the LUN: turn the watchdog on in its \
          firmware, or run: modprobe softdog && echo softdog >/etc/modules-load.d/softdog.conf",
     )
+}
+
+/// Returns an error if wdmd may use a watchdog that fires after other nodes have taken the locks of this one. wdmd tries several
+/// devices, so each one counts. `wdmd` is the output of `wdmd --version`.
+fn check_watchdogs(class: &Path, wdmd: &str) -> io::Result<()> {
+    let version = wdmd.split_whitespace().last().unwrap_or_default();
+    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
+    let is_late = |device: &String| {
+        fs::read_to_string(class.join(device).join("identity")).is_ok_and(|identity| identity.trim() == LATE_WATCHDOG)
+    };
+    if numbers[..] >= WDMD_FOR_LATE_WATCHDOG[..] || !entries(class)?.iter().any(is_late) {
+        return Ok(());
+    }
+    failure(format!(
+        "with wdmd {version}, the watchdog {LATE_WATCHDOG} resets this node a minute after another one may write to its disks; \
+         replace it by softdog, or by ipmi_watchdog if the node has a BMC: echo blacklist {LATE_WATCHDOG} \
+         >/etc/modprobe.d/watchdog.conf && echo softdog >/etc/modules-load.d/softdog.conf && update-initramfs -u, then reboot"
+    ))
 }
 
 /// Starts the daemons, unless they run.
@@ -76,4 +98,28 @@ fn set_kill_command() -> io::Result<()> {
     }
     let mut file = fs::File::options().append(true).create(true).open("/etc/lvm/lvmlocal.conf")?;
     file.write_all(format!("\n# Added by ACP.\n{KILL_SETTING} = \"{KILL_COMMAND}\"\n").as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_watchdog_needs_a_wdmd_that_knows_it() {
+        let class = tempfile::tempdir().expect("a directory");
+        let add = |device: &str, identity: &str| {
+            fs::create_dir(class.path().join(device)).expect("a directory");
+            fs::write(class.path().join(device).join("identity"), identity).expect("a file");
+        };
+        add("watchdog0", "Software Watchdog\n");
+        check_watchdogs(class.path(), "wdmd version 3.8.5\n").expect("it fires in time");
+        add("watchdog1", "iTCO_wdt\n");
+        for old in ["wdmd version 3.8.5\n", ""] {
+            let refusal = check_watchdogs(class.path(), old).expect_err("it fires too late").to_string();
+            assert!(refusal.contains("blacklist iTCO_wdt") && refusal.contains("softdog"), "{refusal}");
+        }
+        for new in ["wdmd version 3.9.5\n", "wdmd version 3.10.0\n", "wdmd version 4.0.0\n"] {
+            check_watchdogs(class.path(), new).expect("it halves the time");
+        }
+    }
 }
