@@ -15,6 +15,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind,
     job::{DISK_MOVE, SYSTEM_MOVE},
+    maintenance::Maintenance,
     node::NodeSpec,
     system::{ExitReason, PowerIntent},
 };
@@ -102,31 +103,33 @@ fn was_here(context: &Context, boot: &str) -> io::Result<bool> {
     Ok(before.as_deref() == Some(boot))
 }
 
-/// Sets the power intent of systems with autostart, after the host has booted. On a drained node they stay off.
+/// Sets the power intents after the host has booted: systems with autostart start. On a drained node they stay off, and so do
+/// the systems that the drain has tried to shut down. The end of the drain starts those.
 async fn autostart(context: &Context, store: &Store, records: &mut [Record]) -> Result<(), Fatal> {
-    // For floating systems, the log contains the power intent.
-    let is_due = |record: &&mut Record| {
-        record.spec.autostart
-            && record.runtime.deleted.is_none()
-            && !record.spec.floating
-            && record.power == PowerIntent::Off
-    };
-    let due: Vec<&mut Record> = records.iter_mut().filter(is_due).collect();
-    if due.is_empty() || is_drained(context).await {
+    if records.is_empty() {
         return Ok(());
     }
-    for record in due {
-        record.power = PowerIntent::On;
-        store.save(record).map_err(|failure| Fatal::temporary(failure.message))?;
+    let drain = drain_of_node(context).await;
+    for record in records {
+        // For floating systems, the log contains the power intent.
+        let is_due = record.spec.autostart && record.runtime.deleted.is_none() && !record.spec.floating;
+        let power = match &drain {
+            Some(drain) if drain.stopped.contains(&record.uid) => PowerIntent::Off,
+            None if is_due => PowerIntent::On,
+            Some(_) | None => record.power,
+        };
+        if std::mem::replace(&mut record.power, power) != power {
+            store.save(record).map_err(|failure| Fatal::temporary(failure.message))?;
+        }
     }
     Ok(())
 }
 
-/// Returns whether this node is drained. If the database does not answer, guests start as usual.
-async fn is_drained(context: &Context) -> bool {
+/// Returns the maintenance of this node if it is drained. If the database does not answer, guests start as usual.
+async fn drain_of_node(context: &Context) -> Option<Maintenance> {
     let request = GetRequest::named(Kind::Node, context.node());
     let own = context.client.service("cluster").deadline(DRAINED_LIMIT).call::<Get>(request).await;
-    own.is_ok_and(|own| own.object.spec_as::<NodeSpec>().is_ok_and(|node| node.is_drained()))
+    own.ok()?.object.spec_as::<NodeSpec>().ok()?.maintenance.filter(Maintenance::is_drained)
 }
 
 /// Returns the interrupted jobs whose systems exist. If the system of a deletion does not exist any more, the deletion

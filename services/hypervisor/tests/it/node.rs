@@ -109,6 +109,16 @@ impl Node {
         assert!(context.tasks.join(LIMIT).await, "it does not end: {} tasks", context.tasks.count());
     }
 
+    /// Cuts the power of the host, which ends the guests of these systems, and boots it again.
+    pub(crate) async fn reboot_host(&mut self, systems: &[Uid]) {
+        self.die().await;
+        for (uid, template) in systems.iter().flat_map(|uid| [(uid, "vmm"), (uid, "qemu")]) {
+            acp_io_rpc::Unit::new(&self.client, template, uid.simple()).remove().await.expect("it is removed");
+        }
+        std::fs::remove_file(self.directory.path().join("state/hypervisor/boot")).expect("the boot was noted");
+        self.revive().await;
+    }
+
     /// Returns the reason why the health of the hypervisor is degraded.
     pub(crate) fn reason(&self) -> String {
         self.context.as_ref().expect("it lives").health.reason()

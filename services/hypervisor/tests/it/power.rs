@@ -9,6 +9,7 @@ use acp_wire_api::{
     },
 };
 use acp_wire_model::{
+    Kind,
     system::{ExitReason, PowerIntent, SystemState, SystemStatus},
     unit::{UnitExit, UnitState},
 };
@@ -54,6 +55,18 @@ async fn guests_stop_and_start_with_their_node_in_order() {
     let spawned = node.world.lock().spawned.clone();
     let first = spawned[before..].iter().find(|request| request.template == "qemu").expect("they run again");
     assert_eq!(first.instance, database.simple(), "the lower number is first");
+}
+
+#[tokio::test]
+async fn a_guest_that_a_drain_could_not_stop_stays_off_after_a_power_cut() {
+    let mut node = Node::start().await;
+    let (deaf, left) = (running(&node, "deaf", 10).await, running(&node, "left", 60).await);
+    let drain = json!({"by": "root", "action": "drain", "step": "migrate", "since_ms": 1, "stopped": [deaf]});
+    node.world.cluster.change(Kind::Node, "test", |spec| spec["maintenance"] = drain);
+    node.reboot_host(&[deaf, left]).await;
+    node.wait("a guest to start", |node| node.world.count("SpawnUnit qemu") > 2).await;
+    node.wait_for_state(left, SystemState::Running).await;
+    assert_eq!(node.wait_for_state(deaf, SystemState::Stopped).await.intent, PowerIntent::Off);
 }
 
 #[tokio::test]
@@ -109,6 +122,7 @@ async fn a_planned_shutdown_gives_up_instead_of_cutting_the_power() {
     let shutdown = ShutdownSystemRequest { name: "database".parse().expect("a name"), within_ms: None, force: false };
     let failure = node.run_job::<ShutdownSystem>(shutdown).await.expect_err("it ignores the button");
     assert!(failure.message.contains("within 1 s"), "a drain uses the stop time too: {failure}");
+    assert!(failure.message.ends_with("acpctl system stop database --force"), "{failure}");
 
     assert_eq!(shut_down_guests(&node, false).await.running.len(), 2);
     node.wait_for_state(web, SystemState::Stopping).await;

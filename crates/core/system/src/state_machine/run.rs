@@ -123,8 +123,8 @@ impl System {
             return self.keep_running(now);
         }
         let reason = format!(
-            "the guest of system {name} did not power off within {} s and is still running; to stop it: acpctl system \
-             stop {name}",
+            "the guest of system {name} did not power off within {} s and is still running; to cut its power: acpctl \
+             system stop {name} --force",
             timeout.as_secs(),
             name = self.name
         );
