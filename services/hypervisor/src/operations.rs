@@ -6,5 +6,6 @@ pub(crate) mod hotplug;
 pub(crate) mod migration_source;
 pub(crate) mod migration_stream;
 pub(crate) mod migration_target;
+pub(crate) mod mirror;
 pub(crate) mod output;
 pub(crate) mod snapshots;

@@ -69,7 +69,10 @@ pub(crate) async fn inspect(machine: Machine) -> Result<Hardware, Failure> {
     let has_modules = devices.iter().any(|device| device.driver == "pc-dimm");
     let direct = list(&nodes).iter().filter(|node| node["cache"]["direct"] == true);
     let on_devices = list(&nodes).iter().filter(|node| node["drv"] == "host_device");
+    let is_paused = machine.run("query-status", Value::Null, None).await?["running"] == false;
     Ok(Hardware {
+        is_paused,
+        unwritten_nodes: if is_paused { unwritten_nodes(&machine).await? } else { Vec::new() },
         has_io_thread: !list(&machine.run("query-iothreads", Value::Null, None).await?).is_empty(),
         has_read_probe: has_read_probe(&machine, &devices).await?,
         guest_memory_bytes: if has_modules { guest_memory(&machine).await? } else { None },
@@ -80,6 +83,12 @@ pub(crate) async fn inspect(machine: Machine) -> Result<Hardware, Failure> {
         nodes: list(&nodes).iter().map(node).collect(),
         files: list(&sets).iter().flat_map(files).collect(),
     })
+}
+
+async fn unwritten_nodes(machine: &Machine) -> Result<Vec<String>, Failure> {
+    let nodes = machine.run("query-blockstats", json!({ "query-nodes": true }), None).await?;
+    let unwritten = list(&nodes).iter().filter(|node| node["stats"]["wr_highest_offset"] == 0);
+    Ok(unwritten.map(|node| text(&node["node-name"])).collect())
 }
 
 /// Returns whether a disk is only a placeholder. The monitor of a container does not know the query.

@@ -145,12 +145,12 @@ impl DiskSwitcher {
         answer.await.map_err(ended)?.map(|consistency| SwitchDisksReply { consistency })
     }
 
-    /// Pauses a container and writes its files to its disks. It continues when `released` is cancelled, unless it was
-    /// paused before.
+    /// Pauses a guest, and writes the files of a container to its disks. It continues when `released` is cancelled, unless
+    /// it was paused before.
     pub(crate) async fn quiesce(self, released: CancellationToken) -> Result<(), Failure> {
         let (reply, answer) = oneshot::channel();
         let (tasks, drain) = (self.tasks.clone(), self.drain.clone());
-        tasks.spawn("pause of a container", async move {
+        tasks.spawn("pause of a guest", async move {
             tokio::select! {
                 () = drain.cancelled() => {}
                 () = self.hold_still(released, reply) => {}
@@ -166,10 +166,10 @@ impl DiskSwitcher {
             if runs {
                 self.memory.begin()?;
                 // Most of the data is written while the container still runs.
-                self.machine.execute("sync").await?;
+                self.sync().await?;
                 self.machine.execute("stop").await?;
             }
-            Ok(self.machine.execute("sync").await?)
+            self.sync().await
         };
         // The caller may have disconnected.
         drop(reply.send(paused.await));
@@ -177,6 +177,14 @@ impl DiskSwitcher {
         if runs {
             self.resume_guest().await;
             self.memory.end();
+        }
+    }
+
+    /// Writes the files of a container to its disks. QEMU lacks the command: it flushes its disks when it stops.
+    async fn sync(&self) -> Result<(), Failure> {
+        match self.machine.execute("sync").await.map_err(Failure::from) {
+            Err(failure) if failure.code == Code::Unimplemented => Ok(()),
+            synced => synced,
         }
     }
 

@@ -136,6 +136,7 @@ pub fn change_disc(number: usize, disc: Option<(&Name, LayerIo)>, has: &Hardware
             FDSET_FIRST + number,
             DiskLayer { io, ..READ_ONLY },
             None,
+            has,
         ));
         steps.push(drive("blockdev-insert-medium", json!({ "node-name": node })));
     }
@@ -144,7 +145,14 @@ pub fn change_disc(number: usize, disc: Option<(&Name, LayerIo)>, has: &Hardware
 }
 
 /// Adds a file to the machine, with the driver for its format. Takes its descriptor.
-pub(crate) fn give_file(node: &str, name: &str, set: usize, layer: DiskLayer, below: Option<&str>) -> [Step; 3] {
+pub(crate) fn give_file(
+    node: &str,
+    name: &str,
+    set: usize,
+    layer: DiskLayer,
+    below: Option<&str>,
+    has: &Hardware,
+) -> [Step; 3] {
     let give = json!({ "fdset-id": set, "opaque": name });
     let add = |options: Value| {
         let name = json!({ "node-name": options["node-name"] });
@@ -153,7 +161,7 @@ pub(crate) fn give_file(node: &str, name: &str, set: usize, layer: DiskLayer, be
     [
         Step { takes_fd: true, ..undone("add-fd", give, "remove-fd", json!({ "fdset-id": set })) },
         add(file_node(node, set, layer)),
-        add(format_node(node, layer, below)),
+        add(format_node(node, layer, below, &has.qemu)),
     ]
 }
 
@@ -181,18 +189,18 @@ pub fn plug_disk(disk: &Disk, spec: &SystemSpec, has: &Hardware) -> Vec<Step> {
         "driver": driver, "id": disk_id(slot), "drive": disk_fd(slot, 0), "serial": disk.serial(), "werror": ON_ERROR, "rerror": ON_ERROR,
     });
     properties.into_iter().for_each(|(key, value)| device[key] = value);
-    [give_disk(disk), vec![plain("device_add", device)]].concat()
+    [give_disk(disk, has), vec![plain("device_add", device)]].concat()
 }
 
 /// Adds the layers of a disk without its device.
-pub(crate) fn give_disk(disk: &Disk) -> Vec<Step> {
+pub(crate) fn give_disk(disk: &Disk, has: &Hardware) -> Vec<Step> {
     let (slot, mut steps) = (disk.slot, Vec::new());
     let place = usize::try_from(slot).unwrap_or_default();
     for (depth, layer) in disk.layers.iter().enumerate().rev() {
         let node = disk_fd(slot, depth);
         let set = FDSET_FIRST + place * FDSETS_OF_DISK + depth;
         let below = disk.layers.get(depth + 1).map(|_| disk_fd(slot, depth + 1));
-        steps.extend(give_file(&node, &disk.file_name(depth), set, *layer, below.as_deref()));
+        steps.extend(give_file(&node, &disk.file_name(depth), set, *layer, below.as_deref(), has));
     }
     steps
 }

@@ -9,6 +9,7 @@
 
 mod board;
 pub(crate) mod devices;
+mod discards;
 
 use std::fmt;
 
@@ -19,6 +20,7 @@ use acp_wire_model::{
 };
 use serde_json::{Value, json};
 
+pub use self::discards::boot_arguments;
 use crate::additions::Additions;
 
 /// Size of TCG's translation buffer. QEMU's default is 1 GiB, which would exceed the memory limit of every small guest.
@@ -204,7 +206,8 @@ pub struct Machine<'a> {
     pub spec: &'a SystemSpec,
     /// Accelerator.
     pub accelerator: Accelerator,
-
+    /// Version of QEMU; empty if it is unknown.
+    pub qemu: &'a str,
     /// Processors and memory that were hot-plugged into the guest that this machine takes over.
     pub additions: &'a Additions,
     /// Current time in the time zone of the spec, like `2026-12-22T15:04:05`. Absent if the spec has no time zone.
@@ -300,7 +303,7 @@ pub fn disks_alone(machine: &Machine<'_>) -> Vec<String> {
     line.monitor();
     let mut fdset = FDSET_CONSOLE_LOG + 1;
     for disk in machine.disks {
-        line.layers(disk, &mut fdset);
+        line.layers(disk, machine.qemu, &mut fdset);
     }
     line.0
 }
@@ -369,14 +372,14 @@ impl Line {
             let layer = DiskLayer { format: DiskFormat::Raw, writable, io: machine.io_of(node) };
             self.fd_in_set(node, *fdset);
             self.option("-blockdev", file_node(node, *fdset, layer).to_string());
-            self.option("-blockdev", format_node(node, layer, None).to_string());
+            self.option("-blockdev", raw_node(node, writable).to_string());
             *fdset += 1;
         }
     }
 
     /// Adds the chain from its lowest layer up. Each layer names the node below it, and the lowest one explicitly has
     /// none, so QEMU never follows a file name in a header.
-    fn layers(&mut self, disk: &Disk, fdset: &mut usize) {
+    fn layers(&mut self, disk: &Disk, qemu: &str, fdset: &mut usize) {
         let slot = disk.slot;
         if let Some(size) = disk.placeholder {
             self.option("-blockdev", crate::placeholder::node(slot, size).to_string());
@@ -386,7 +389,7 @@ impl Line {
             self.option("-add-fd", format!("fd={{fd:{node}}},set={fdset},opaque={}", disk.file_name(depth)));
             self.option("-blockdev", file_node(&node, *fdset, *layer).to_string());
             let below = disk.layers.get(depth + 1).map(|_| disk_fd(slot, depth + 1));
-            let mut format = format_node(&node, *layer, below.as_deref());
+            let mut format = format_node(&node, *layer, below.as_deref(), qemu);
             if let (None, Some(socket)) = (below, &disk.backup) {
                 format["backing"] = crate::fetch::backup_node(slot, socket);
             }
@@ -406,7 +409,7 @@ impl Line {
     fn read_only(&mut self, node: &str, name: &str, fdset: usize, io: LayerIo) {
         self.option("-add-fd", format!("fd={{fd:{node}}},set={fdset},opaque={name}"));
         self.option("-blockdev", file_node(node, fdset, DiskLayer { io, ..READ_ONLY }).to_string());
-        self.option("-blockdev", format_node(node, READ_ONLY, None).to_string());
+        self.option("-blockdev", raw_node(node, false).to_string());
     }
 
     /// Adds the shared directories. Each one uses a connection to its server.
@@ -446,24 +449,28 @@ pub(crate) fn file_node(node: &str, fdset: usize, layer: DiskLayer) -> Value {
     })
 }
 
-/// Returns the block node for a layer's format, on top of the node `below`.
-pub(crate) fn format_node(node: &str, layer: DiskLayer, below: Option<&str>) -> Value {
-    let mut options = json!({
+/// Returns the block node for the format of a raw file.
+fn raw_node(node: &str, writable: bool) -> Value {
+    json!({
+        "driver": "raw",
         "node-name": node,
         "file": format!("{node}.file"),
-        "read-only": !layer.writable,
+        "read-only": !writable,
         "discard": "unmap",
         "cache": {"direct": false, "no-flush": false},
-    });
+    })
+}
+
+/// Returns the block node for a layer's format, on top of the node `below`, for this version of QEMU.
+pub(crate) fn format_node(node: &str, layer: DiskLayer, below: Option<&str>, qemu: &str) -> Value {
+    let mut options = raw_node(node, layer.writable);
     match layer.format {
         // The image of a container is not used as a layer.
-        DiskFormat::Raw | DiskFormat::Oci => options["driver"] = json!("raw"),
+        DiskFormat::Raw | DiskFormat::Oci => {}
         DiskFormat::Qcow2 => {
             options["driver"] = json!("qcow2");
             options["backing"] = json!(below);
-            if layer.io == LayerIo::ThickDevice {
-                options["discard"] = json!("ignore");
-            }
+            options["discard"] = json!(discards::of_qcow2(layer.io, qemu));
             // Zeros become a flag in the tables. `unmap` would also give up reserved space.
             options["detect-zeroes"] = json!("on");
             // QEMU uses only as much of it as the size of the disk needs.

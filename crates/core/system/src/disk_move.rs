@@ -52,13 +52,20 @@ impl MirroredDisk {
         for (layer, height) in copy.layers.iter().rev().zip(1..) {
             let node = self.node(self.top - height);
             let name = if layer.writable { format!("{node}={}", copy.volume) } else { node.clone() };
-            steps.extend(give_file(&node, &name, set, *layer, below.as_deref()));
+            steps.extend(give_file(&node, &name, set, *layer, below.as_deref(), has));
             (below, set) = (Some(node), set + 1);
         }
         if self.has_variables {
             let is_device = copy.layers.iter().any(|layer| matches!(layer.io, LayerIo::Device | LayerIo::ThickDevice));
             let (node, io) = (self.copied_variables(), if is_device { LayerIo::Device } else { LayerIo::Cached });
-            steps.extend(give_file(&node, &node, set, DiskLayer { format: DiskFormat::Raw, writable: true, io }, None));
+            steps.extend(give_file(
+                &node,
+                &node,
+                set,
+                DiskLayer { format: DiskFormat::Raw, writable: true, io },
+                None,
+                has,
+            ));
         }
         steps
     }

@@ -52,11 +52,11 @@ pub fn dismiss(slot: u32) -> Vec<Step> {
 /// because QEMU has been restarted since.
 pub fn finish(slot: u32) -> Vec<Step> {
     // QMP has no command that only flushes a node. Reopening it does, and reports errors.
-    let mut node = format_node(
-        &disk_fd(slot, 0),
-        DiskLayer { format: DiskFormat::Qcow2, writable: true, io: LayerIo::Cached },
-        None,
-    );
-    node.as_object_mut().and_then(|options| options.remove("backing"));
+    let layer = DiskLayer { format: DiskFormat::Qcow2, writable: true, io: LayerIo::Cached };
+    let mut node = format_node(&disk_fd(slot, 0), layer, None, "");
+    // QEMU keeps the values of these options if they are absent.
+    if let Some(options) = node.as_object_mut() {
+        options.retain(|option, _value| !["backing", "discard"].contains(&option.as_str()));
+    }
     [plain("blockdev-reopen", json!({ "options": [node] }))].into_iter().chain(dismiss(slot)).collect()
 }

@@ -4,7 +4,11 @@
 //!
 //! **Invariant**: all disks are switched in one transaction, so the frozen layers are from the same moment.
 
-use acp_wire_api::vmm::{BlockNode, Hardware, Step};
+use acp_base::{Name, Uid, WallTime};
+use acp_wire_api::{
+    storage::FrozenLayer,
+    vmm::{BlockNode, Hardware, Step},
+};
 use acp_wire_model::image::DiskFormat;
 use serde_json::json;
 
@@ -56,7 +60,7 @@ pub fn steps(disks: &[(u32, String, LayerIo)], has: &Hardware) -> Option<Vec<Ste
         });
         steps.push(Step { takes_fd: true, ..plain("add-fd", json!({ "fdset-id": file.set, "opaque": read })) });
         let new = DiskLayer { format: DiskFormat::Qcow2, writable: true, io: *io };
-        for options in [file_node(&node, set, new), format_node(&node, new, None)] {
+        for options in [file_node(&node, set, new), format_node(&node, new, None, &has.qemu)] {
             let name = json!({ "node-name": options["node-name"] });
             steps.push(undone("blockdev-add", options, "blockdev-del", name));
         }
@@ -73,9 +77,50 @@ pub fn steps(disks: &[(u32, String, LayerIo)], has: &Hardware) -> Option<Vec<Ste
     Some(steps)
 }
 
+/// Returns whether QEMU keeps removed descriptors open, with their locks. Before 9.1, it closes them only while its guest runs, and only
+/// when one is removed again. So no layers can be merged during a pause.
+pub fn keeps_files(has: &Hardware) -> bool {
+    has.is_paused && crate::migrate::release(&has.qemu).is_some_and(|release| release < (9, 1))
+}
+
+/// Returns the steps that remove the writable descriptors which the frozen layers of a disk still have. Their locks prevent a merge.
+pub fn close(slot: u32, has: &Hardware) -> Vec<Step> {
+    let named = |start: String| has.files.iter().find(|file| file.name.starts_with(&start));
+    let left = layers(has, slot).into_iter().skip(1).filter_map(|node| {
+        named(format!("{}.read", node.name))?;
+        named(format!("{}=", node.name))
+    });
+    left.map(|file| plain("remove-fd", json!({ "fdset-id": file.set, "fd": file.fd }))).collect()
+}
+
+/// Returns the restore point of a backup or replica that was taken during the current pause and still is the state of all these
+/// disks, given by slot, pool and volume. A QEMU that [`keeps_files`] uses it again, because the layers of new ones would pile up.
+pub fn unchanged_point(
+    disks: &[(u32, Name, Name)],
+    frozen: &[FrozenLayer],
+    has: &Hardware,
+    paused_at: WallTime,
+) -> Option<Uid> {
+    let point = |(slot, pool, volume): &(u32, Name, Name)| {
+        // A layer that QEMU has had from its start may contain the writes of an earlier run.
+        let top = top(has, *slot).filter(|top| layer(&top.name) < 0)?;
+        let is_below_top = |layer: &&FrozenLayer| {
+            layer.depth == Some(1) && layer.volume == *volume && layer.pool.to_string() == pool.as_str()
+        };
+        let label = &frozen.iter().find(is_below_top)?.label;
+        let is_base = label.snapshot.is_none() && label.started_ms.is_none();
+        let is_empty = has.unwritten_nodes.contains(&format!("{}.file", top.name));
+        (is_base && is_empty && label.taken_ms >= paused_at.0).then_some(label.restore_point)
+    };
+    let first = point(disks.first()?)?;
+    disks.iter().all(|disk| point(disk) == Some(first)).then_some(first)
+}
+
 #[cfg(test)]
 mod tests {
+    use acp_base::ByteSize;
     use acp_wire_api::vmm::GivenFile;
+    use acp_wire_model::snapshot::Label;
 
     use super::*;
 
@@ -89,6 +134,38 @@ mod tests {
         };
         let steps = steps(&[(1, "default/web".into(), LayerIo::Cached)], &has).expect("the disk is there");
         assert_eq!(steps[0].command.arguments["fdset-id"], 10_202);
+    }
+
+    #[test]
+    fn a_restore_point_is_used_again_only_while_no_disk_has_changed() {
+        let (pool, point) = (Uid::from_u128(9), Uid::from_u128(3));
+        let name = |text: &str| text.parse::<Name>().expect("a name");
+        let disks = [(1, "a"), (2, "b")].map(|(slot, volume)| (slot, name(&pool.to_string()), name(volume)));
+        let label = Label { restore_point: point, snapshot: None, taken_ms: 50, ..Label::for_test("base") };
+        let frozen = ["a", "b"].map(|volume| FrozenLayer {
+            pool,
+            volume: name(volume),
+            size_bytes: ByteSize(1),
+            label: label.clone(),
+            depth: Some(1),
+        });
+        let nodes = ["disk1.-1", "disk1.0", "disk2.-1", "disk2.0"];
+        let has = Hardware {
+            nodes: nodes.map(|name| BlockNode { name: name.into(), size_bytes: 1 }).into(),
+            unwritten_nodes: nodes.map(|node| format!("{node}.file")).into(),
+            ..Hardware::default()
+        };
+        let after = |change: fn(&mut FrozenLayer, &mut Hardware)| {
+            let (mut frozen, mut has) = (frozen.clone(), has.clone());
+            change(&mut frozen[1], &mut has);
+            unchanged_point(&disks, &frozen, &has, WallTime(40))
+        };
+        assert_eq!(after(|_layer, _has| {}), Some(point));
+        assert_eq!(after(|_layer, has| has.unwritten_nodes.retain(|node| node != "disk2.-1.file")), None);
+        assert_eq!(after(|_layer, has| has.nodes.retain(|node| node.name != "disk2.-1")), None);
+        assert_eq!(after(|layer, _has| layer.label.taken_ms = 30), None, "the firmware state may have changed");
+        assert_eq!(after(|layer, _has| layer.depth = Some(2)), None);
+        assert_eq!(after(|layer, _has| layer.label.restore_point = Uid::from_u128(4)), None);
     }
 
     #[test]

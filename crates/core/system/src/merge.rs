@@ -33,6 +33,8 @@ struct File<'a> {
     node: &'a str,
     set: usize,
     io: LayerIo,
+    /// Version of QEMU.
+    qemu: &'a str,
     /// Node of the layer below it.
     below: Option<&'a str>,
 }
@@ -41,7 +43,7 @@ impl File<'_> {
     /// Returns the options that reopen the file, read-only or writable.
     fn reopened(&self, writable: bool) -> serde_json::Value {
         let layer = DiskLayer { format: DiskFormat::Qcow2, writable, io: self.io };
-        json!({ "options": [file_node(self.node, self.set, layer), format_node(self.node, layer, self.below)] })
+        json!({ "options": [file_node(self.node, self.set, layer), format_node(self.node, layer, self.below, self.qemu)] })
     }
 }
 
@@ -69,6 +71,7 @@ fn chain(slot: u32, has: &Hardware) -> Option<Vec<File<'_>>> {
             node: &node.name,
             set,
             io: io_of(&node.name, has),
+            qemu: &has.qemu,
             below: nodes.get(at + 1).map(|below| below.name.as_str()),
         })
     });
@@ -153,8 +156,8 @@ pub fn restore(slot: u32, has: &Hardware) -> Vec<Step> {
     steps
 }
 
-/// Removes the descriptors that merges have opened for writing. A paused guest keeps them until it continues. The one
-/// that stores the [`PendingMerge`] is removed last.
+/// Removes the descriptors that merges have opened for writing. If QEMU keeps them ([`freeze::keeps_files`]), the merge stays
+/// pending, and the next one repeats this. The one that stores the [`PendingMerge`] is removed last.
 pub fn close(slot: u32, has: &Hardware) -> Vec<Step> {
     let mut files: Vec<_> = written(slot, has).collect();
     files.sort_by_key(|(_file, _node, rest)| !rest.is_empty());

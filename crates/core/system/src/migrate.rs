@@ -147,6 +147,24 @@ pub fn release(qemu: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
+/// Returns all three numbers of a version of QEMU.
+pub(crate) fn version(qemu: &str) -> Option<(u32, u32, u32)> {
+    let (major, minor) = release(qemu)?;
+    Some((major, minor, qemu.split(|character: char| !character.is_ascii_digit()).nth(2)?.parse().ok()?))
+}
+
+/// Returns whether this QEMU never copies the writes that a guest makes before a mirror [`has_begun`]. The guest must be paused for
+/// that time. QEMU's commit `058cfca564` has caused that, and `0f51f9c342` has fixed it.
+pub fn misses_early_writes(qemu: &str) -> bool {
+    let is_fixed = |version| matches!(version, (10, 0, 9..) | (10, 1, 5..) | (10, 2, 2..) | (11.., _, _));
+    version(qemu).is_some_and(|version| version >= (8, 2, 0) && !is_fixed(version))
+}
+
+/// Returns whether a mirror has found the data that it has to copy. From then on, it notices all writes.
+pub fn has_begun(job: &BlockJob) -> bool {
+    job.total_bytes > 0 || !["created", "running", "paused"].contains(&job.status.as_str())
+}
+
 /// Returns the number of connections that carry the pages of a guest at the same time. Each one keeps about one processor of both nodes
 /// busy.
 pub fn channels(memory: ByteSize, processors: usize) -> u8 {
@@ -289,6 +307,19 @@ mod tests {
         let misses =
             [("tcg", "7.2.22"), ("tcg", "10.0.2"), ("kvm", "7.2.22")].map(|(how, qemu)| misses_writes(how, qemu));
         assert_eq!(misses, [true, false, false]);
+    }
+
+    #[test]
+    fn mirrors_of_some_releases_miss_early_writes() {
+        for qemu in ["8.2.0", "9.2.4", "10.0.2", "10.0.8", "10.1.4", "10.2.1"] {
+            assert!(misses_early_writes(qemu), "{qemu}");
+        }
+        for qemu in ["7.2.22", "8.1.5", "10.0.9", "10.0.13", "10.1.5", "10.2.2", "11.0.0"] {
+            assert!(!misses_early_writes(qemu), "{qemu}");
+        }
+        let job = |status: &str, total_bytes| BlockJob { status: status.into(), total_bytes, ..BlockJob::default() };
+        let jobs = [job("running", 0), job("running", 1), job("ready", 0), job("concluded", 0)];
+        assert_eq!(jobs.each_ref().map(has_begun), [false, true, true, true]);
     }
 
     #[test]

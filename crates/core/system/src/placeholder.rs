@@ -32,9 +32,9 @@ pub fn is_there(has: &Hardware, slot: u32) -> bool {
 }
 
 /// Gives a device its disk. Takes a descriptor for each layer, the lowest first.
-pub fn replace(disk: &Disk) -> Vec<Step> {
+pub fn replace(disk: &Disk, has: &Hardware) -> Vec<Step> {
     let set = set_drive(&format!("/machine/peripheral/{}", disk_id(disk.slot)), &disk_fd(disk.slot, 0));
-    [give_disk(disk), vec![set, plain("blockdev-del", json!({ "node-name": name(disk.slot) }))]].concat()
+    [give_disk(disk, has), vec![set, plain("blockdev-del", json!({ "node-name": name(disk.slot) }))]].concat()
 }
 
 /// Gives the flash chip the file of the UEFI variables, and takes its descriptor. Returns `None` if there is nothing to replace. QEMU
@@ -43,7 +43,7 @@ pub fn replace_variables(has: &Hardware) -> Option<Vec<Step>> {
     let is_in_memory = |name: &str| name.trim_end_matches(".file") == FDS_FIRMWARE[1];
     has.nodes.iter().find(|node| is_in_memory(&node.name))?;
     let layer = DiskLayer { format: DiskFormat::Raw, writable: true, io: LayerIo::Cached };
-    let mut steps = give_file(VARIABLES, VARIABLES, VARIABLES_SET, layer, None).to_vec();
+    let mut steps = give_file(VARIABLES, VARIABLES, VARIABLES_SET, layer, None, has).to_vec();
     steps.push(set_drive("/machine/system.flash1", VARIABLES));
     Some([steps, take_nodes(has, is_in_memory)].concat())
 }

@@ -34,8 +34,8 @@ interface! {
     /// memory is written, or the guest agent freezes the file systems if there is one. The guest continues in any case,
     /// even if a step, the caller or this service fails.
     Once SwitchDisks(SwitchDisksRequest) -> SwitchDisksReply, Internal, ["hypervisor"];
-    /// Pauses a container, and writes its files to its disks. Replies when the disks can be copied. The container continues
-    /// when the caller ends the call, even if the caller or this service fails.
+    /// Pauses a guest, and writes the files of a container to its disks. Replies when the disks can be copied. The guest
+    /// continues when the caller ends the call, even if the caller or this service fails.
     Stream Quiesce(Empty) -> Empty, Internal, ["hypervisor"];
     /// Returns the progress of copying disks and of the migration, as reported by QEMU.
     Once GetProgress(Empty) -> Progress, Internal, ["hypervisor"];
@@ -137,6 +137,12 @@ pub struct Hardware {
     /// Names of the nodes that are block devices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub device_nodes: Vec<String>,
+    /// Whether the processors are stopped, for whatever reason.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
+    /// While they are stopped: the names of the nodes to which QEMU has written nothing since it opened them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unwritten_nodes: Vec<String>,
     /// Whether QEMU has an I/O thread for the virtio disks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_io_thread: bool,

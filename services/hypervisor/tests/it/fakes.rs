@@ -145,6 +145,11 @@ impl World {
         self.change(|state| state.held.clear());
     }
 
+    /// Sends the replies that were delayed with this text.
+    pub(crate) fn release_only(&self, label: &str) {
+        self.change(|state| state.held.remove(label));
+    }
+
     /// Returns whether a call was made whose label starts with this text.
     pub(crate) fn was_called(&self, label: &str) -> bool {
         self.lock().calls.iter().any(|call| call.starts_with(label))

@@ -4,6 +4,7 @@ use acp_base::{Failure, Uid};
 use acp_wire_api::{
     hypervisor::{MoveSystem, MoveSystemRequest, StartSystem},
     storage::{FirmwareContent, FirmwareFile},
+    vmm::MachineState,
 };
 use acp_wire_model::system::SystemState;
 
@@ -38,6 +39,25 @@ async fn a_migrated_guest_leaves_nothing_on_its_source_node() {
     assert!(!node.record(uid).exists() && node.world.was_called("CommitMigration"));
     let (volumes, units) = (node.world.lock().volumes.clone(), node.world.framework().units());
     assert!(volumes.is_empty() && units.is_empty(), "{volumes:?} {units:?}");
+}
+
+#[tokio::test]
+async fn a_guest_is_paused_while_a_mirror_begins_that_would_miss_its_writes() {
+    let node = Node::start().await;
+    let uid = node.create().await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.world.lock().hardware.get_mut(&uid.simple()).expect("it runs").seen.qemu = "10.0.2".to_owned();
+    node.world.hold("Apply blockdev-mirror");
+    let job = leave(&node).await;
+    let state = || node.world.lock().machines[&uid.simple()].borrow().state;
+    node.wait("the mirror to start", |node| node.world.was_called("Apply blockdev-mirror")).await;
+    assert_eq!(state(), MachineState::Paused);
+    node.world.hold("Migrate");
+    node.world.release_only("Apply blockdev-mirror");
+    node.wait("the memory to be sent", |node| node.world.was_called("Migrate")).await;
+    assert_eq!(state(), MachineState::Running);
+    node.world.release();
+    node.wait_for_job(job).await.expect("it gets there");
 }
 
 #[tokio::test]

@@ -119,13 +119,13 @@ async fn a_real_qemu_takes_the_command_line() {
             ..SystemSpec::on("n1".parse().expect("a name"))
         },
         accelerator: Accelerator::Tcg,
-
+        qemu: "",
         local_time: None,
         additions: &acp_core_system::additions::Additions::default(),
         disks: &(1..=DISKS).map(disk).collect::<Vec<_>>(),
         nics: &[],
     };
-    let mut arguments = command_line::arguments(&machine);
+    let mut arguments = [command_line::arguments(&machine), command_line::boot_arguments("")].concat();
     let mut command = Command::new("qemu-system-x86_64").args(TEMPLATE);
     for (name, fd) in fds {
         let number = command.inherit(fd).to_string();

@@ -175,8 +175,8 @@ async fn guest_cannot_run_until_its_placeholders_are_replaced() {
 
     let layers = vec![DiskLayer { format: DiskFormat::Raw, writable: true, io: LayerIo::Cached }];
     let (name, volume) = ("data".parse().expect("a name"), "mirror-1/data".to_owned());
-    apply(placeholder::replace(&Disk { name, slot: 2, volume, layers, backup: None, placeholder: None }), 1 << 20)
-        .await;
+    let disk = Disk { name, slot: 2, volume, layers, backup: None, placeholder: None };
+    apply(placeholder::replace(&disk, &inspect().await), 1 << 20).await;
     assert!(!placeholder::is_there(&inspect().await, 2));
     vmm.service().call::<Resume>(Empty {}).await.expect("resumed");
     vmm.stop().await;

@@ -112,7 +112,7 @@ impl Line {
             self.option("-device", format!("ich9-ahci,id=sata{controller},addr={:#04x}", SLOT_SATA + controller));
         }
         for (boot, disk) in (1..).zip(machine.disks) {
-            self.layers(disk, fdset);
+            self.layers(disk, machine.qemu, fdset);
             let slot = disk.slot;
             let (driver, properties) = disk_device(machine.spec, disk, machine.additions.has_io_thread);
             let text = |(key, value): &(&str, Value)| {

@@ -15,6 +15,7 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
     let nic = |slot| Nic { has_vhost: false, queues: 1, slot, mac: format!("52:54:00:00:00:{slot:02x}") };
     let machine = Machine {
         block_devices: &[],
+        qemu: QEMU,
         name: &name("demo"),
         uid: Uid::from_u128(7),
         spec: &SystemSpec::on(name("n1")),
@@ -29,7 +30,18 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
 
 fn emulated(name: &Name, spec: &SystemSpec, disks: &[Disk], nics: &[Nic]) -> Vec<String> {
     let (uid, accelerator, additions) = (Uid::from_u128(7), Accelerator::Tcg, &Additions::default());
-    arguments(&Machine { name, uid, spec, accelerator, local_time: None, additions, disks, nics, block_devices: &[] })
+    arguments(&Machine {
+        name,
+        uid,
+        spec,
+        accelerator,
+        local_time: None,
+        additions,
+        disks,
+        nics,
+        block_devices: &[],
+        qemu: QEMU,
+    })
 }
 
 fn values<'a>(line: &'a [String], option: &str) -> Vec<&'a str> {
@@ -56,6 +68,7 @@ fn the_disc_boots_after_the_disks_and_the_cloud_init_disk_comes_last() {
     );
 }
 
+const QEMU: &str = "10.0.13";
 const TOP: DiskLayer = DiskLayer { format: DiskFormat::Qcow2, writable: true, io: LayerIo::Cached };
 const RAW_BASE: DiskLayer = DiskLayer { format: DiskFormat::Raw, writable: false, io: LayerIo::Cached };
 
@@ -90,6 +103,7 @@ fn disk_only_qemu_has_no_machine_or_devices() {
     let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Kvm);
     let line = disks_alone(&Machine {
         block_devices: &[],
+        qemu: QEMU,
         name: &name,
         uid,
         spec: &spec,
@@ -193,6 +207,7 @@ fn windows_guest_hardware_is_stable() {
     let name: Name = "root".parse().expect("a name");
     let line = arguments(&Machine {
         block_devices: &[],
+        qemu: QEMU,
         name: &name,
         uid: Uid::from_u128(7),
         spec: &serde_json::from_value(spec).expect("a spec"),
@@ -213,4 +228,41 @@ fn windows_guest_hardware_is_stable() {
         ["-uuid", "-machine", "-cpu", "-smp", "-m", "-rtc", "-global", "-device"].map(|option| values(&line, option));
     let visible = visible.concat().join("\n");
     assert!(visible == include_str!("windows.txt").trim_end(), "the hardware is now:\n{visible}");
+}
+
+#[test]
+fn no_new_top_layer_takes_discards_in_a_qemu_that_they_can_damage() {
+    let (name, volume) = ("root".parse::<Name>().expect("a name"), "default/demo".to_owned());
+    let disk = Disk { backup: None, placeholder: None, name: name.clone(), slot: 1, volume, layers: vec![TOP] };
+    let spec = SystemSpec::on(name.clone());
+    for (qemu, discard) in [("7.2.22", "ignore"), ("10.0.2", "ignore"), (QEMU, "unmap")] {
+        let (uid, accelerator, additions) = (Uid::from_u128(7), Accelerator::Kvm, &Additions::default());
+        let (name, spec, disks) = (&name, &spec, std::slice::from_ref(&disk));
+        let machine = Machine {
+            name,
+            uid,
+            spec,
+            accelerator,
+            qemu,
+            additions,
+            local_time: None,
+            disks,
+            nics: &[],
+            block_devices: &[],
+        };
+        let line = arguments(&machine);
+        let started = values(&line, "-blockdev").into_iter().map(|node| serde_json::from_str(node).expect("JSON"));
+        let has = acp_wire_api::vmm::Hardware {
+            qemu: qemu.to_owned(),
+            nodes: vec![acp_wire_api::vmm::BlockNode { name: "disk1.0".into(), size_bytes: 1 }],
+            files: vec![acp_wire_api::vmm::GivenFile { set: 3, fd: 0, name: disk.file_name(0) }],
+            ..Default::default()
+        };
+        let frozen = crate::freeze::steps(&[(1, disk.volume.clone(), TOP.io)], &has).expect("the disk is there");
+        let steps = [crate::change::plug_disk(&disk, spec, &has), frozen].concat();
+        let nodes: Vec<Value> = started.chain(steps.into_iter().map(|step| step.command.arguments)).collect();
+        let layers: Vec<_> =
+            nodes.iter().filter(|node| node["driver"] == "qcow2").map(|node| &node["discard"]).collect();
+        assert_eq!(layers, [discard; 3], "{qemu}");
+    }
 }

@@ -87,7 +87,7 @@ impl StepContext {
         let described: Vec<Disk> = served.iter().map(|open| open.disk.clone()).collect();
         let slots: Vec<u32> = described.iter().map(|disk| disk.slot).collect();
         let server =
-            self.qemu_request(Parts { accelerator: Accelerator::Tcg, disks: served, nics: Vec::new() }, &[])?;
+            self.qemu_request(Parts { accelerator: Accelerator::Tcg, disks: served, nics: Vec::new() }, &[]).await?;
         let connections = start(&self.client, &self.state, self.system.uid, server, &slots).await?;
         let connected = |(disk, connection)| OpenDisk { disk, fds: vec![connection], bases: Vec::new() };
         disks.extend(described.into_iter().zip(connections).map(connected));

@@ -57,7 +57,7 @@ impl StepContext {
         let devices: Vec<String> = devices.map(|(name, _fd)| name.clone()).collect();
         let (mut request, mut fds) = match self.system.spec.is_container() {
             true => container::request(&self.context, &self.system, self.mountable(parts.disks).await?).await?,
-            false => self.qemu_request(parts, &devices)?,
+            false => self.qemu_request(parts, &devices).await?,
         };
         if self.purpose == Purpose::Run && self.system.spec.has_device(DeviceClass::Pci) {
             fds.extend(
@@ -79,6 +79,8 @@ impl StepContext {
         }
         if saved.is_some() {
             request.arguments.extend(command_line::INCOMING.map(str::to_owned));
+        } else if self.purpose == Purpose::Run && !self.system.spec.is_container() {
+            request.arguments.extend(command_line::boot_arguments(&self.qemu_version().await));
         }
         if is_whole && !self.system.spec.is_container() {
             for (name, share) in &self.system.spec.shares.0 {
@@ -94,7 +96,14 @@ impl StepContext {
         Ok(Outcome::Spawned(reply.unit))
     }
 
-    pub(crate) fn qemu_request(
+    /// Returns the version of the installed QEMU; empty if it is unknown.
+    async fn qemu_version(&self) -> String {
+        let mut verdict = self.system.verdict.clone();
+        let decided = verdict.wait_for(Option::is_some).await.ok();
+        decided.and_then(|verdict| Some(verdict.as_ref()?.qemu.clone())).unwrap_or_default()
+    }
+
+    pub(crate) async fn qemu_request(
         &self,
         parts: Parts,
         block_devices: &[String],
@@ -110,7 +119,7 @@ impl StepContext {
             uid: self.system.uid,
             spec: &self.system.spec,
             accelerator: parts.accelerator,
-
+            qemu: &self.qemu_version().await,
             additions: &self.additions,
             local_time: local_time.as_deref(),
             disks: &disks,

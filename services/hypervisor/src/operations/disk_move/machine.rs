@@ -57,7 +57,8 @@ impl DiskMove {
             copy.fds.push(firmware::open_variables(&self.context.client, &run).await?);
         }
         self.apply(mirror.open_copy(&copy.disk, &has), copy.fds).await?;
-        self.apply(mirror.fill_copy(&self.inspect().await?), Vec::new()).await?;
+        let has = self.inspect().await?;
+        crate::operations::mirror::start(&self.vmm(), &has, mirror.fill_copy(&has), Vec::new()).await?;
         check(&self.wait_for("ready", MIRROR_MAX, Some(step)).await?)?;
         Ok(point("hypervisor.move-disk.mirrored")?)
     }

@@ -39,7 +39,10 @@ use crate::{
         effects::{Purpose, StepContext},
         images, replicas,
     },
-    operations::migration_stream::{self, BUSY_RECEIVING, Traffic, percent},
+    operations::{
+        migration_stream::{self, BUSY_RECEIVING, Traffic, percent},
+        mirror,
+    },
 };
 
 /// Interval between two progress checks while the guest is paused.
@@ -299,7 +302,7 @@ impl OutgoingMigration {
     async fn copy_disks(&self, has: &Hardware, frozen: &FrozenLayers) -> Result<(), Failure> {
         for (name, slot) in self.slots() {
             let steps = migrate::copy_disk(slot, frozen.contains_key(&slot), has).ok_or_else(|| lacks(&name))?;
-            self.apply_with(steps, self.open_stream(Part::Disk).await?).await?;
+            mirror::start(&self.vmm(), has, steps, vec![self.open_stream(Part::Disk).await?]).await?;
             self.wait_for_copies("ready", "disks").await?;
         }
         Ok(())

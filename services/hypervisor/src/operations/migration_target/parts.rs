@@ -98,7 +98,9 @@ impl IncomingMigrations {
             parts.push((steps, vec![firmware::open_variables(client, &spec).await?]));
         }
         parts.extend(
-            disks.into_iter().map(|open| (placeholder::replace(&open.disk), open.fds.into_iter().rev().collect())),
+            disks
+                .into_iter()
+                .map(|open| (placeholder::replace(&open.disk, &has), open.fds.into_iter().rev().collect())),
         );
         for (steps, fds) in parts {
             let (steps, fds) = placeholder::remaining(steps, fds, &has);

@@ -8,8 +8,8 @@ use acp_io_daemon::{Context, Router, Sink};
 use acp_wire_api::{
     Empty,
     vmm::{
-        Apply, ExtendLease, GetProgress, Inspect, MachineState, MachineStatus, Migrate, Pause, Powerdown, Quit, Reset,
-        Resume, SwitchDisks, SwitchDisksReply, Watch,
+        Apply, ExtendLease, GetProgress, Hardware, Inspect, MachineState, MachineStatus, Migrate, Pause, Powerdown,
+        Quiesce, Quit, Reset, Resume, SwitchDisks, SwitchDisksReply, Watch,
     },
 };
 use acp_wire_model::snapshot::Consistency;
@@ -87,6 +87,7 @@ fn router(world: &World, instance: &str) -> Router {
         set(&world, &instance, MachineState::Paused, false);
         Ok(status(MachineState::Paused, false))
     });
+    routes.stream::<Quiesce, _>(|(w, i), _call, sink| quiesce(w, i, sink));
     routes.once::<Quit, _>(|(world, instance), _call| async move {
         world.called::<Quit>("").await?;
         world.end_qemu(&instance, Some(0), None, false);
@@ -100,7 +101,8 @@ fn router(world: &World, instance: &str) -> Router {
     });
     routes.once::<Powerdown, _>(|(w, i), _call| powerdown(w, i));
     routes.once::<Inspect, _>(|(w, i), _call| {
-        let hardware = w.lock().hardware.get(&i).map(|hardware| hardware.seen.clone());
+        let is_paused = w.lock().machines.get(&i).is_some_and(|it| it.borrow().state != MachineState::Running);
+        let hardware = w.lock().hardware.get(&i).map(|hardware| Hardware { is_paused, ..hardware.seen.clone() });
         std::future::ready(hardware.ok_or_else(|| Failure::unavailable("no such machine")))
     });
     routes.once::<GetProgress, _>(|(w, i), _call| {
@@ -133,6 +135,21 @@ fn router(world: &World, instance: &str) -> Router {
     let mut routes = router.with(world);
     routes.once::<Reset, _>(|w, _call| press::<Reset>(w));
     router
+}
+
+/// Pauses the guest until the caller ends the call.
+async fn quiesce(world: World, instance: String, sink: Sink<Quiesce>) -> Result<Empty, Failure> {
+    struct PauseGuard(World, String);
+    impl Drop for PauseGuard {
+        fn drop(&mut self) {
+            set(&self.0, &self.1, MachineState::Running, false);
+        }
+    }
+    world.called::<Quiesce>("").await?;
+    set(&world, &instance, MachineState::Paused, false);
+    let _paused = PauseGuard(world, instance);
+    sink.send(Empty {}).await?;
+    std::future::pending().await
 }
 
 /// Ends QEMU if guests react to a powerdown.
