@@ -124,8 +124,7 @@ const WITHOUT_PLAN: [(&str, &str); 9] = [
     ),
     (
         "their result is a secret or a session",
-        "auth.ApproveProgram auth.EndSession auth.LinkUser auth.ResetUser auth.SetSshKeys hub.CreateKey hub.RotateKey \
-        hub.CreateToken",
+        "auth.ApproveProgram auth.LinkUser auth.SetSshKeys hub.CreateKey hub.RotateKey hub.CreateToken",
     ),
     ("they work without a quorum, and have `plan` in the request", "hub.Recover hub.Restore"),
     ("they follow a plan", "cluster.ApplyBatch cluster.ProposeChanges"),

@@ -178,10 +178,19 @@ fn keys_end(world: &World) -> Result<()> {
     let call = json!({ "name": "of-his-key", "scope": "read" });
     let made = open(world, "hub", stolen.trim())?.context("refused")?.call("acp.hub.CreateKey", call)?;
     ensure!(made["error"].is_null() && has("of-anna")?, "{made}");
+    // The thief signs out, and the session is still there to be ended.
+    anna.run(&["logout"])?;
     let sessions = world.node.json(&["session", "list"])?;
-    let session =
-        sessions.as_array().into_iter().flatten().find(|session| session["user"] == "keys").context("no session")?;
-    world.node.run(&["--yes", "session", "end", session["uid"].as_str().context("an ID")?])?;
+    let is_stolen = |session: &&Value| session["keys"] == json!(["of-his-key", "of-thief"]);
+    let session = sessions.as_array().into_iter().flatten().find(is_stolen).context("no session")?;
+    let session = session["uid"].as_str().context("an ID")?;
+    for (command, keys) in
+        [(["session", "end", session], "of-his-key, of-thief"), (["user", "reset", "keys"], "of-anna")]
+    {
+        let question = world.node.acpctl(&command)?.stderr;
+        ensure!(question.contains(keys) && has("of-thief")?, "{question}");
+    }
+    world.node.run(&["--yes", "session", "end", session])?;
     ensure!(
         !has("of-thief")? && !has("of-his-key")? && has("of-anna")?,
         "the end of the session has revoked the wrong keys"

@@ -102,7 +102,14 @@ const LISTS: [(&str, Columns); 14] = [
     ),
     (
         "session list",
-        &[("USER", "/user"), ("FROM", "/from"), ("METHOD", "/method"), ("STARTED", "/started_ms"), ("ID", "/uid")],
+        &[
+            ("USER", "/user"),
+            ("FROM", "/from"),
+            ("METHOD", "/method"),
+            ("STARTED", "/started_ms"),
+            ("KEYS", "/keys"),
+            ("ID", "/uid"),
+        ],
     ),
     (
         "backup list",

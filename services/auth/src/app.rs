@@ -11,7 +11,10 @@ use acp_io_rpc::ServiceClient;
 use acp_wire_api::{
     Empty,
     cluster::ListRequest,
-    hub::{ChangeAccount, ChangeAccountRequest, GetCredentialKey, ListAccounts, ListAccountsRequest, UserAccount},
+    hub::{
+        ChangeAccount, ChangeAccountRequest, GetCredentialKey, ListAccounts, ListAccountsReply, ListAccountsRequest,
+        UserAccount,
+    },
 };
 use acp_wire_model::{account::AccountChange, object::DeclaredObject, resource::Resource};
 use tokio::sync::{Notify, Semaphore};
@@ -68,7 +71,12 @@ impl App {
 
     /// Lists all users.
     pub(crate) async fn users(&self) -> Result<Vec<UserAccount>, Failure> {
-        Ok(self.hub().call::<ListAccounts>(ListAccountsRequest { user: None }).await?.accounts)
+        Ok(self.users_and_keys().await?.accounts)
+    }
+
+    /// Lists all users, and their valid API keys.
+    pub(crate) async fn users_and_keys(&self) -> Result<ListAccountsReply, Failure> {
+        self.hub().call::<ListAccounts>(ListAccountsRequest { user: None }).await
     }
 
     /// Returns the user with this name or ID.

@@ -62,11 +62,11 @@ fn router(app: &Arc<App>) -> Router {
     routes.once::<api::SetUp, _>(password_sign_in::set_up);
     routes.once::<api::CreateFirstAdmin, _>(setup_code::create_admin);
     routes.once::<api::SetSshKeys, _>(access::set_ssh_keys);
-    routes.once::<api::ResetUser, _>(password_sign_in::reset);
+    routes.planned::<api::ResetUser, _>(password_sign_in::reset);
     routes.once::<api::LinkUser, _>(provider_sign_in::link);
     routes.once::<api::ApproveProgram, _>(sessions::approve);
     routes.once::<api::ListSessions, _>(sessions::list);
-    routes.once::<api::EndSession, _>(sessions::end);
+    routes.planned::<api::EndSession, _>(sessions::end);
     routes.once::<api::ExplainAccess, _>(access::explain);
     routes.once::<api::ListAccess, _>(access::list);
     router

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use acp_base::{Code, Failure, Name, to_hex};
-use acp_io_daemon::{Call, wall_now};
+use acp_io_daemon::{Call, PreparedCall, wall_now};
 use acp_wire_api::{
     auth::{Enrolment, ResetUser, ResetUserReply, SetUp, SetUpReply, SignIn, SignInReply, SignInRequest},
     hub::UserAccount,
@@ -169,7 +169,7 @@ fn enrol(vault: &Vault, user: &UserAccount) -> Result<SignInReply, Failure> {
     Ok(SignInReply { enrolment: Some(Enrolment { secret: secret.into(), uri, ticket }), ..SignInReply::default() })
 }
 
-pub(crate) async fn reset(app: Arc<App>, call: Call<ResetUser>) -> Result<ResetUserReply, Failure> {
+pub(crate) async fn reset(app: Arc<App>, call: Call<ResetUser>) -> Result<PreparedCall<ResetUserReply>, Failure> {
     let user = app.user(&call.request.name).await?;
     call.caller.check_recent_sign_in("resetting a user")?;
     if user.spec.service {
@@ -178,6 +178,25 @@ pub(crate) async fn reset(app: Arc<App>, call: Call<ResetUser>) -> Result<ResetU
             "{name} is a service account, which has no password; see: acpctl key list"
         )));
     }
+    let name = &user.access.name;
+    let removed = match &user.spec.provider {
+        _ if call.request.second_factor => {
+            Some(format!("the second factor and the recovery codes of {name} are removed"))
+        }
+        Some(_provider) => None,
+        None => Some(format!("the password of {name} is removed, and a link sets a new one")),
+    };
+    let effects = removed.into_iter().chain([format!("all sessions of {name} end")]).collect();
+    let keys = app.users_and_keys().await?.keys.into_iter().filter(|key| key.owner == user.access.uid);
+    let plan = sessions::revocation_plan::<ResetUser>(effects, keys.map(|key| key.name).collect());
+    Ok(PreparedCall::new(plan, remove_credentials(app, user, call)))
+}
+
+async fn remove_credentials(
+    app: Arc<App>,
+    user: UserAccount,
+    call: Call<ResetUser>,
+) -> Result<ResetUserReply, Failure> {
     let vault = app.vault().await?;
     let mut credentials = Credentials::of(&vault, &user);
     let (what, secret) = if call.request.second_factor {

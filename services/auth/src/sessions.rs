@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use acp_base::{Failure, Uid};
-use acp_core_access::user_scope;
-use acp_io_daemon::{Call, new_uid, wall_now};
+use acp_core_access::{SESSION_LIFETIME_MAX_MS, user_scope};
+use acp_io_daemon::{Call, PreparedCall, new_uid, wall_now};
 use acp_wire_api::{
-    Empty, Method as _,
-    auth::{ApproveProgram, EndSession, ListSessions, ListSessionsReply, Origin, SignInReply, UserSession},
+    Empty, Method,
+    auth::{
+        ApproveProgram, EndSession, ListSessions, ListSessionsReply, Origin, RevokedKeys, SignInReply, UserSession,
+    },
     hub::{SignSession, UserAccount},
+    plan::Plan,
     principal::SessionClaims,
 };
 use acp_wire_model::account::{AccountChange, EndedSession, Session};
@@ -18,8 +21,6 @@ use crate::app::{App, actor, check_address, denied};
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 /// Lifetime of a browser's session: a working day.
 const BROWSER_LIFETIME_MS: u64 = 12 * HOUR_MS;
-/// Lifetime of a program's session.
-const PROGRAM_LIFETIME_MS: u64 = 30 * 24 * HOUR_MS;
 /// Time after a sign-in in which the user can approve a program. So a forgotten browser does not give 30 days of access.
 const APPROVAL_MS: u64 = HOUR_MS;
 /// Maximum length of the description of a program in characters.
@@ -45,7 +46,7 @@ pub(crate) fn check_access(user: &UserAccount) -> Result<(), Failure> {
 pub(crate) async fn start(app: &App, user: &UserAccount, new: NewSession<'_>) -> Result<SignInReply, Failure> {
     check_access(user)?;
     let Origin { from, program } = new.origin;
-    let lifetime_ms = if program.is_some() { PROGRAM_LIFETIME_MS } else { BROWSER_LIFETIME_MS };
+    let lifetime_ms = if program.is_some() { SESSION_LIFETIME_MAX_MS } else { BROWSER_LIFETIME_MS };
     let (uid, generation, started_ms) = (new_uid(), user.account.generation, wall_now().0);
     let ends_ms = new.authenticated_ms + lifetime_ms;
     let claims =
@@ -78,35 +79,42 @@ pub(crate) async fn approve(app: Arc<App>, call: Call<ApproveProgram>) -> Result
     start(&app, &user, new).await
 }
 
-/// Lists the current sessions of one user or of all, each with the ID of its user.
-async fn current(app: &App, only: Option<Uid>) -> Result<Vec<(Uid, UserSession)>, Failure> {
-    let users = app.users().await?.into_iter().filter(|user| only.is_none_or(|only| only == user.access.uid));
-    let sessions = users.flat_map(|UserAccount { account, access, .. }| {
-        account.sessions.into_iter().map(move |Session { uid, method, from, started_ms, ends_ms, .. }| {
-            (access.uid, UserSession { uid, user: access.name.clone(), method, from, started_ms, ends_ms })
-        })
-    });
-    Ok(sessions.filter(|(_user, session)| wall_now().0 < session.ends_ms).collect())
+/// Lists the sessions of one user or of all, each with the ID of its user.
+async fn listed(app: &App, only: Option<Uid>) -> Result<Vec<(Uid, UserSession)>, Failure> {
+    let all = app.users_and_keys().await?;
+    let mut sessions = acp_core_access::sessions(&all.accounts, &all.keys, wall_now().0);
+    sessions.retain(|(user, _session)| only.is_none_or(|only| only == *user));
+    Ok(sessions)
 }
 
 pub(crate) async fn list(app: Arc<App>, call: Call<ListSessions>) -> Result<ListSessionsReply, Failure> {
-    let sessions = current(&app, call.caller.limited_to(ListSessions::NAME)?).await?;
+    let sessions = listed(&app, call.caller.limited_to(ListSessions::NAME)?).await?;
     Ok(ListSessionsReply { sessions: sessions.into_iter().map(|(_user, session)| session).collect() })
 }
 
-pub(crate) async fn end(app: Arc<App>, call: Call<EndSession>) -> Result<Empty, Failure> {
-    let (uid, sessions) = (call.request.uid, current(&app, call.caller.limited_to(EndSession::NAME)?).await?);
-    let listed =
-        sessions.iter().find(|(_user, session)| session.uid == uid).map(|(user, session)| (*user, session.ends_ms));
-    // The caller's own session may have started without a quorum, and may not be recorded.
+pub(crate) async fn end(app: Arc<App>, call: Call<EndSession>) -> Result<PreparedCall<Empty>, Failure> {
+    let (uid, sessions) = (call.request.uid, listed(&app, call.caller.limited_to(EndSession::NAME)?).await?);
     let own = call.caller.principal().and_then(|principal| principal.session).filter(|own| own.id == uid);
-    let found = listed.or(own.map(|own| (own.user, own.ends_ms)));
-    let (user, ends_ms) =
-        found.ok_or_else(|| Failure::not_found(format!(
-            "there is no session {uid}; see: acpctl session list; keys outlast a session that has signed out: acpctl key list"
-        )))?;
-    // Signing out keeps the keys.
-    let change = if own.is_some() { AccountChange::SessionEnded } else { AccountChange::SessionRevoked };
-    app.change(user, &call.caller.actor(), &change(EndedSession { uid, ends_ms })).await?;
-    Ok(Empty {})
+    let (user, change, effect, keys) = match (own, sessions.into_iter().find(|(_user, session)| session.uid == uid)) {
+        // Signing out keeps the keys. The caller's own session may have started without a quorum, and may not be recorded.
+        (Some(own), _) => {
+            let change = AccountChange::SessionEnded(EndedSession { uid, ends_ms: own.ends_ms });
+            (own.user, change, Some("you are signed out".to_owned()), Vec::new())
+        }
+        (None, Some((user, session))) => {
+            let change = AccountChange::SessionRevoked(EndedSession { uid, ends_ms: session.ends_ms });
+            let effect = format!("the session of {} from {} ends", session.user, session.from);
+            (user, change, (!session.has_ended).then_some(effect), session.keys)
+        }
+        (None, None) => return Err(Failure::not_found(format!("there is no session {uid}; see: acpctl session list"))),
+    };
+    Ok(PreparedCall::new(revocation_plan::<EndSession>(Vec::from_iter(effect), keys), async move {
+        app.change(user, &call.caller.actor(), &change).await.map(|()| Empty {})
+    }))
+}
+
+/// Returns the plan of a call that has these effects, and revokes these API keys.
+pub(crate) fn revocation_plan<M: Method<Details = RevokedKeys>>(mut effects: Vec<String>, keys: Vec<String>) -> Plan {
+    effects.extend(keys.iter().map(|key| format!("API key {key} is revoked")));
+    Plan { effects, ..Plan::default() }.with_details::<M>(&RevokedKeys { keys })
 }

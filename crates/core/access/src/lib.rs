@@ -5,8 +5,12 @@
 //! **Invariants**: a key never has a higher scope than its owner. An additional grant never lowers a scope.
 
 mod rights;
+mod roles;
+mod sessions;
 
 pub use rights::{Decision, decide, key_rights, user_rights};
+pub use roles::{check_own_scope, describe_permissions};
+pub use sessions::{SESSION_LIFETIME_MAX_MS, sessions};
 
 use acp_wire_api::{
     delegation::Delegation,

@@ -27,7 +27,7 @@ interface! {
     Once ApproveProgram(Origin) -> SignInReply, Send, [], cluster;
     /// Removes the password of a user, and returns a link that sets a new one. The link works once, within a day. All
     /// sessions of the user end, and the API keys are revoked.
-    Once ResetUser(ResetUserRequest) -> ResetUserReply, Admin, [], user name => POST resetUser "/users/{name}/reset";
+    Once ResetUser(ResetUserRequest) -> ResetUserReply | RevokedKeys, Admin, [], user name => POST resetUser "/users/{name}/reset";
     /// Links a user to an account at the provider, for example after a change of its issuer. All sessions end. The API keys
     /// work again after the next sign-in.
     Once LinkUser(LinkUserRequest) -> Empty, Admin, [], user name => POST linkUser "/users/{name}/link" "user link";
@@ -39,11 +39,12 @@ interface! {
     Once SetSshKeys(SshKeysRequest) -> Empty, Send, [], cluster => POST setSshKeys "/whoami/ssh-keys" "user ssh-keys";
     /// Lists all users and API keys, with their current scope.
     Once ListAccess(Empty) -> ListAccessReply, Admin, [], cluster => GET listAccess "/access" "access list";
-    /// Lists the sessions of users. Admins see all sessions, other users their own.
+    /// Lists the sessions of users. Admins see all sessions, other users their own. A session that has ended stays in the list
+    /// as long as an API key that was created in it is valid.
     Once ListSessions(Empty) -> ListSessionsReply, Send, [], cluster => GET listSessions "/sessions" "session list";
     /// Ends a session on all nodes, with its consoles and watches. Unless it is the caller's own, the keys that were created in it
     /// are revoked.
-    Once EndSession(SessionRequest) -> Empty, Send, [], session uid => DELETE endSession "/sessions/{uid}" "session end";
+    Once EndSession(SessionRequest) -> Empty | RevokedKeys, Send, [], session uid => DELETE endSession "/sessions/{uid}" "session end";
 }
 
 /// See [`GetSignInOptions`].
@@ -278,7 +279,7 @@ pub struct AccessRow {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ListSessionsReply {
-    /// The sessions by user, oldest first.
+    /// The current sessions by user, oldest first, and then those that have ended.
     pub sessions: Vec<UserSession>,
 }
 
@@ -298,6 +299,35 @@ pub struct UserSession {
     pub started_ms: u64,
     /// End in milliseconds since 1970.
     pub ends_ms: u64,
+    /// Whether it has ended, and is listed only for its keys. Its method and address are no longer known. Its start is then
+    /// the creation of its first key, and its end the latest time at which its token can expire.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_ended: bool,
+    /// Names of the valid API keys that were created in it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
+}
+
+/// An API key with its origin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct KeyOrigin {
+    /// Name of the key.
+    pub name: String,
+    /// ID of the user on whom it depends.
+    pub owner: Uid,
+    /// The session in which it was created, directly or with another key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<Uid>,
+    /// Time of its creation in milliseconds since 1970.
+    pub created_ms: u64,
+}
+
+/// Details of the plans of [`EndSession`] and [`ResetUser`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RevokedKeys {
+    /// Names of the API keys that the call revokes.
+    pub keys: Vec<String>,
 }
 
 /// See [`EndSession`].

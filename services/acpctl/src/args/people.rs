@@ -36,7 +36,7 @@ pub enum ContextVerb {
 /// Commands for users.
 #[derive(Clone, Debug, Subcommand)]
 pub enum UserVerb {
-    /// Remove the password of a user, end all sessions, and print a link that sets a new password
+    /// Remove the password of a user, end all sessions, revoke the API keys, and print a link that sets a new password
     Reset {
         /// The user
         name: Name,

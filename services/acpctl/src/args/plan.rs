@@ -6,7 +6,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 pub(super) const PLAN: &str = "plan_only";
 
 /// Commands with this option that are neither common to all kinds nor declared with their methods.
-const WRITTEN: [(&str, &[&str]); 10] = [
+const WRITTEN: [(&str, &[&str]); 11] = [
     ("proposal", &["approve"]),
     ("stack", &["down", "restart", "start", "stop", "update"]),
     ("snapshot", &["create", "delete", "restore"]),
@@ -16,6 +16,7 @@ const WRITTEN: [(&str, &[&str]); 10] = [
     ("node", &["undrain"]),
     ("system", &["clone", "move", "rebuild", "revert", "snapshot", "stop", "update"]),
     ("upgrade", &["abort", "pause", "resume", "rollback", "skip"]),
+    ("user", &["reset"]),
     ("volume", &["clone", "copy"]),
 ];
 

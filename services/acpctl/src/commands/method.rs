@@ -6,6 +6,7 @@ use acp_base::{Failure, Name, Uid, listed};
 use acp_client::Connection;
 use acp_wire_api::{
     Method as _, MethodDescription, Scope, Target, Verb,
+    auth::EndSession,
     backup::DeleteBackup,
     hub::SetRole,
     hypervisor::{DeleteSystem, RestartSystem, RevertSystem, ShutdownSystem, StartSystem},
@@ -96,6 +97,9 @@ async fn check_and_confirm(
     kind: &str,
     requests: &[(String, Fields)],
 ) -> Result<u64, Failure> {
+    if method.name == EndSession::NAME {
+        return confirm_revoked_keys(session, method, kind, requests).await.map(|()| 0);
+    }
     let has_bin = [DeleteSystem::NAME, DeleteVolume::NAME].contains(&method.name);
     if (!has_bin && !verb.command.starts_with("--yes")) || session.is_plan() {
         return Ok(0);
@@ -107,18 +111,13 @@ async fn check_and_confirm(
     let (mut keep_ms, mut loss, mut refusal) = (None, None, None);
     let is_checked = method.has_plan && (has_bin || !session.is_agreed());
     for (_name, request) in requests.iter().filter(|_request| is_checked) {
-        let place = session.place();
-        session.return_to(&(place.0.planning(), place.1));
-        let planned = ask(session, method, kind, request.clone(), Wait::default()).await;
-        session.return_to(&place);
-        let Err(failure) = planned else { continue };
-        match Plan::of_interruption(&failure) {
-            Some(plan) => {
+        match plan(session, method, kind, request).await {
+            Ok(plan) => {
                 let kept = plan.details.as_ref().and_then(|details| details["keep_ms"].as_u64()).unwrap_or_default();
                 keep_ms = Some(kept.min(keep_ms.unwrap_or(kept)));
                 loss = loss.or(plan.changes.into_iter().flat_map(|change| change.data_loss).next());
             }
-            None => refusal = refusal.or(Some(failure)),
+            Err(failure) => refusal = refusal.or(Some(failure)),
         }
     }
     match (keep_ms, refusal) {
@@ -136,6 +135,37 @@ async fn check_and_confirm(
             session.confirm(&format!("{deed} {kind} {}{more}", listed(&names, usize::MAX))).map(|()| 0)
         }
     }
+}
+
+/// Asks for confirmation if the end of these sessions revokes API keys.
+async fn confirm_revoked_keys(
+    session: &mut Session,
+    method: &MethodDescription,
+    kind: &str,
+    requests: &[(String, Fields)],
+) -> Result<(), Failure> {
+    if session.is_plan() || session.is_agreed() {
+        return Ok(());
+    }
+    let mut keys = Vec::new();
+    for (_name, request) in requests {
+        keys.extend(plan(session, method, kind, request).await?.details::<EndSession>()?.keys);
+    }
+    if keys.is_empty() { Ok(()) } else { session.confirm(&format!("revoke the API keys {}", keys.join(", "))) }
+}
+
+/// Returns the plan of a call.
+async fn plan(
+    session: &mut Session,
+    method: &MethodDescription,
+    kind: &str,
+    request: &Fields,
+) -> Result<Plan, Failure> {
+    let place = session.place();
+    session.return_to(&(place.0.planning(), place.1));
+    let planned = ask(session, method, kind, request.clone(), Wait::default()).await;
+    session.return_to(&place);
+    planned.map_or_else(|failure| Plan::of_interruption(&failure).ok_or(failure), |_unchanged| Ok(Plan::default()))
 }
 
 /// Returns the time that `stop` gives a guest, if that is not the stop time of its system.

@@ -51,10 +51,15 @@ pub(super) async fn reset(session: &mut Session, name: Name, second_factor: bool
         Some(provider) => ("", Some(format!("{name} is signed out; the password must be changed at {provider}"))),
         None => ("remove the password, ", None),
     };
-    let keys = lost_keys(session, std::slice::from_ref(&name)).await?;
-    session.confirm(&format!("{what}end all sessions of {name}, and revoke the API keys{keys}"))?;
+    let request = ResetUserRequest { name: name.clone(), second_factor };
+    if !session.is_plan() && !session.is_agreed() {
+        let plan = session.service(AUTH)?.plan::<ResetUser>(request.clone()).await?;
+        let keys = Some(plan.details::<ResetUser>()?.keys.join(", ")).filter(|keys| !keys.is_empty());
+        let keys = keys.unwrap_or_else(|| "there are none".to_owned());
+        session.confirm(&format!("{what}end all sessions of {name}, and revoke the API keys ({keys})"))?;
+    }
     if let Some(done) = done {
-        session.call::<ResetUser>(AUTH, ResetUserRequest { name: name.clone(), second_factor }).await?;
+        session.call::<ResetUser>(AUTH, request).await?;
         session.out.done(&done, &json!({ "name": name }))?;
     } else {
         let link = link(session, &name).await?;

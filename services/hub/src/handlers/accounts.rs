@@ -27,7 +27,9 @@ pub(super) async fn list(app: Arc<App>, call: Call<api::ListAccounts>) -> Result
         Some(user) => state.find(Kind::User, user).and_then(|user| state.account_of(user)).into_iter().collect(),
         None => state.objects(Kind::User).filter_map(|user| state.account_of(user)).collect(),
     });
-    Ok(api::ListAccountsReply { accounts })
+    let now_ms = acp_io_daemon::wall_now().0;
+    let keys = call.request.user.is_none().then(|| app.replica.read(|state| state.key_origins(now_ms)));
+    Ok(api::ListAccountsReply { accounts, keys: keys.unwrap_or_default() })
 }
 
 pub(super) async fn change(app: Arc<App>, call: Call<api::ChangeAccount>) -> Result<Empty, Failure> {

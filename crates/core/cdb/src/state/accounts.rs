@@ -5,7 +5,10 @@
 use std::sync::Arc;
 
 use acp_base::{Code, Name, Uid};
-use acp_wire_api::hub::{UserAccess, UserAccount, Users};
+use acp_wire_api::{
+    auth::KeyOrigin,
+    hub::{UserAccess, UserAccount, Users},
+};
 use acp_wire_model::{
     Kind,
     account::{Account, AccountChange, EndedSession, ProviderIdentity, Session},
@@ -65,6 +68,18 @@ impl State {
             permissions: permissions.into_iter().map(|(permission, _source)| permission).collect(),
         };
         Some(UserAccount { version: record.version, spec: spec.clone(), account, access })
+    }
+
+    /// Returns the API keys of all users that have not expired.
+    pub fn key_origins(&self, now_ms: u64) -> Vec<KeyOrigin> {
+        let members = &self.header.members;
+        let valid = members.keys().into_iter().filter(|key| key.expires_ms.is_none_or(|end_ms| now_ms < end_ms));
+        valid
+            .filter_map(|key| {
+                let session = members.key(&key.name)?.session;
+                Some(KeyOrigin { owner: key.owner?, name: key.name, session, created_ms: key.created_ms })
+            })
+            .collect()
     }
 
     /// Returns the spec of a provider, or the defaults if it does not exist.

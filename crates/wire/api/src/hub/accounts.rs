@@ -7,7 +7,7 @@ use serde_json::Value;
 use zlink::introspect::Type;
 
 use super::Key;
-use crate::Scope;
+use crate::{Scope, auth::KeyOrigin};
 
 /// Permissions of all users, as each node has a copy of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
@@ -84,6 +84,9 @@ pub struct ListAccountsRequest {
 pub struct ListAccountsReply {
     /// The matching users in the order of their names.
     pub accounts: Vec<UserAccount>,
+    /// The API keys of all users that have not expired; only if all users were requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<KeyOrigin>,
 }
 
 /// A user with account and permissions.
