@@ -19,7 +19,8 @@ import { Certificates } from "./Certificates";
 import { Joining } from "./Joining";
 import { Keys } from "./Keys";
 import { Providers } from "./Providers";
-import { Sessions, UserPanel, Users } from "./Users";
+import { Sessions } from "./Sessions";
+import { UserPanel, Users } from "./Users";
 
 /** Browsers that are listed, the newest. */
 const BROWSERS_MAX = 6;

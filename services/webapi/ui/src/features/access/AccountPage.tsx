@@ -15,7 +15,8 @@ import { Dialog } from "../../components/Dialog";
 import { ask, FormButton } from "../../forms/FormDialog";
 import { Keys } from "./Keys";
 import { PasswordForm } from "./PasswordForm";
-import { AccessReason, providerOf, Sessions } from "./Users";
+import { Sessions } from "./Sessions";
+import { AccessReason, providerOf } from "./Users";
 
 const TITLES = { password: "Change password", "second factor": "Set up second factor" };
 

@@ -1,10 +1,10 @@
-//! Users and their sessions.
+//! The list of users, and the dialogs that add and change them.
 
 import { Modal } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import { type Action, may, SCOPES } from "../../api/action";
-import { declare, endSession, linkUser, remove, resetUser } from "../../api/actions";
+import { declare, linkUser, remove, resetUser } from "../../api/actions";
 import { useApi } from "../../api/client";
 import type { ApiResponse } from "../../api/connection";
 import { useConnection, useLacksAccount } from "../../api/live";
@@ -14,10 +14,11 @@ import { useResource, useResources } from "../../api/resources";
 import type { Key, ResetUserReply, UserSpec } from "../../api/schema";
 import { setupUrl } from "../../api/session";
 import { Panel } from "../../app/Page";
-import { ActionButton, Command } from "../../components/ActionButton";
-import { Failed, Head, Said, Time, Waiting } from "../../components/basics";
+import { Command } from "../../components/ActionButton";
+import { Failed, Said, Time, Waiting } from "../../components/basics";
 import { oneOf } from "../../forms/choices";
-import { ask, type Field, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
+import { ask, type Field, FormButton, listOf, More, type Opener, type Question } from "../../forms/FormDialog";
+import { PlannedDialog } from "../../forms/PlannedDialog";
 import { listed, some } from "../../lib/format";
 import { UndoChanges } from "../events";
 import { ScopeBars, ScopeHeads } from "./Keys";
@@ -31,9 +32,9 @@ export const optionalList = (text = ""): string[] | undefined => (listOf(text).l
 
 type FormValues = Record<string, string>;
 const isExternal = ({ provider }: FormValues): boolean => !!provider && provider !== LOCAL;
-const fieldsOf = (spec: UserSpec): Record<string, Field> => ({
+const fieldsOf = (spec: UserSpec, roleLabel = "Role"): Record<string, Field> => ({
   display: { label: "Full name", hint: "optional", value: spec.display },
-  scope: { label: "Role", choices: [{ value: "", label: "only from grants" }, ...SCOPES], value: spec.may },
+  scope: { label: roleLabel, choices: [{ value: "", label: "only from grants" }, ...SCOPES], value: spec.may },
   groups: { label: "Groups, separated by commas", hint: "optional", value: spec.groups?.join(",") },
 });
 const specOf = ({ display, scope, groups }: FormValues): UserSpec => ({
@@ -88,7 +89,58 @@ const newUser = (providers: string[], projects: string[], isFirst: boolean): Que
     },
   });
 
-function questionsOf(user: Resource<"user">, keys: Key[], isMe: boolean): (Question | false)[] {
+type Grant = Resource<"grant">;
+const placesOf = ({ spec }: Grant): string[] => [...(spec.projects ?? []), ...(spec.systems ?? [])];
+
+/** The grants that give a user projects or systems. */
+function confinedGrants(user: Resource<"user">, grants: Grant[]): Grant[] {
+  const groups = statusOf(user).groups ?? [];
+  const isNamed = ({ spec }: Grant) =>
+    spec.users?.includes(user.name) || spec.groups?.some((group) => groups.includes(group));
+  return grants.filter((grant) => isNamed(grant) && placesOf(grant).length > 0);
+}
+
+/** Each role has its own field. A grant that also names other people is not changed here. */
+function editUser(user: Resource<"user">, grants: Grant[]): Question {
+  const own = confinedGrants(user, grants).filter(({ spec }) => spec.users?.length === 1 && !spec.groups?.length);
+  const choices = SCOPES.filter((scope) => scope !== "admin");
+  const { display, ...general } = fieldsOf(user.spec, "Role on the whole cluster");
+  const roles = own.map((grant) => [
+    grant.uid,
+    { label: `Role in ${placesOf(grant).join(", ")}`, choices, value: grant.spec.may },
+  ]);
+  return ask<string>({
+    title: "Edit user",
+    about: (
+      <>
+        <b>{user.name}</b>
+        <AccessReason name={user.name} />
+      </>
+    ),
+    fields: { display, ...Object.fromEntries(roles), ...general },
+    make: (values) => {
+      const changes = [
+        ...own.map((grant) => declare("grant", grant.name, { may: oneOf(SCOPES, values[grant.uid]) }, grant)),
+        declare("user", user.name, specOf(values), user),
+      ].filter((change) => typeof change !== "string");
+      if (!changes.length) return "No changes yet.";
+      const first = changes.reduceRight((next, change) => ({ ...change, next }));
+      return { ...first, label: "Save", command: changes.map(({ command }) => command).join(" && ") };
+    },
+  });
+}
+
+interface Surroundings {
+  keys: Key[];
+  grants: Grant[];
+  isMe: boolean;
+  done: (answer: ApiResponse) => void;
+}
+
+function questionsOf(
+  user: Resource<"user">,
+  { keys, grants, isMe, done }: Surroundings,
+): (Question | Opener | false)[] {
   const { name, spec } = user;
   const set = (fields: UserSpec, label = "Save") => {
     const made = declare("user", name, fields, user);
@@ -98,13 +150,13 @@ function questionsOf(user: Resource<"user">, keys: Key[], isMe: boolean): (Quest
   const own = isMe ? "This is your own account. " : "";
   const effect = `${own}${name} is signed out everywhere.${owned.length ? ` ${some(owned.length, "API key stops", "API keys stop")} working: ${listed(owned, 20)}.` : ""}`;
   const isLocal = !providerOf(user);
+  const planned = (title: string, action: Action, danger = false): Opener => ({
+    title,
+    danger,
+    dialog: (close) => <PlannedDialog title={title} about={own} action={action} close={close} done={done} />,
+  });
   return [
-    ask<string>({
-      title: "Edit user",
-      about: <b>{name}</b>,
-      fields: fieldsOf(spec),
-      make: (values) => set(specOf(values)),
-    }),
+    editUser(user, grants),
     user.state === "unlinked" &&
       ask<string>({
         title: "Link user",
@@ -112,17 +164,8 @@ function questionsOf(user: Resource<"user">, keys: Key[], isMe: boolean): (Quest
         fields: { login: { label: "Login at the provider", hint: "anna@example.org" } },
         make: ({ login }) => (login?.trim() ? linkUser(name, login.trim()) : "Enter the login."),
       }),
-    isLocal && {
-      title: "Reset password",
-      about: `${own}Removes the password of ${name}, ends all sessions, and creates a link that sets a new password.`,
-      make: () => resetUser(name),
-    },
-    isLocal &&
-      !!statusOf(user).second_factor && {
-        title: "Reset second factor",
-        about: `Removes the second factor and the recovery codes of ${name}. The password stays.`,
-        make: () => resetUser(name, true),
-      },
+    isLocal && planned("Reset password", resetUser(name)),
+    isLocal && !!statusOf(user).second_factor && planned("Reset second factor", resetUser(name, true)),
     spec.disabled
       ? {
           title: "Enable user",
@@ -135,7 +178,7 @@ function questionsOf(user: Resource<"user">, keys: Key[], isMe: boolean): (Quest
           danger: true,
           make: () => set({ disabled: true }, "Disable"),
         },
-    { title: "Delete user", about: effect, danger: true, make: () => remove("user", name) },
+    planned("Delete user", remove("user", name), true),
   ];
 }
 
@@ -148,10 +191,11 @@ export function Users({ shown }: { shown: string | undefined }) {
   const { identity } = useConnection();
   const isAdmin = may(identity?.scope, "admin");
   const projects = useResources("project").resources.map(({ name }) => name);
+  const grants = useResources("grant").resources;
   const isFirst = useLacksAccount();
   const [setup, setSetup] = useState<{ url: string; isOwn: boolean }>();
   const done = ({ body }: ApiResponse) => {
-    if (hasField<ResetUserReply>(body, "secret"))
+    if (hasField<ResetUserReply>(body, "secret") && body.secret)
       setSetup({ url: setupUrl(body.secret), isOwn: identity?.kind !== "user" && users.length < 2 });
   };
   return (
@@ -183,11 +227,13 @@ export function Users({ shown }: { shown: string | undefined }) {
             <tbody>
               {users.map((user) => {
                 const { state, scope, second_factor: hasCode, signed_in_ms: last } = statusOf(user);
+                const places = [...new Set(confinedGrants(user, grants).flatMap(placesOf))];
                 return (
                   <tr key={user.uid} data-shown={user.name === shown || undefined}>
                     <td className="ell name">
                       <Link to="/access" search={{ show: user.name }}>
                         <b>{user.name}</b> <span className="s3 optional">{user.spec.display}</span>
+                        {places.length > 0 && <span className="s3"> in {listed(places, 3)}</span>}
                       </Link>
                     </td>
                     <ScopeBars scope={scope} />
@@ -212,7 +258,7 @@ export function Users({ shown }: { shown: string | undefined }) {
                     <td className="r">
                       {isAdmin && (
                         <More
-                          questions={questionsOf(user, keys, user.uid === identity?.user)}
+                          questions={questionsOf(user, { keys, grants, isMe: user.uid === identity?.user, done })}
                           look="s quiet"
                           done={done}
                         />
@@ -279,49 +325,5 @@ export function UserPanel({ name, close }: { name: string; close: () => void }) 
       </Link>
       <UndoChanges by={`user/${name}`} look="" />
     </Panel>
-  );
-}
-
-/** Sessions that are listed before "Show all". */
-const SESSIONS_SHOWN = 6;
-
-/** `owner`: lists only the sessions of this user. */
-export function Sessions({ owner }: { owner?: { name: string; uid: string } }) {
-  const { data, error, refetch } = useApi("/v1/sessions", { limit: 1000 });
-  const { identity } = useConnection();
-  const [isAll, setAll] = useState(false);
-  const sessions = (data?.items ?? [])
-    .filter(({ user }) => !owner || user === owner.name)
-    .sort((a, b) => b.started_ms - a.started_ms);
-  if (data && !sessions.length) return null;
-  return (
-    <section className="sec">
-      <Head title="Sessions" />
-      {!data && (error ? <Failed error={error} retry={() => void refetch()} /> : <Waiting rows={2} />)}
-      <ul className="lines">
-        {sessions
-          .slice(0, isAll ? undefined : SESSIONS_SHOWN)
-          .map(({ uid, user, method, from, started_ms: started, ends_ms: ends }) => (
-            <li key={uid} className="row entry">
-              <span className="grow wrapped">
-                <b>{user}</b> from {from}
-                <small className="s3 small">
-                  {method} · since <Time ms={started} /> · until <Time ms={ends} />
-                </small>
-              </span>
-              {uid === identity?.session?.id ? (
-                <span className="s3 small">this browser</span>
-              ) : (
-                <ActionButton action={endSession(uid)} look="s" />
-              )}
-            </li>
-          ))}
-      </ul>
-      {!isAll && sessions.length > SESSIONS_SHOWN && (
-        <button type="button" className="btn s" onClick={() => setAll(true)}>
-          Show all {sessions.length}
-        </button>
-      )}
-    </section>
   );
 }
