@@ -105,7 +105,11 @@ pub(crate) async fn prepare(
         }
     });
     if kind == Kind::Share {
-        shares::check_own_backups(&api, &name).await?;
+        shares::check_no_volume(&api, &name).await?;
+    }
+    // A recovery has chosen the node of the share, and only fills an empty one.
+    if kind == Kind::Share && !request.if_empty {
+        shares::check_home(&api, &name, &api.offline().await).await?;
     }
     if kind == Kind::Share && !is_admin {
         shares::check_writer(&api, &name).await?;

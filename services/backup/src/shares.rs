@@ -15,10 +15,12 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
+    object::Slot,
     repository::{BackupKind, share_identity},
-    share::{HostPath, ShareSpec},
+    share::{HostPath, ShareSpec, ShareStatus},
     system::{SystemSpec, SystemState, SystemStatus},
 };
+use serde::Deserialize as _;
 
 use crate::{
     api::{Api, to_name},
@@ -65,8 +67,34 @@ pub(crate) async fn check_writer(api: &Api, share: &Name) -> Result<(), Failure>
     }
 }
 
-/// Refuses a share with a volume.
+/// Refuses to back up a share that is a volume, or whose files are on another node.
 pub(crate) async fn check_own_backups(api: &Api, share: &Name) -> Result<(), Failure> {
+    check_no_volume(api, share).await?;
+    check_home(api, share, &[]).await
+}
+
+/// Refuses a share in a local pool if another node has its systems, or else its files. The nodes in `lost` do not count.
+pub(crate) async fn check_home(api: &Api, name: &Name, lost: &[Name]) -> Result<(), Failure> {
+    let shares = api.list_everywhere(Kind::Share, Vec::new()).await?;
+    let is_in_pool = |share: &&Object| share.spec_as::<ShareSpec>().is_ok_and(|spec| spec.path.is_none());
+    let Some(share) = shares.iter().find(|share| share.name == name.as_str()).filter(is_in_pool) else { return Ok(()) };
+    let systems = api.list(Kind::System).await?.into_iter().filter_map(|system| system.spec_as::<SystemSpec>().ok());
+    let mut homes: Vec<Name> = systems.filter(|spec| spec.shares.0.contains_key(name)).map(|spec| spec.node).collect();
+    if homes.is_empty() {
+        let has_files = |slot: &&Slot| ShareStatus::deserialize(&slot.data).is_ok_and(|status| status.has_files);
+        homes.extend(share.slots.iter().filter(has_files).filter_map(|slot| slot.node()?.parse::<Name>().ok()));
+    }
+    let here = api.context.node();
+    match homes.iter().find(|home| !lost.contains(home)) {
+        Some(home) if !homes.contains(&here) && !is_shared(api, share).await? => Err(Failure::precondition(format!(
+            "the files of share {name} are in a local pool of {home}, not of {here}; repeat the command with --node {home}"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a share with a volume.
+pub(crate) async fn check_no_volume(api: &Api, share: &Name) -> Result<(), Failure> {
     match api.find(Kind::Share, share.as_str()).await?.and_then(|share| share.spec_as::<ShareSpec>().ok()?.volume) {
         Some(volume) => Err(Failure::precondition(format!(
             "the files of share {share} are in the backups of the container that has the volume {volume}; to find it: \

@@ -1,7 +1,7 @@
 //! Backups and restores of the shares of a system.
 
 use acp_base::Failure;
-use acp_wire_api::backup::RestoreBackup;
+use acp_wire_api::backup::{CreateBackup, RestoreBackup};
 use acp_wire_model::Kind;
 use serde_json::json;
 
@@ -59,4 +59,18 @@ async fn the_restore_of_a_system_offers_only_backups_of_shares_that_exist() {
         "share uploads keeps its present files; to restore them: acpctl backup restore nas/share/uploads",
     ];
     assert_eq!(notes[notes.len() - 2..], expected);
+}
+
+#[tokio::test]
+async fn a_local_share_is_backed_up_and_restored_only_on_its_node() {
+    let world = backed_up().await;
+    world.cluster.delete(Kind::System, "web");
+    world.cluster.declare(Kind::Node, "other", json!({}));
+    world.cluster.declare(Kind::System, "far", json!({"node": "other", "shares": {"uploads": {}}}));
+    let request = json!({"repository": "nas", "kind": "share", "system": "uploads"});
+    let created = world.client().call::<CreateBackup>(serde_json::from_value(request).expect("a request")).await;
+    for result in [created.map(drop), restore(&world, None).await] {
+        let failure = result.expect_err("this node has an empty directory");
+        assert!(failure.message.ends_with("with --node other"), "{failure}");
+    }
 }
