@@ -22,9 +22,10 @@ pub(crate) fn salvage(access: &Access, pack: &IndexPack) -> Result<(), WorkerErr
     let name = pack.id.to_hex().as_str().to_owned();
     let (mut blobs, mut content, mut header, mut lost) = (pack.blobs.clone(), Vec::new(), Vec::new(), 0);
     blobs.sort_by_key(|blob| blob.location.offset);
+    let mut reader = PackReader::new(access, pack);
     for blob in &blobs {
         let location = blob.location;
-        match intact(access, &name, blob)? {
+        match reader.intact(blob)? {
             Some(part) => {
                 content.extend(part);
                 header.extend(entry(blob)?);
@@ -47,19 +48,39 @@ pub(crate) fn salvage(access: &Access, pack: &IndexPack) -> Result<(), WorkerErr
 
 /// Returns the offsets of the damaged data of a file.
 pub(crate) fn lost_offsets(access: &Access, pack: &IndexPack) -> Result<Vec<u32>, WorkerError> {
-    let mut lost = Vec::new();
+    let (mut reader, mut lost) = (PackReader::new(access, pack), Vec::new());
     for blob in &pack.blobs {
-        lost.extend(intact(access, pack.id.to_hex().as_str(), blob)?.is_none().then_some(blob.location.offset));
+        lost.extend(reader.intact(blob)?.is_none().then_some(blob.location.offset));
     }
     Ok(lost)
 }
 
-/// Reads a part of a file, unless it is damaged. All data is authenticated.
-fn intact(access: &Access, name: &str, blob: &IndexBlob) -> Result<Option<Vec<u8>>, WorkerError> {
-    match access.store.read_part(Kind::Pack, name, blob.location.offset, blob.location.length) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound) => Ok(None),
-        part => Ok(Some(part.map_err(WorkerError::io(format!("read file {name}")))?)
-            .filter(|part| decrypt(&access.key, part).is_some())),
+/// Reader of the parts of a damaged file.
+struct PackReader<'a> {
+    access: &'a Access,
+    name: String,
+    /// Whether the file is missing. A server proves this by a list of all files, which is too slow to repeat for each part.
+    is_missing: bool,
+}
+
+impl<'a> PackReader<'a> {
+    fn new(access: &'a Access, pack: &IndexPack) -> Self {
+        Self { access, name: pack.id.to_hex().as_str().to_owned(), is_missing: false }
+    }
+
+    /// Reads a part, unless it is damaged. All data is authenticated.
+    fn intact(&mut self, blob: &IndexBlob) -> Result<Option<Vec<u8>>, WorkerError> {
+        if self.is_missing {
+            return Ok(None);
+        }
+        match self.access.store.read_part(Kind::Pack, &self.name, blob.location.offset, blob.location.length) {
+            Ok(part) => Ok(decrypt(&self.access.key, &part).is_some().then_some(part)),
+            Err(error) if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound) => {
+                self.is_missing = error.kind() == io::ErrorKind::NotFound;
+                Ok(None)
+            }
+            Err(error) => Err(WorkerError::io(format!("read file {}", self.name))(error)),
+        }
     }
 }
 

@@ -161,10 +161,16 @@ impl Server {
 
     /// Lists the files in a folder with their sizes, including incomplete ones.
     fn entries(&self, kind: Kind) -> io::Result<Vec<(String, u64)>> {
-        let query = Query::new(Method::GET, format!("{}/", kind.folder()));
-        // The folders of a repository exist, so a missing one is an error of rclone.
-        let list = retry(|| self.send(&query).map_err(not_missing))?;
-        let entries: Option<Vec<ListEntry>> = serde_json::from_slice(&list)
+        Self::parse_list(&retry(|| self.send_list(kind))?)
+    }
+
+    /// Requests a list once. The folders of a repository exist, so a missing one is an error of rclone.
+    fn send_list(&self, kind: Kind) -> io::Result<Vec<u8>> {
+        self.send(&Query::new(Method::GET, format!("{}/", kind.folder()))).map_err(not_missing)
+    }
+
+    fn parse_list(list: &[u8]) -> io::Result<Vec<(String, u64)>> {
+        let entries: Option<Vec<ListEntry>> = serde_json::from_slice(list)
             .map_err(|error| io::Error::other(format!("the server does not speak restic's REST protocol: {error}")))?;
         let files = entries.into_iter().flatten().filter(|entry| is_id(&entry.name));
         Ok(files.map(|entry| (entry.name, entry.size)).collect())
@@ -178,16 +184,21 @@ impl Server {
         }
     }
 
-    /// Downloads a file. Rclone reports an unreadable file as missing, so the list of files decides. Otherwise the
-    /// verification would skip the file, and prune would delete the data of a snapshot that it cannot read.
-    pub(super) fn read(&self, kind: Kind, name: &str) -> io::Result<Vec<u8>> {
-        let is_listed = || self.entries(kind).map(|files| files.iter().any(|(file, _bytes)| file == name));
-        match retry(|| self.send(&Query::new(Method::GET, path(kind, name)))) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && kind != Kind::Config && is_listed()? => {
-                Err(io::Error::other(format!("the server lists {}, but does not send it", path(kind, name))))
+    /// Sends a request about a file, and repeats it after temporary errors. Rclone reports an outage of its server as a missing
+    /// file, so only a file that is not listed either counts as missing. Otherwise a repair or prune would delete intact data.
+    fn send_about(&self, kind: Kind, name: &str, query: &Query<'_>) -> io::Result<Vec<u8>> {
+        retry(|| match self.send(query) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && kind != Kind::Config => {
+                let is_listed = Self::parse_list(&self.send_list(kind)?)?.iter().any(|(file, _bytes)| file == name);
+                let text = format!("the server lists {}, but cannot access it", query.path);
+                Err(if is_listed { io::Error::other(text) } else { error })
             }
-            fetched => fetched,
-        }
+            sent => sent,
+        })
+    }
+
+    pub(super) fn read(&self, kind: Kind, name: &str) -> io::Result<Vec<u8>> {
+        self.send_about(kind, name, &Query::new(Method::GET, path(kind, name)))
     }
 
     pub(super) fn read_part(&self, kind: Kind, name: &str, offset: u32, length: u32) -> io::Result<Vec<u8>> {
@@ -195,7 +206,7 @@ impl Server {
             return Ok(Vec::new());
         }
         let query = Query { range: Some((offset, length)), ..Query::new(Method::GET, path(kind, name)) };
-        let part = retry(|| self.send(&query))?;
+        let part = self.send_about(kind, name, &query)?;
         match (part.len() as u64).cmp(&length.into()) {
             std::cmp::Ordering::Equal => Ok(part),
             std::cmp::Ordering::Less => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -220,7 +231,7 @@ impl Server {
 
     pub(super) fn remove(&self, kind: Kind, name: &str) -> io::Result<()> {
         let query = Query::new(Method::DELETE, path(kind, name));
-        present(retry(|| self.send(&query))).map(drop)
+        present(self.send_about(kind, name, &query)).map(drop)
     }
 
     /// Sends a request once, and returns the body of a successful response.
@@ -314,4 +325,61 @@ fn transport_error(error: ureq::Error) -> io::Error {
 
 fn not_missing(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::NotFound { io::Error::other(error.to_string()) } else { error }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{BufRead as _, BufReader, Write as _},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// Makes a call to a server that sends these responses, one for each request. Fails unless all were requested.
+    fn with_responses<T>(responses: &[(u16, &str)], call: impl FnOnce(&Server) -> T) -> T {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let url = format!("http://{}", listener.local_addr().expect("its address"));
+        let (send, left) = std::sync::mpsc::sync_channel(responses.len());
+        for (status, body) in responses {
+            let head = format!("HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {}", body.len());
+            send.send(format!("{head}\r\n\r\n{body}")).expect("there is room");
+        }
+        let (left, count) = (Arc::new(acp_base::Mutex::new(left)), responses.len());
+        let own = Arc::clone(&left);
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().take(count).flatten() {
+                BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+                stream.write_all(own.lock().recv().expect("a response").as_bytes()).expect("sent");
+            }
+        });
+        let result = call(&Server::at(&url, None, Arc::default()));
+        assert_eq!(left.lock().try_iter().count(), 0, "requests are missing");
+        result
+    }
+
+    fn pack() -> (String, String) {
+        let name = "ab".repeat(32);
+        (format!(r#"[{{"name": "{name}", "size": 4}}]"#), name)
+    }
+
+    #[test]
+    fn a_range_is_read_again_if_the_list_fails_too() {
+        let responses = [(404, ""), (404, ""), (206, "data")];
+        let part = with_responses(&responses, |server| server.read_part(Kind::Pack, &pack().1, 0, 4));
+        assert_eq!(part.expect("the outage is over"), b"data");
+    }
+
+    #[test]
+    fn the_deletion_of_a_listed_file_is_repeated() {
+        let (list, name) = pack();
+        let responses = [(404, ""), (200, list.as_str()), (200, "")];
+        with_responses(&responses, |server| server.remove(Kind::Pack, &name)).expect("deleted");
+    }
+
+    #[test]
+    fn a_file_that_is_not_listed_is_missing() {
+        let part = with_responses(&[(404, ""), (200, "[]")], |server| server.read_part(Kind::Pack, &pack().1, 0, 4));
+        assert_eq!(part.expect_err("it is missing").kind(), io::ErrorKind::NotFound);
+    }
 }
