@@ -149,7 +149,7 @@ impl<'a> Destination<'a> {
                 .flat_map(|series| &series.backups);
             let own: Vec<&StoredBackup> =
                 own.filter(|backup| backup.state.schedule.as_ref() == Some(schedule)).collect();
-            let backups = exceeding(&spec.keep, wall_now(), &own);
+            let backups = exceeding(&spec, wall_now(), &own);
             if backups.is_empty() { Ok(()) } else { api.forget(repository, backups).await }
         };
         if let Err::<(), Failure>(failure) = removed.await {

@@ -13,13 +13,16 @@ use std::{
 };
 
 use acp_base::{Failure, WallTime};
-use acp_core_system::retention::{RestorePoint, expired_in_order};
+use acp_core_system::{
+    retention::{RestorePoint, expired_in_order},
+    schedule::recent_since,
+};
 use acp_io_daemon::wall_now;
 use acp_wire_api::{
     Empty,
     backup::worker::{Check, CheckRequest, Prune, StoredBackup},
 };
-use acp_wire_model::keep::Keep;
+use acp_wire_model::schedule::ScheduleSpec;
 use serde::{Deserialize, Serialize};
 
 use crate::{api::Api, repository::Repository};
@@ -74,19 +77,21 @@ pub(crate) const fn is_intact(backup: &StoredBackup) -> bool {
     backup.damage.is_none() && backup.unreadable.is_empty()
 }
 
-/// Returns the ids of the backups that exceed the retention. Damaged and partial ones are deleted at the same time as others, but
-/// do not count: they would replace good ones. `own` is in the order in which the backups were made.
-pub(crate) fn exceeding(keep: &Keep, now: WallTime, own: &[&StoredBackup]) -> Vec<String> {
+/// Returns the ids of the backups that exceed the retention of a schedule, and are not recent. Damaged and partial ones are deleted
+/// at the same time as others, but do not count: they would replace good ones. `own` is in the order in which the backups were made.
+pub(crate) fn exceeding(schedule: &ScheduleSpec, now: WallTime, own: &[&StoredBackup]) -> Vec<String> {
     let old = |are_all_counted: bool| {
         let points = own.iter().map(|backup| RestorePoint {
             taken: WallTime(backup.state.taken_ms),
             is_complete: are_all_counted || is_intact(backup),
             id: *backup,
         });
-        expired_in_order(keep, now, points.collect())
+        expired_in_order(&schedule.keep, now, points.collect())
     };
     let damaged = old(true).into_iter().filter(|backup| !is_intact(backup));
-    old(false).into_iter().filter(|backup| is_intact(backup)).chain(damaged).map(|backup| backup.id.clone()).collect()
+    let old = old(false).into_iter().filter(|backup| is_intact(backup)).chain(damaged);
+    let recent = recent_since(schedule, now, WallTime::offset_ms)..=now;
+    old.filter(|backup| !recent.contains(&WallTime(backup.state.taken_ms))).map(|backup| backup.id.clone()).collect()
 }
 
 /// Returns whether something is due. A time in the future comes from a clock that was ahead.
@@ -196,6 +201,26 @@ mod tests {
     use super::*;
     use crate::parents::tests::backup;
 
+    const HOUR_MS: u64 = 3_600_000;
+    const DAY_MS: u64 = 24 * HOUR_MS;
+
+    fn nightly(keep: &str) -> ScheduleSpec {
+        serde_json::from_value(serde_json::json!({"systems": "*", "backup": "nas", "keep": keep})).expect("a spec")
+    }
+
+    #[test]
+    fn additional_runs_of_a_schedule_displace_no_backup() {
+        let nights = (100..=107).map(|day| day * DAY_MS);
+        let runs = (10..20).map(|hour| 107 * DAY_MS + hour * HOUR_MS);
+        let all: Vec<StoredBackup> = nights.chain(runs).map(|taken_ms| backup(taken_ms.into(), &["root"])).collect();
+        let (own, first) = (Vec::from_iter(&all), [all[0].id.clone()]);
+        for keep in ["7", "daily=7"] {
+            assert_eq!(exceeding(&nightly(keep), WallTime(107 * DAY_MS + 20 * HOUR_MS), &own), first, "{keep}");
+        }
+        let later = exceeding(&nightly("daily=7"), WallTime(115 * DAY_MS), &own);
+        assert_eq!(all.len() - later.len(), 7, "they are deleted after the seven days");
+    }
+
     #[test]
     fn a_damaged_backup_does_not_replace_a_good_one() {
         let all = [1, 2, 3, 4].map(|id| backup(id, &["root"]));
@@ -204,7 +229,7 @@ mod tests {
             let all = all
                 .clone()
                 .map(|one| StoredBackup { damage: damaged.contains(&one.id.as_str()).then(|| damage.clone()), ..one });
-            exceeding(&Keep::newest(2), WallTime(9), &all.each_ref())
+            exceeding(&nightly("2"), WallTime(9 * DAY_MS), &all.each_ref())
         };
         assert_eq!(old(&[]), ["2", "1"]);
         assert_eq!(old(&["4"]), ["1"]);

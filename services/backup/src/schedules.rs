@@ -25,7 +25,7 @@ use acp_wire_model::{
     Kind, Object,
     object::DeclaredObject,
     schedule::{ScheduleSpec, ScheduleStatus},
-    system::{SystemSpec, SystemState, SystemStatus},
+    system::{SystemSpec, SystemStatus},
 };
 
 use crate::{
@@ -244,12 +244,10 @@ fn is_backup_due(schedule: &DeclaredObject<ScheduleSpec>, item: &Item, (series, 
                 })
         }
         (_, Some(system)) => {
-            // A disk can be added while the system is off.
-            is_due
-                && !is_off_since(
-                    system,
-                    newest.filter(|_newest| previous.is_some_and(|backup| has_all_disks(backup, system))),
-                )
+            // A disk can be added while a backup freezes the others.
+            let complete = newest.filter(|_newest| previous.is_some_and(|backup| has_all_disks(backup, system)));
+            let status = system.status_as::<SystemStatus>();
+            is_due && !status.zip(complete).is_some_and(|(status, taken)| status.is_unchanged_since(taken.0))
         }
         (_, None) => is_due,
     }
@@ -278,13 +276,6 @@ fn has_all_disks(backup: &StoredBackup, system: &Object) -> bool {
 /// Returns whether a backup has a disk. An empty one only counts while the disk has `backup=no`.
 pub(crate) fn has_disk(backup: &StoredBackup, name: &Name, disk: &acp_wire_model::system::DiskSpec) -> bool {
     backup.disks.0.contains_key(name) && (disk.backup == Some(false) || !backup.state.omitted_disks.contains(name))
-}
-
-/// Returns whether a system has been off since before this time.
-fn is_off_since(system: &Object, time: Option<WallTime>) -> bool {
-    system
-        .status_as::<SystemStatus>()
-        .is_some_and(|status| status.state == SystemState::Stopped && time.is_some_and(|time| status.since_ms < time.0))
 }
 
 /// Returns whether a system has disks, and all their data.

@@ -328,7 +328,14 @@ impl Handlers {
         acp_io_rpc::until(limit, pause, "the hold of a container", has_arrived).await
     }
 
+    /// Tells the owner task which request asks for a task.
+    async fn note_request(&self, name: &Name, task: Task) -> Result<(), Failure> {
+        let request_id = acp_io_rpc::current_request().map(|id| id.to_string()).unwrap_or_default();
+        self.tell(Message::NoteRequest { name: name.clone(), task, request_id }).await
+    }
+
     async fn ask(self, name: Name, task: Task, by: String) -> Result<StartedJob, Failure> {
+        self.note_request(&name, task).await?;
         self.ask_owner(&name, |reply| Message::Ask { name: name.clone(), task, by: by.clone(), reply }).await
     }
 

@@ -12,11 +12,7 @@ use std::{
 use acp_base::{Code, Failure, Name, Uid, WallTime};
 use acp_client::conditions;
 use acp_core_storage::has_room;
-use acp_core_system::{
-    coverage,
-    retention::{RestorePoint, expired},
-    schedule,
-};
+use acp_core_system::{coverage, retention::RestorePoint, schedule};
 use acp_io_daemon::{Context, wall_now};
 use acp_io_rpc::{Mirror, Reporter};
 use acp_wire_api::{
@@ -25,11 +21,10 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
-    keep::Keep,
     object::{DeclaredObject, Facet},
     schedule::{ScheduleSpec, ScheduleStatus},
     snapshot::SnapshotStatus,
-    system::{DiskSpec, SystemSpec, SystemState, SystemStatus},
+    system::{DiskSpec, SystemSpec, SystemStatus},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -88,6 +83,13 @@ struct ScheduledSystem {
 /// Returns the names and specs of systems.
 fn specs(systems: &[Object]) -> Vec<(String, SystemSpec)> {
     systems.iter().filter_map(|system| Some((system.name.clone(), system.spec_as().ok()?))).collect()
+}
+
+/// Returns the snapshots of a schedule to delete now, so that a system has at most `room`.
+fn to_forget(schedule: &DeclaredObject<ScheduleSpec>, room: u32, system: &ScheduledSystem) -> Vec<Name> {
+    let now = wall_now();
+    let recent = schedule::recent_since(&schedule.spec, now, WallTime::offset_ms);
+    schedule::to_forget(&schedule.spec.keep, room, (recent, now), system.own.clone())
 }
 
 impl Schedules {
@@ -200,9 +202,11 @@ impl Schedules {
                     problems.push(format!("cannot take snapshots of {}: {}", kept.name, failure.message));
                 }
             }
-            let old = schedule::to_forget(&schedule.spec.keep, room, wall_now(), kept.own.clone());
+            let old = to_forget(schedule, room, &kept);
             let left = kept.own.iter().filter(|point| point.is_complete).count() - old.len();
-            if self.limited.contains(&(schedule.uid, kept.uid)) && left < usize::try_from(room).unwrap_or(usize::MAX) {
+            if self.limited.contains(&(schedule.uid, kept.uid))
+                && left < usize::try_from(room.min(keep)).unwrap_or(usize::MAX)
+            {
                 let name = &kept.name;
                 short.push(format!(
                     "keeps {left} of {keep} snapshots: {name} has reached its layer limit; to make room: acpctl snapshot list --where system={name}"
@@ -216,7 +220,7 @@ impl Schedules {
         problems.into_iter().chain(short).next().unwrap_or_default()
     }
 
-    /// Takes a snapshot. If the disks have no layer left for schedules, deletes the schedule's oldest snapshot and tries
+    /// Takes a snapshot. If the disks have no layer left for schedules, deletes one of the schedule's snapshots and tries
     /// again.
     async fn take_due(
         &mut self,
@@ -230,10 +234,9 @@ impl Schedules {
         let is_limited = is_full && !self.have_room(&kept.disks).await?;
         let complete = kept.own.iter().filter(|point| point.is_complete).count();
         if is_limited && complete > 1 {
-            let most = Keep::newest(u32::try_from(complete - 1).unwrap_or(u32::MAX));
-            let oldest = expired(&most, now, kept.own.clone());
-            kept.own.retain(|point| !oldest.contains(&point.id));
-            self.forget(schedule, kept, oldest).await;
+            let old = to_forget(schedule, u32::try_from(complete - 1).unwrap_or(u32::MAX), kept);
+            kept.own.retain(|point| !old.contains(&point.id));
+            self.forget(schedule, kept, old).await;
             taken = self.take(schedule, kept, now).await;
         }
         kept.own.push(RestorePoint { taken: now, is_complete: true, id: taken? });
@@ -290,7 +293,7 @@ impl Schedules {
     }
 
     /// Returns the schedule's snapshots of a system, and whether the next one is due. None is due if the system has
-    /// been off since the last one: the disks have not changed, and the snapshot would replace an older one.
+    /// not changed since the last one, because the snapshot would replace an older one.
     fn look(&self, schedule: &DeclaredObject<ScheduleSpec>, disks: &Disks, system: &Object) -> Option<ScheduledSystem> {
         let (name, spec) = (system.name.parse::<Name>().ok()?, system.spec_as::<SystemSpec>().ok()?);
         let is_known = |(pool, volume): (&Name, &Name)| disks.volumes.contains(&format!("{pool}/{volume}"));
@@ -311,7 +314,7 @@ impl Schedules {
         let now = wall_now();
         let last = schedule::last(now, own.iter().map(|point| point.taken).chain(remembered));
         let status = system.status_as::<SystemStatus>()?;
-        let is_unchanged = status.state == SystemState::Stopped && last.is_some_and(|last| status.since_ms < last.0);
+        let is_unchanged = last.is_some_and(|last| status.is_unchanged_since(last.0));
         let is_due = !is_unchanged && schedule::is_due(&schedule.spec, now, last, WallTime::offset_ms);
         Some(ScheduledSystem { uid: system.uid, name, own, is_due, disks: spec.disks.0.into_values().collect() })
     }

@@ -1,6 +1,7 @@
 //! Owner task: the only task that changes the state of the node's systems. Handlers, observers and effects send it
 //! messages. It passes them to the state machines and performs the resulting effects.
 
+mod changes;
 mod dependencies;
 mod disk_moves;
 mod disks;
@@ -9,6 +10,7 @@ pub(crate) mod entry;
 mod floating;
 mod full_pools;
 mod hotplug;
+mod last_request;
 mod lease_renewal;
 mod leases;
 mod lost_devices;
@@ -81,6 +83,8 @@ const IDLE: Duration = Duration::from_secs(3600);
 pub(crate) enum Message {
     /// Request to start, stop, shut down or delete a system.
     Ask { name: Name, task: Task, by: String, reply: StartedReply },
+    /// A request with this ID asks for a task.
+    NoteRequest { name: Name, task: Task, request_id: String },
     /// Asks whether the guest can be reset, paused or resumed now. The reply contains the ID of the system, and whether
     /// this changes its state.
     AskButton { name: Name, pauses: Option<bool>, reply: oneshot::Sender<Result<(Uid, bool), Failure>> },
@@ -183,9 +187,10 @@ pub(crate) struct Owner {
     entries: BTreeMap<Uid, Entry>,
     /// All units of systems by name; `None` until the framework has answered for the first time.
     units: Option<BTreeMap<String, Unit>>,
-    /// Systems that are declared on this node, and its pools. The specs refer to pools, networks and images by their
+    /// Systems that are declared on this node, and its pools and shares. The specs refer to pools, networks and images by their
     /// IDs, so a rename changes nothing about systems and guests.
     objects: Mirror,
+    shared_volumes: changes::SharedVolumes,
     remote_systems: dependencies::RemoteSystems,
     leases: leases::Leases,
     notes: AuditQueue,
@@ -220,9 +225,10 @@ impl Owner {
             port: setup.port,
             entries: setup.entries.into_iter().map(|entry| (entry.uid, entry)).collect(),
             units: None,
-            objects: Mirror::new(context.client.clone(), vec![Kind::System, Kind::Pool, Kind::Node])
+            objects: Mirror::new(context.client.clone(), vec![Kind::System, Kind::Pool, Kind::Node, Kind::Share])
                 .on_node()
                 .with_uids(),
+            shared_volumes: changes::SharedVolumes::new(),
             remote_systems: dependencies::RemoteSystems::new(),
             leases: leases::Leases::start(context),
             notes: setup.notes,
@@ -288,6 +294,7 @@ impl Owner {
     fn take(&mut self, message: Message) {
         match message {
             Message::Ask { name, task, by, reply } => self.call(&name, PendingCall::Task { task, by, reply }),
+            Message::NoteRequest { name, task, request_id } => self.note_request(&name, task, request_id),
             Message::AskButton { name, pauses, reply } => drop(reply.send(self.ask_button(&name, pauses))),
             Message::AskHold { name, reply } => {
                 let entry = self.find(&name).ok_or_else(|| self.unknown(&name));
@@ -393,6 +400,7 @@ impl Owner {
         self.continue_after_preemption();
         self.advance_start_order();
         self.refuse_late_calls();
+        self.follow_changes();
     }
 
     /// Returns the system with this name or ID.

@@ -1,4 +1,4 @@
-//! Scheduled snapshots: when the next one of a system is due, its name, and which old ones are deleted.
+//! Schedules: when the next snapshot or backup of a system is due, its name, and which old ones are deleted.
 //!
 //! **Invariant**: the newest snapshots of a schedule are kept.
 
@@ -43,6 +43,22 @@ fn begin(spec: &ScheduleSpec, now_ms: u64) -> u64 {
     now_ms.saturating_sub((now_ms + DAY_MS - at_ms) % every_ms.max(1))
 }
 
+/// Returns the time from which the backups or snapshots of a schedule are recent. Retention does not delete recent ones, so
+/// an additional one, for example after an accident, displaces none.
+///
+/// Recent are those of the last intervals, as many as the retention would keep one after the other. A retention with periods
+/// also keeps the last 24 hours. `offset_ms` is like [`WallTime::offset_ms`].
+pub fn recent_since(spec: &ScheduleSpec, now: WallTime, offset_ms: impl Fn(WallTime, &str) -> i64) -> WallTime {
+    let (keep, every_ms) = (&spec.keep, u64::from(spec.every_s.get()) * 1_000);
+    let periods = [(keep.daily, 1), (keep.weekly, 7), (keep.monthly, 28), (keep.yearly, 365)];
+    // If no period is longer than the interval, each one has a period of its own.
+    let counts = periods.into_iter().filter(|(_count, days)| days * DAY_MS <= every_ms).map(|(count, _days)| count);
+    let earlier = counts.fold(keep.last, u32::max).saturating_sub(1);
+    let local_ms = now.0.saturating_add_signed(spec.time_zone.as_deref().map_or(0, |zone| offset_ms(now, zone)));
+    let age_ms = local_ms - begin(spec, local_ms) + u64::from(earlier) * every_ms;
+    WallTime(now.0.saturating_sub(if keep.total() > keep.last { age_ms.max(DAY_MS) } else { age_ms }))
+}
+
 /// Returns the name of a snapshot that is taken now, like `nightly-20261221023000`, or `None` if it is too long.
 pub fn name(schedule: &Name, now: WallTime) -> Option<Name> {
     let digits: String = now.to_string().chars().filter(char::is_ascii_digit).take(DIGITS).collect();
@@ -56,16 +72,25 @@ pub const LAYERS_FREE: u32 = 2;
 /// layers, those that stay free, the disk itself, and its image.
 pub const KEPT_MAX: u32 = 12;
 
-/// Returns how many snapshots of a system a schedule may keep. `keep` is its own setting, and `all` is the sum for all
-/// schedules of the system. If the sum is too large, each schedule gets its share.
+/// Returns how many snapshots of a system a schedule may have. `keep` is its own setting, and `all` is the sum for all
+/// schedules of the system. Each schedule gets its share of the limit.
 pub fn room(keep: u32, all: u32) -> u32 {
-    if all <= KEPT_MAX { keep } else { (keep.saturating_mul(KEPT_MAX) / all).max(1) }
+    (keep.saturating_mul(KEPT_MAX) / all.max(1)).max(1)
 }
 
-/// Returns the snapshots of a schedule that exceed its retention, and then the oldest ones that exceed `room`.
-pub fn to_forget(keep: &Keep, room: u32, now: WallTime, mut own: Vec<RestorePoint<Name>>) -> Vec<Name> {
-    let mut old = expired(keep, now, own.clone());
-    own.retain(|point| !old.contains(&point.id));
+/// Returns the snapshots of a schedule to delete, so that at most `room` remain. Those that the retention asks for come
+/// first, the newest one first. Recent ones, taken from `recent` on, get the remaining room.
+pub fn to_forget(
+    keep: &Keep,
+    room: u32,
+    (recent, now): (WallTime, WallTime),
+    mut own: Vec<RestorePoint<Name>>,
+) -> Vec<Name> {
+    let is_recent = |id: &Name| own.iter().any(|point| point.id == *id && point.taken >= recent);
+    let (recent, mut old): (Vec<Name>, Vec<Name>) = expired(keep, now, own.clone()).into_iter().partition(is_recent);
+    own.retain(|point| !old.contains(&point.id) && !recent.contains(&point.id));
+    let spare = usize::try_from(room).unwrap_or(usize::MAX).saturating_sub(own.len());
+    old.extend(recent.into_iter().skip(spare));
     old.extend(expired(&Keep::newest(room), now, own));
     old
 }
@@ -149,7 +174,7 @@ mod tests {
 
     #[test]
     fn schedules_share_the_layer_limit_of_a_disk() {
-        assert_eq!([room(12, 12), room(7, 7), room(7, 8)], [12, 7, 7]);
+        assert_eq!([room(12, 12), room(7, 7), room(7, 8), room(1, 8)], [12, 12, 10, 1]);
         assert_eq!([room(12, 19), room(7, 19)], [7, 4]);
         assert_eq!([room(12, 37), room(12, 37), room(12, 37), room(1, 37)], [3, 3, 3, 1], "each keeps one at least");
     }
@@ -165,10 +190,46 @@ mod tests {
             days.iter().map(point).collect()
         };
         let (now, days) = (at("09 02:30"), ["03 02:30", "01 02:30", "02 02:30", "02 12:00"]);
-        let forget = |keep: &str, room| to_forget(&keep.parse().expect("a retention"), room, now, own(&days));
+        let forget = |keep: &str, room| to_forget(&keep.parse().expect("a retention"), room, (now, now), own(&days));
         assert_eq!(forget("3", 12), [snapshot("01 02:30")]);
         assert_eq!(forget("daily=3", 12), [snapshot("02 02:30")]);
         assert_eq!(forget("daily=3", 2), [snapshot("02 02:30"), snapshot("01 02:30")], "its disks have less room");
         assert_eq!(forget("4", 12), Vec::<Name>::new());
+    }
+
+    fn spec(every_s: u32, keep: &str) -> ScheduleSpec {
+        serde_json::from_value(json!({"systems": "*", "at": "02:30", "every_s": every_s, "keep": keep}))
+            .expect("a spec")
+    }
+
+    #[test]
+    fn the_intervals_that_the_retention_counts_and_the_last_day_of_its_periods_are_recent() {
+        for (every_s, keep, since) in [
+            (86_400, "daily=7,weekly=4", "14 02:30"),
+            (86_400, "7", "14 02:30"),
+            (86_400, "1", "20 02:30"),
+            (86_400, "weekly=4", "19 10:05"),
+            (3_600, "daily=7", "19 10:05"),
+            (3_600, "3", "20 07:30"),
+        ] {
+            assert_eq!(recent_since(&spec(every_s, keep), at("20 10:05"), |_time, _zone| 0), at(since), "{keep}");
+        }
+        let east = ScheduleSpec { time_zone: Some("Europe/Oslo".to_owned()), ..nightly(1) };
+        assert_eq!(recent_since(&east, at("20 10:05"), |_time, _zone| 3_600_000), at("20 01:30"));
+    }
+
+    #[test]
+    fn a_snapshot_displaces_no_recent_one_while_the_disks_have_room() {
+        let (hourly, now) = (spec(3_600, "daily=2"), at("20 10:30"));
+        let snapshot = |time: &str| name(&"hourly".parse().expect("a name"), at(time)).expect("it fits");
+        let own = ["17 23:30", "18 23:30", "20 08:30", "20 09:30", "20 10:30"].map(|time| RestorePoint {
+            taken: at(time),
+            is_complete: true,
+            id: snapshot(time),
+        });
+        let recent = recent_since(&hourly, now, |_time, _zone| 0);
+        let forget = |room| to_forget(&hourly.keep, room, (recent, now), own.to_vec());
+        assert_eq!(forget(room(2, 2)), [snapshot("17 23:30")]);
+        assert_eq!(forget(3), ["17 23:30", "20 08:30"].map(snapshot), "the daily ones stay");
     }
 }

@@ -29,6 +29,8 @@ use crate::{
 const RUNNING_MAX: usize = 512;
 /// Maximum number of ended jobs that are kept. The oldest are deleted first.
 const ENDED_MAX: usize = 256;
+/// Number of the last unsuccessful jobs among them that later jobs do not displace. `health` looks for what they have left off.
+const UNSUCCESSFUL_KEPT: usize = 64;
 
 /// A job that was interrupted by a restart of the service, with its stored data.
 pub type InterruptedJob = (JobHandle, Value);
@@ -283,15 +285,17 @@ impl Jobs {
 
     fn forget_old(&self) {
         let mut live = self.shared.live.lock();
-        let mut ended: Vec<(u64, Uid)> = live
+        let mut ended: Vec<(u64, Uid, bool)> = live
             .values()
             .map(|live| &live.record.job)
             .filter(|job| job.state.is_final())
-            .map(|job| (job.ended_ms.unwrap_or(0), job.id))
+            .map(|job| (job.ended_ms.unwrap_or(0), job.id, job.state == JobState::Succeeded))
             .collect();
         ended.sort_unstable();
         let surplus = ended.len().saturating_sub(ENDED_MAX);
-        for (_, id) in ended.into_iter().take(surplus) {
+        let unsuccessful = ended.iter().rev().filter(|(_ended_ms, _id, has_succeeded)| !has_succeeded);
+        let kept: Vec<Uid> = unsuccessful.take(UNSUCCESSFUL_KEPT).map(|(_ended_ms, id, _)| *id).collect();
+        for id in ended.into_iter().map(|(_ended_ms, id, _)| id).filter(|id| !kept.contains(id)).take(surplus) {
             live.remove(&id);
             self.shared.reporter.remove(Kind::Job, id);
             if let Err(error) = file::remove(&self.shared.directory, id) {
@@ -431,11 +435,14 @@ mod tests {
     fn finished_jobs_beyond_the_limit_are_pruned() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (jobs, _) = open(directory.path());
+        let failed = jobs.begin("x", Kind::System, "a", Value::Null, false).expect("nothing runs");
+        failed.finish(Err(Failure::precondition("no")));
         for number in 0..ENDED_MAX + 3 {
             let job = jobs.begin("x", Kind::System, &number.to_string(), Value::Null, false).expect("nothing runs");
             job.finish(Ok(()));
         }
         assert_eq!(jobs.list().len(), ENDED_MAX);
+        assert!(failed.job().is_some(), "successful jobs do not displace a failed one");
         assert_eq!(std::fs::read_dir(directory.path().join("jobs")).expect("readable").count(), ENDED_MAX);
     }
 }

@@ -4,13 +4,36 @@ use acp_base::{Failure, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::Kind;
+use crate::{Kind, system::PowerIntent};
 
 /// Name of the migration operation in `JobStatus`.
 pub const SYSTEM_MOVE: &str = "system-move";
 
 /// Verb of the job that moves a disk of a system to another pool.
 pub const DISK_MOVE: &str = "system-disk-move";
+
+/// Beginning of the request ID of a procedure's calls.
+const PROCEDURE_REQUEST: &str = "job-";
+
+/// Returns the request ID that the calls of a procedure carry.
+pub fn procedure_request_id(job: Uid) -> String {
+    format!("{PROCEDURE_REQUEST}{job}")
+}
+
+/// Returns the job of the procedure whose calls carry this request ID.
+pub fn procedure_of(request_id: &str) -> Option<Uid> {
+    request_id.strip_prefix(PROCEDURE_REQUEST)?.parse().ok()
+}
+
+/// A request to start or to stop a system.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct PowerRequest {
+    /// ID of the request. The calls of a job carry the ID of the job, or of the request that has started it.
+    pub request_id: String,
+    /// Whether the system was to run afterwards.
+    pub intent: PowerIntent,
+}
 
 /// State of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]

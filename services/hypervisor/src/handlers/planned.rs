@@ -84,6 +84,10 @@ impl Handlers {
         let change = self.hold_change(&name, hold, task != Task::Start, &caller).await?;
         // The other checks of the owner task depend on the hold, which it does not have yet.
         let check = if change.is_some() && context.is_plan { Check::Work(task.into()) } else { Check::Task(task) };
+        if caller.is_delegated() && !context.is_plan {
+            // If the checks refuse the start, the procedure leaves the system off too.
+            self.note_request(&name, task).await?;
+        }
         let has_effect = (change.is_some() && !context.is_plan) || self.check(&name, check).await?.1;
         if let Some(change) = change.clone().filter(|_| context.is_plan) {
             self.context.client.service("cluster").plan::<Update>(change).await?;

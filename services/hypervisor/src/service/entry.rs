@@ -11,6 +11,7 @@ use acp_io_jobs::JobHandle;
 use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
     device::DeviceClass,
+    job::PowerRequest,
     resource::Named,
     runtime::Runtime,
     system::{DiskSpec, Kill, NicSpec, SystemSpec, SystemStatus},
@@ -160,6 +161,10 @@ pub(crate) struct Entry {
     pub(crate) spawned: BTreeMap<&'static str, Uid>,
     pub(crate) report: Option<Report>,
     pub(crate) since: WallTime,
+    /// See [`SystemStatus::unchanged_since_ms`].
+    pub(crate) unchanged_since: Option<WallTime>,
+    /// See [`Record::last_request`].
+    pub(crate) last_request: Option<PowerRequest>,
     pub(crate) published: Option<SystemStatus>,
     /// Reason why the last record could not be written; `None` if it was written.
     pub(crate) unsaved: Option<Failure>,
@@ -221,6 +226,8 @@ impl Entry {
             spawned: BTreeMap::new(),
             report: None,
             since: WallTime(0),
+            unchanged_since: None,
+            last_request: record.last_request,
             published: None,
             unsaved: None,
             guest: GuestState { said: record.program_end, ..GuestState::default() },
@@ -274,6 +281,7 @@ impl Entry {
             reverts: self.reverts.clone(),
             starts_again: self.starts_again,
             killed: self.killed.clone(),
+            last_request: self.last_request.clone(),
             replicas: self.replicas.clone(),
         }
     }

@@ -1,4 +1,4 @@
-//! Applies the declarations of systems and pools from the cluster database.
+//! Applies the declarations of systems, pools and shares from the cluster database.
 
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ impl Owner {
     pub(super) fn take_object(&mut self, change: Change) {
         match change {
             Change::Put(object) if object.kind == Kind::Pool => self.check_pool_space(),
+            Change::Put(object) | Change::Ended(object) if object.kind == Kind::Share => self.read_shares(),
             Change::Put(object) if object.kind == Kind::Node => {
                 if Some(object.uid) == self.context.node_uid() {
                     SENT.set_rate(object.spec["migration_rate_bytes"].as_u64().unwrap_or_default());
@@ -72,7 +73,7 @@ impl Owner {
             // A running guest needs a lease from now on. Otherwise another node would start the system, too.
             entry.leased |= floats_now && entry.system.needs_lease();
             entry.follow_moved_disks(&spec);
-            (entry.spec, entry.name) = (spec, name);
+            (entry.spec, entry.name, entry.unchanged_since) = (spec, name, None);
             disks::give_up(&entry.spec, &mut entry.made);
         }
         if is_new_spec || is_new_state {

@@ -50,6 +50,7 @@ impl Owner {
             entry.plugging.forget_problem();
         }
         let has_started = report.state == SystemState::Running && before != Some(report.state);
+        entry.last_request.take_if(|_request| has_started && report.intent == PowerIntent::On);
         entry.report = Some(report);
         if has_started {
             // The spec may have changed since the start began.
@@ -65,13 +66,11 @@ impl Owner {
         let awaited = self.queue_reason(uid);
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let Some(report) = &entry.report else { return };
-        let runs = runs(report.state);
+        let (runs, is_stopped) = (runs(report.state), report.state == SystemState::Stopped);
         if !runs && entry.guest.measured.take().is_some() {
             self.reporter.withdraw(Kind::System, uid, Facet::Stats);
         }
-        let is_new = report.state == SystemState::Stopped
-            && entry.has_unmade_disks()
-            && !entry.made.values().any(Option::is_some);
+        let is_new = is_stopped && entry.has_unmade_disks() && !entry.made.values().any(Option::is_some);
         let reason = match entry.system.is_queued() {
             true => awaited.unwrap_or_else(|| "waits for systems that start before it".to_owned()),
             false if report.state == SystemState::Paused => full_pools::reason(entry, &self.objects),
@@ -166,6 +165,8 @@ impl Owner {
             restarts: if runs { entry.guest.restarts } else { 0 },
             oom_kills: if runs { u32::try_from(entry.guest.oom_kills).unwrap_or(u32::MAX) } else { 0 },
             since_ms: entry.since.0,
+            unchanged_since_ms: entry.unchanged_since.filter(|_| is_stopped).map(|since| since.0),
+            last_request: entry.last_request.clone().filter(|_| is_stopped),
             job: entry.job().map(acp_io_jobs::JobHandle::id),
         };
         if entry.published.as_ref() != Some(&status) {

@@ -171,8 +171,6 @@ impl Owner {
     /// Updates the state of a system after its disks were reverted.
     pub(super) fn reverted(&mut self, uid: Uid, outcome: &LayerOutcome) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
-        // Schedules skip a system that has been off since its last backup or snapshot.
-        entry.since = acp_io_daemon::wall_now();
         if outcome.has_memory {
             // The saved memory contains the former sizes of the disks. They are expanded when the guest runs.
             entry.plugging = HotplugState::unsure();

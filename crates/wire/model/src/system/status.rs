@@ -4,6 +4,8 @@ use acp_base::{ByteSize, Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
+use crate::job::PowerRequest;
+
 /// Whether a system should run. For a pinned system, its node decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -181,9 +183,23 @@ pub struct SystemStatus {
     pub oom_kills: u32,
     /// Start of the current state, in milliseconds since the Unix epoch.
     pub since_ms: u64,
+    /// Time since which neither its settings nor its volumes have changed, in milliseconds since the Unix epoch. Absent while
+    /// they can change: it is not stopped, or another container writes to one of its volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchanged_since_ms: Option<u64>,
+    /// For a stopped system: the request that has stopped it, or has failed to start it. Stopping it again removes this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_request: Option<PowerRequest>,
     /// Id of the running job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<Uid>,
+}
+
+impl SystemStatus {
+    /// Returns whether a snapshot or a backup of this time still has the present state of the system.
+    pub fn is_unchanged_since(&self, taken_ms: u64) -> bool {
+        self.unchanged_since_ms.is_some_and(|since_ms| since_ms < taken_ms)
+    }
 }
 
 /// Measurements of a system.
