@@ -13,7 +13,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
-    job::{Job, JobState},
+    job::{Job, JobState, procedure_request_id},
     system::{SystemSpec, SystemState, SystemStatus},
 };
 
@@ -88,6 +88,13 @@ pub(crate) fn result_of(job: &Job) -> Result<(), Failure> {
     job.error.as_ref().map_or(Ok(()), |error| Err(Failure { retry: Retry::Never, ..error.to_failure() }))
 }
 
+/// Finds a child of a procedure among the jobs of a service, which are listed oldest first. The jobs that a child starts have the
+/// same request ID as the child, so only the object tells them apart.
+fn last_child(jobs: Vec<Job>, procedure: Uid, object: &str) -> Option<Job> {
+    let request_id = Some(procedure_request_id(procedure));
+    jobs.into_iter().rfind(|job| job.request_id == request_id && (object.is_empty() || job.object_name == object))
+}
+
 /// The calls of one step, with the rights of its job.
 #[derive(Debug)]
 pub(crate) struct StepCalls<'a> {
@@ -137,8 +144,12 @@ impl StepCalls<'_> {
 
     /// Returns the last job that this job has started in another service.
     pub(crate) async fn child(&self, acp: &Connection, owner: &str) -> Result<Option<Job>, Failure> {
-        let request_id = Some(format!("job-{}", self.run.job.id()));
-        Ok(acp.call::<jobs::List>(owner, Empty {}).await?.jobs.into_iter().rfind(|job| job.request_id == request_id))
+        self.child_for(acp, owner, "").await
+    }
+
+    /// Returns the last such job with this object; with an empty name, any object counts.
+    pub(crate) async fn child_for(&self, acp: &Connection, owner: &str, object: &str) -> Result<Option<Job>, Failure> {
+        Ok(last_child(acp.call::<jobs::List>(owner, Empty {}).await?.jobs, self.run.job.id(), object))
     }
 
     /// Starts the child job, unless an earlier attempt has. Returns its ID.
@@ -151,7 +162,7 @@ impl StepCalls<'_> {
         self.start_child_for::<M>(acp, owner, "", request).await
     }
 
-    /// Does the same in a job that has one child after the other. An earlier one counts if it has this object.
+    /// Does the same if there can be several jobs with the request ID of this one. An earlier one counts if it has this object.
     pub(crate) async fn start_child_for<M: Method<Reply = StartedJob>>(
         &self,
         acp: &Connection,
@@ -159,9 +170,7 @@ impl StepCalls<'_> {
         object: &str,
         request: M::Request,
     ) -> Result<Uid, Failure> {
-        if let Some(child) =
-            self.child(acp, owner).await?.filter(|child| object.is_empty() || child.object_name == object)
-        {
+        if let Some(child) = self.child_for(acp, owner, object).await? {
             return Ok(child.id);
         }
         acp.call::<M>(owner, request)
@@ -196,5 +205,27 @@ impl StepCalls<'_> {
     pub(crate) async fn delete_system(&self, system: &System, force: bool) -> Result<(), Failure> {
         let request = DeleteSystemRequest { purge: true, name: to_name(&system.object.uid.to_string())?, force };
         optional(self.act::<DeleteSystem>(system, request).await).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_resumed_step_finds_its_child_and_not_the_jobs_of_that_child() {
+        let (earlier, procedure) = (Uid::from_u128(1), Uid::from_u128(2));
+        let job = |id: u128, parent: Uid, object: &str| {
+            let job = json!({
+                "id": Uid::from_u128(id), "verb": "", "owner": "backup", "object_kind": "schedule", "object_name": object,
+                "state": "running", "started_ms": 1, "request_id": procedure_request_id(parent),
+            });
+            serde_json::from_value::<Job>(job).expect("a job")
+        };
+        let jobs = vec![job(3, earlier, "nightly"), job(4, procedure, "nightly"), job(5, procedure, "nas/web")];
+        assert_eq!(last_child(jobs.clone(), procedure, "nightly").as_ref(), Some(&jobs[1]));
+        assert_eq!(last_child(jobs, earlier, "nas/web"), None);
     }
 }

@@ -20,7 +20,7 @@ use acp_wire_api::{
     hub::{Delegate, EndDelegation},
     jobs::{JobRequest, StartedJob},
 };
-use acp_wire_model::job::Job;
+use acp_wire_model::job::{Job, procedure_request_id};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{calls::StepCalls, procedures::Procedure, steps::Step, uploads::Uploads};
@@ -176,7 +176,7 @@ struct JobExecutor {
 
 impl JobExecutor {
     fn calls<'a>(&'a self, run: &'a StepRun) -> StepCalls<'a> {
-        let client = self.client.for_job(run.access).with_request_id(&format!("job-{}", run.job.id()));
+        let client = self.client.for_job(run.access).with_request_id(&procedure_request_id(run.job.id()));
         StepCalls { acp: Connection::delegated(client, CALL_LIMIT), run, uploads: &self.service.uploads }
     }
 }

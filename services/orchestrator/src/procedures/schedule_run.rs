@@ -71,11 +71,10 @@ pub(crate) struct ScheduleRun {
 impl ScheduleRun {
     pub(crate) async fn run(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         let (mut started, mut done, mut failed) = (Vec::new(), std::collections::BTreeSet::new(), Vec::new());
+        let name = self.request.name.as_str();
         for node in &self.nodes {
-            started.push((
-                node,
-                calls.start_child::<RunScheduleHere>(&calls.acp.on(Some(node)), BACKUP, self.request.clone()).await,
-            ));
+            let (there, request) = (calls.acp.on(Some(node)), self.request.clone());
+            started.push((node, calls.start_child_for::<RunScheduleHere>(&there, BACKUP, name, request).await));
         }
         for (node, job) in started {
             let ended = async { calls.follow(&calls.acp.on(Some(node)), BACKUP, job?).await }.await;
@@ -86,7 +85,10 @@ impl ScheduleRun {
                 result => failed.extend(result.err().map(|failure| format!("{node}: {}", failure.message))),
             }
         }
-        let (name, done) = (&self.request.name, Vec::from_iter(done).join(", "));
+        if done.is_empty() && failed.is_empty() {
+            failed.push(format!("it has nothing to copy; for the reason: acpctl schedule show {name}"));
+        }
+        let done = Vec::from_iter(done).join(", ");
         calls.summarize(format!("schedule {name} has run: {done}"));
         let rest = if done.is_empty() { done } else { format!("\nthese parts are done: {done}") };
         let text = || format!("schedule {name} has failed:\n  {}{rest}", failed.join("\n  "));
@@ -96,7 +98,7 @@ impl ScheduleRun {
     /// Cancels the jobs of the nodes that answer. The backups that are complete stay.
     pub(crate) async fn cancel(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         for there in self.nodes.iter().map(|node| calls.acp.on(Some(node))) {
-            if let Ok(Some(job)) = calls.child(&there, BACKUP).await {
+            if let Ok(Some(job)) = calls.child_for(&there, BACKUP, self.request.name.as_str()).await {
                 calls.cancel(&there, &job).await?;
             }
         }
