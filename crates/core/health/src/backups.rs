@@ -53,8 +53,8 @@ pub(crate) struct Data {
     pub(crate) is_downloadable: bool,
     /// The shares, volumes and images that a system needs to start.
     pub(crate) needs: Vec<(Kind, String)>,
-    /// Time since which a system has been off, if it is.
-    pub(crate) off_ms: Option<u64>,
+    /// Time since which the data has not changed; absent: it can change now.
+    pub(crate) unchanged_ms: Option<u64>,
 }
 
 impl Data {
@@ -82,7 +82,7 @@ impl Data {
                 && status.is_none_or(|status| status["is_deleted"] != true),
             is_downloadable: spec["source"].as_str().is_some_and(is_downloadable),
             needs: volumes.chain(images).chain(shares).collect(),
-            off_ms: status.filter(|status| status["state"] == "stopped").and_then(|status| status["since_ms"].as_u64()),
+            unchanged_ms: status.and_then(|status| status["unchanged_since_ms"].as_u64()),
         }
     }
 }

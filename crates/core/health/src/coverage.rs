@@ -130,8 +130,12 @@ impl Backups {
                     ..entry.clone()
                 };
                 // The first backup is expected from the time at which both exist.
-                let found =
-                    entry.judge(now, schedule, created_ms(uid).max(created_ms(*id)), data.and_then(|data| data.off_ms));
+                let found = entry.judge(
+                    now,
+                    schedule,
+                    created_ms(uid).max(created_ms(*id)),
+                    data.and_then(|data| data.unchanged_ms),
+                );
                 entries.push(found.map_or_else(
                     || entry.clone(),
                     |(problem, reason)| Entry { problem: Some(problem), reason, ..entry.clone() },
@@ -149,12 +153,13 @@ impl Entry<'_> {
         now: WallTime,
         schedule: &Schedule,
         since_ms: u64,
-        off_ms: Option<u64>,
+        unchanged_ms: Option<u64>,
     ) -> Option<(Problem, String)> {
         let (none, repository) = (Newest::default(), &schedule.repository);
         let Newest { taken_ms, reason, failures, unreadable, test, damaged, .. } = self.newest.unwrap_or(&none);
-        let has_changed =
-            taken_ms.is_none_or(|taken| self.kind != Some(BackupKind::Image) && off_ms.is_none_or(|off| off >= taken));
+        let has_changed = taken_ms.is_none_or(|taken| {
+            self.kind != Some(BackupKind::Image) && unchanged_ms.is_none_or(|since| since >= taken)
+        });
         let due_ms = taken_ms.unwrap_or(since_ms).saturating_add(schedule.every_ms.saturating_mul(2));
         let attempt = if reason.is_empty() { String::new() } else { format!("; the last attempt failed: {reason}") };
         let is_untested =

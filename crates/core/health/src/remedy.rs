@@ -12,7 +12,7 @@ use acp_wire_api::{
     cluster::{ResumeUpgrade, SkipUpgradeNode, SkipUpgradeNodeRequest, StartUpgrade, UndrainNode, UndrainNodeRequest},
     framework::{RestartUnit, StartUnit, UnitRequest},
     hub::{ExportKit, NodeRequest, Park, RoleRequest, RotateKey, SetRole},
-    hypervisor::MoveSystem,
+    hypervisor::{MoveSystem, ShutdownSystem},
     network::{SetLink, SetLinkRequest},
     remedy::{Request, abandon_job, cancel_job, restart_system, resume_job, view},
     storage::DeleteVolume,
@@ -283,6 +283,17 @@ pub(crate) fn move_system(system: &str) -> Remedy {
     request.with_command(format!("system move {system}")).remedy("Move", Risk::Disruptive)
 }
 
+/// Confirms that a stopped system should be off.
+pub(crate) fn keep_off(system: &Name) -> Remedy {
+    Request::with_inputs::<ShutdownSystem>(&json!({ "name": system }), &[]).remedy("Keep it off", Risk::Disruptive)
+}
+
+/// Takes a system out of the group in this field of its placement.
+pub(crate) fn leave_group(system: &str, field: &str) -> Remedy {
+    let (patch, options) = (json!({ "placement": { field: null } }), format!("--unset {}", field.replace('_', "-")));
+    Request::patch(Kind::System, system, patch, &options).remedy("Leave group", Risk::Disruptive)
+}
+
 /// Lists the nodes that can run a system.
 pub(crate) fn placement(system: &str) -> Remedy {
     view("Show placement", (Kind::System, Some(system)), RemedyView::Placement, &format!("why {system}"))
@@ -366,6 +377,8 @@ pub fn examples() -> Vec<Remedy> {
         skip_upgrade(&node),
         upgrade_hosts(),
         move_system("web"),
+        keep_off(&node),
+        leave_group("web", "anti_affinity"),
         undo(17),
         undo_and_restart("web", 17),
         renew_key("ci"),

@@ -3,11 +3,13 @@
 pub(crate) mod backups;
 mod declared;
 mod elements;
+mod groups;
 mod keys;
 mod killed;
 mod maintenance;
 mod measured;
 mod omitted;
+mod outages;
 mod outcomes;
 mod placement;
 mod pools;
@@ -211,7 +213,9 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(outcomes::no_address(known).chain(outcomes::emulated(known)));
     found.extend(outcomes::host_network(known).chain(outcomes::misfits(known)));
     found.extend(pools::purged(wall, known));
+    found.extend(outages::unserved(known).into_iter().chain(outages::left_off(known)));
     found.extend(placement::misplaced(known));
+    found.extend(groups::broken(known));
     found.extend(placement::no_witness(known));
     found.extend(placement::out_of_failovers(known));
     found.extend(maintenance::upgrade(known));

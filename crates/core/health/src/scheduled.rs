@@ -16,7 +16,7 @@ pub struct ScheduledCopy<'a> {
     pub target: &'a str,
     /// Time of the newest copy, in milliseconds since 1970; absent: there is none.
     pub taken_ms: Option<u64>,
-    /// Shortest interval of its schedules. Absent if an older copy is no problem: the system has been off since its last
+    /// Shortest interval of its schedules. Absent if an older copy is no problem: the system has not changed since its last
     /// backup, or the first copy is not overdue yet.
     pub every_ms: Option<u64>,
 }
@@ -28,9 +28,9 @@ impl Measurements {
         entries
             .filter_map(|entry| {
                 let (schedule, taken_ms) = (entry.schedule?, entry.newest.and_then(|newest| newest.taken_ms));
-                let off_ms = self.backups.data.get(&entry.uid)?.off_ms;
+                let unchanged_ms = self.backups.data.get(&entry.uid)?.unchanged_ms;
                 let is_expected = match taken_ms {
-                    Some(taken) => off_ms.is_none_or(|off| off >= taken),
+                    Some(taken) => unchanged_ms.is_none_or(|since| since >= taken),
                     None => matches!(entry.problem, Some(Problem::Late(_))),
                 };
                 let every_ms = is_expected.then_some(schedule.every_ms);

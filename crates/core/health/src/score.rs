@@ -11,7 +11,7 @@ use crate::{
     episodes::{Episode, Key, question},
     remedy,
     root_cause::Roots,
-    rules::{Finding, is_online},
+    rules::{Finding, Rule, is_online},
 };
 
 /// Maximum number of problems listed in one line; the total count is always exact. The value equals the maximum number
@@ -71,10 +71,12 @@ pub(crate) fn make(
 /// well" would be wrong.
 fn begun(episodes: &BTreeMap<Key, Episode>) -> Option<String> {
     let fresh = episodes.values().filter(|episode| !episode.is_raised && episode.is_present());
-    let worst = fresh.max_by_key(|episode| episode.finding.rule.points[0])?;
-    let Finding { kind, name, node, text, rule, .. } = &worst.finding;
+    let is_grave = |rule: &Rule| rule.points[0] >= GRAVE_POINTS || rule.is_outage();
+    let worst =
+        fresh.filter(|episode| is_grave(&episode.finding.rule)).max_by_key(|episode| episode.finding.rule.points[0])?;
+    let Finding { kind, name, node, text, .. } = &worst.finding;
     let place = if node.is_some() { format!("{kind} {name}: ") } else { String::new() };
-    (rule.points[0] >= GRAVE_POINTS).then(|| format!("New problem: {place}{text}."))
+    Some(format!("New problem: {place}{text}."))
 }
 
 fn line(

@@ -1,12 +1,14 @@
 //! Subjects: the part of each object that the rules need. It is small, because a monitor keeps one for every object.
 
+mod system;
+
 use std::collections::BTreeMap;
 
 use acp_base::{Name, Uid};
 use acp_wire_model::{
     Kind, Object,
     element::ElementSpec,
-    job::Job,
+    job::{Job, JobState},
     maintenance::MaintenanceState,
     notes::{NOTES, Notes},
     object::{Facet, Slot},
@@ -16,6 +18,8 @@ use acp_wire_model::{
     unit::{REPEATED, UnitExit, UnitState, UnitStatus},
     upgrade::UpgradeSpec,
 };
+
+pub(crate) use self::system::{FailedJob, SystemFacts};
 
 /// The part of an object that the rules evaluate.
 #[derive(Clone, Debug, PartialEq)]
@@ -67,6 +71,8 @@ pub struct Subject {
     pub(crate) purged_early_ms: Option<u64>,
     /// The spec, if the object is an upgrade.
     pub(crate) upgrade: Option<Box<UpgradeSpec>>,
+    pub(crate) system: Option<Box<SystemFacts>>,
+    pub(crate) failed_job: Option<Box<FailedJob>>,
     pub(crate) complaints: Vec<Complaint>,
     /// Last unplanned end on each node, if the object runs again.
     pub(crate) accidents: Vec<UnplannedExit>,
@@ -109,7 +115,7 @@ pub(crate) enum RemedyKind {
 }
 
 impl Subject {
-    /// Extracts the relevant part of an object. Returns `None` for jobs that are not paused, for objects that
+    /// Extracts the relevant part of an object. Returns `None` for jobs that run or have succeeded, for objects that
     /// monitors write, and for kinds without a status.
     pub fn of(object: &Object) -> Option<Self> {
         if matches!(
@@ -129,7 +135,9 @@ impl Subject {
         ) {
             return None;
         }
-        if object.kind == Kind::Job && object.slots.iter().all(|slot| slot.data["state"] != "paused") {
+        let failed_job = FailedJob::of(object).map(Box::new);
+        let is_paused = || object.slots.iter().any(|slot| slot.data["state"] == "paused");
+        if object.kind == Kind::Job && failed_job.is_none() && !is_paused() {
             return None;
         }
         // Unit that belongs to an object. The object reports its own status, but not always its restarts.
@@ -174,6 +182,8 @@ impl Subject {
                 .map(Box::from),
             purged_early_ms: object.runtime.purged_early_ms,
             upgrade: (object.kind == Kind::Upgrade).then(|| object.spec_as().ok()).flatten(),
+            system: SystemFacts::of(object).map(Box::new),
+            failed_job,
             complaints: complaints.filter(|one| !is_made || one.mend == RemedyKind::Repeated).collect(),
             accidents: said.filter_map(|slot| accident(object.kind, slot)).collect(),
         })
@@ -267,7 +277,7 @@ fn is_ending(status: &SystemStatus) -> bool {
 
 /// Returns the complaint of a paused job.
 fn of_job(job: Job) -> Option<(String, RemedyKind)> {
-    let message = job.error?.message;
+    let message = job.error.filter(|_error| job.state == JobState::Paused)?.message;
     let reason = message.strip_prefix(&format!("job {} is paused: ", job.id)).unwrap_or(&message);
     Some((format!("{} {} is paused: {reason}", job.verb, job.object_name), RemedyKind::Unknown))
 }

@@ -86,9 +86,18 @@ const STORIES: &[(&str, Scenario, Alarm)] = &[
         Some((51, "its newest backup in nas is 2 days old")),
     ),
     (
-        "the system is off since before the last backup",
-        |world, _hour| system(world, "web", "vm", "stopped", START),
+        "the system has not changed since before the last backup",
+        |world, _hour| {
+            system(world, "web", "vm", "stopped", START);
+            let web = world.objects.values_mut().find(|object| object.name == "web").expect("it is there");
+            web.slots[0].data["unchanged_since_ms"] = json!(START);
+        },
         None,
+    ),
+    (
+        "the system is off, and another container writes to its volume",
+        |world, _hour| system(world, "web", "container", "stopped", START),
+        Some((51, "its newest backup in nas is 2 days old")),
     ),
     (
         "the last backup has a time in the future",

@@ -6,6 +6,7 @@ mod elements;
 mod forecast;
 mod killed;
 mod nodes;
+mod outages;
 mod placement;
 mod remedies;
 mod transcripts;

@@ -68,3 +68,26 @@ fn a_node_whose_kvm_does_not_work_is_reported_until_it_does() {
     world.put(Kind::Node, 2, "n2", json!({}), "hypervisor@n2", json!({}));
     assert!(!world.says(600).contains("KVM"));
 }
+
+#[test]
+fn a_broken_group_is_reported_if_another_placement_would_be_better() {
+    let says = |nodes: u128, field: &str, homes: &[&str]| {
+        let mut world = World::new(nodes);
+        for (uid, node) in (50..).zip(homes) {
+            let status = json!({"state": "running", "intent": "on", "node": node, "since_ms": 1});
+            let spec = json!({"node": node, "placement": {field: "g"}});
+            world.put(Kind::System, uid, &format!("s{uid}"), spec, &format!("hypervisor@{node}"), status);
+        }
+        world.says(70)
+    };
+    for nodes in [1, 3] {
+        assert_eq!(
+            says(nodes, "anti_affinity", &["n1", "n1"]),
+            "99\n-1 group system | s51; it shares its node with s50 of its --anti-affinity group g; ; acpctl why s51 && \
+             acpctl system set s51 --unset anti-affinity"
+        );
+    }
+    assert_eq!(says(2, "anti_affinity", &["n1", "n2", "n1"]), "100");
+    assert_eq!(says(2, "affinity", &["n1", "n1"]), "100");
+    assert!(says(2, "affinity", &["n1", "n2", "n1"]).contains("s51; s50 of its --affinity group g is on n1"));
+}

@@ -1,0 +1,65 @@
+//! The facts about systems and jobs that the rules about outages and placement groups need.
+
+use acp_base::Name;
+use acp_wire_model::{
+    Kind, Object,
+    job::{Job, JobState, PowerRequest},
+    system::{ExitReason, Phase, PowerIntent, SystemSpec, SystemState, SystemStatus},
+};
+
+/// Power state and placement groups of a system.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct SystemFacts {
+    /// Whether it can serve requests: it runs, and the health check of a container passes.
+    pub(crate) is_ready: bool,
+    /// The request that has left it off, if it is off and has not completed its work.
+    pub(crate) off_after: Option<PowerRequest>,
+    /// Why the start that this request asked for has failed, if it has.
+    pub(crate) start_failure: Option<String>,
+    pub(crate) anti_affinity: Option<Name>,
+    pub(crate) affinity: Option<Name>,
+}
+
+impl SystemFacts {
+    /// Returns `None` for other objects, for deleted systems, and for systems that no node reports.
+    pub(crate) fn of(object: &Object) -> Option<Self> {
+        if object.kind != Kind::System || object.runtime.deleted.is_some() {
+            return None;
+        }
+        let (spec, status) = (object.spec_as::<SystemSpec>().ok()?, object.status_as::<SystemStatus>()?);
+        let is_off = status.intent == PowerIntent::Off && status.phase != Some(Phase::Completed);
+        let off_after = status.last_request.filter(|_request| is_off);
+        let was_to_start = off_after.as_ref().is_some_and(|request| request.intent == PowerIntent::On);
+        Some(Self {
+            is_ready: status.state == SystemState::Running
+                && (!spec.is_container() || status.phase == Some(Phase::Ready)),
+            off_after,
+            start_failure: (was_to_start && status.exit == Some(ExitReason::StartFailed)).then_some(status.reason),
+            anti_affinity: spec.placement.anti_affinity,
+            affinity: spec.placement.affinity,
+        })
+    }
+}
+
+/// A job that has failed or was cancelled.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct FailedJob {
+    pub(crate) verb: String,
+    pub(crate) object_name: String,
+    pub(crate) request_id: Option<String>,
+    pub(crate) ended_ms: Option<u64>,
+}
+
+impl FailedJob {
+    /// Returns `None` for other objects and other jobs.
+    pub(crate) fn of(object: &Object) -> Option<Self> {
+        let job: Job = Some(object).filter(|object| object.kind == Kind::Job)?.status_as()?;
+        let Job { state, verb, object_name, request_id, ended_ms, .. } = job;
+        matches!(state, JobState::Failed | JobState::Cancelled).then_some(Self {
+            verb,
+            object_name,
+            request_id,
+            ended_ms,
+        })
+    }
+}
