@@ -1,8 +1,10 @@
 //! The effects of a plan: each has an icon, a short sentence, and details below it.
 
 import { type Icon, IconArchive, IconArrowsRightLeft, IconRefresh } from "@tabler/icons-react";
+import type { ApiRequest } from "../api/request";
 import type { Resource } from "../api/resource";
-import { span, when } from "../lib/format";
+import { usePlan } from "../forms/usePlan";
+import { span, upper, when } from "../lib/format";
 import { isOff } from "../lib/states";
 import { Glyph } from "./Glyph";
 
@@ -29,18 +31,22 @@ export function Effect({
 
 const WEEK_MS = 7 * 86_400_000;
 
-/** The effects that a revert and a restore have in common. `children`: further ones. */
+/** The effects that a revert and a restore have in common. `action`: its request, for the server's plan. `children`: further ones. */
 export function RollbackEffects({
   system,
+  action,
   taken,
   hasMemory,
   children,
 }: {
   system: Resource<"system">;
+  action: ApiRequest;
   taken: number;
   hasMemory?: boolean;
   children?: React.ReactNode;
 }) {
+  const verdict = usePlan(action);
+  const planned = verdict?.isOutdated ? undefined : verdict?.plan?.effects;
   return (
     <ul className="effects">
       {(hasMemory || !isOff(system)) && (
@@ -55,11 +61,11 @@ export function RollbackEffects({
         everything written since {when(taken)}
       </Effect>
       <Effect icon={IconArchive} title={`You can undo this until ${when(Date.now() + WEEK_MS)}`}>
-        the snapshot before-revert keeps the current state
+        {planned?.map((effect) => `${upper(effect)}.`).join(" ") ?? "a snapshot keeps the current state"}
       </Effect>
       {!system.spec.floating && system.spec.type !== "container" && (
         <Effect icon={IconArrowsRightLeft} title="It cannot migrate afterwards">
-          until you delete before-revert{hasMemory ? ", this snapshot," : ""} and all other snapshots taken after{" "}
+          until you delete the kept state{hasMemory ? ", this snapshot," : ""} and all other snapshots taken after{" "}
           {when(taken)}
         </Effect>
       )}

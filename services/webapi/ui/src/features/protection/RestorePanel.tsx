@@ -385,7 +385,7 @@ function Plan({ system, repository, backup, done }: PlanProps & { system: Resour
             )}
           </ul>
         ) : (
-          <RollbackEffects system={system} taken={taken}>
+          <RollbackEffects system={system} action={action} taken={taken}>
             <Effect icon={IconCloudDownload} title={`Only differences are read from ${repository}`} />
           </RollbackEffects>
         )}

@@ -149,6 +149,7 @@ export function NewestSnapshots({ system, all }: { system: Resource<"system">; a
   return (
     <ul>
       {all.slice(0, LISTED).map(({ uid, name, taken, consistency, reason }) => {
+        const revert = actions.revert(system.name, name, !isOff(system));
         const back: Question = {
           title: "Revert",
           about: (
@@ -156,10 +157,10 @@ export function NewestSnapshots({ system, all }: { system: Resource<"system">; a
               <p>
                 Reverts {system.name} to the snapshot <b>{name}</b>.
               </p>
-              <RollbackEffects system={system} taken={taken} hasMemory={consistency === "memory"} />
+              <RollbackEffects system={system} action={revert} taken={taken} hasMemory={consistency === "memory"} />
             </>
           ),
-          make: () => actions.revert(system.name, name, !isOff(system)),
+          make: () => revert,
           danger: true,
         };
         return (

@@ -320,7 +320,12 @@ function Plans({
       </div>
       <section className="sec stack">
         <h3 className="box-title">Revert to this snapshot</h3>
-        <RollbackEffects system={system} taken={snapshot.taken} hasMemory={snapshot.consistency === "memory"} />
+        <RollbackEffects
+          system={system}
+          action={revert}
+          taken={snapshot.taken}
+          hasMemory={snapshot.consistency === "memory"}
+        />
         <Cmd text={revert.command} />
         <ActionButton action={revert} look="pri" />
       </section>
