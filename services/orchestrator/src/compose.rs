@@ -2,6 +2,8 @@
 //!
 //! **Invariant**: Docker Compose sees only the files that the client has sent, at the client's paths.
 
+mod unsent;
+
 use std::{
     collections::BTreeSet,
     fs::{self, File},
@@ -65,6 +67,9 @@ pub(crate) async fn resolve(
     context: &Context,
     request: &CheckStackRequest,
 ) -> Result<Result<(Project, Vec<String>), Vec<String>>, Failure> {
+    if let Some(reason) = unsent::input(&request.source) {
+        return Err(Failure::invalid(reason));
+    }
     let broken = |error: io::Error| Failure::unavailable(format!("cannot run Docker Compose: {error}"));
     let (unit, _turn) = (Unit::new(&context.client, "compose", "config"), TURN.lock().await);
     let ask = async {
@@ -150,7 +155,10 @@ fn config(
     after: &[&str],
 ) -> io::Result<Result<(String, Vec<String>), Answer>> {
     let mut command = Command::new(PROGRAM);
-    command.env_clear().envs(source.variables.iter().filter(|(name, _value)| !name.starts_with("LD_"))).args(before);
+    command
+        .env_clear()
+        .envs(source.variables.iter().filter(|(name, _value)| !unsent::is_for_loader(name)))
+        .args(before);
     // Docker Compose allows no dot, so it gets the name without the project.
     command.args(
         name.iter().flat_map(|name| name.as_str().split('.').next()).map(|name| format!("--project-name={name}")),
@@ -171,9 +179,10 @@ fn config(
         )));
     }
     let reason = if rest.is_empty() { "it needs too much memory".to_owned() } else { rest.join("\n") };
-    Ok(Err(match missing_path(&reason).filter(|path| !source.files.contains_key(*path)) {
-        Some(path) => Answer::Missing(vec![path.to_owned()]),
-        None => Answer::Failed(format!("Docker Compose refuses the file: {reason}")),
+    Ok(Err(match missing_path(&reason) {
+        Some(path) if !source.files.contains_key(path) => Answer::Missing(vec![path.to_owned()]),
+        Some(path) if let Some(reason) = unsent::file(source, path) => Answer::Failed(reason),
+        _ => Answer::Failed(format!("Docker Compose refuses the file: {reason}")),
     }))
 }
 
@@ -213,6 +222,9 @@ fn read(request: &CheckStackRequest) -> io::Result<Answer> {
         let services = unresolved["services"].as_object().into_iter().flat_map(|all| all.values());
         let files = services.flat_map(|service| service["env_file"].as_array().into_iter().flatten());
         let paths = files.filter_map(|file| file.as_str().or(file["path"].as_str()));
+        if let Some(reason) = paths.clone().find_map(|path| unsent::file(&request.source, path)) {
+            return Ok(Answer::Failed(reason));
+        }
         let missing: BTreeSet<&str> = paths.filter(|path| !request.source.files.contains_key(*path)).collect();
         if !missing.is_empty() {
             return Ok(Answer::Missing(missing.into_iter().map(str::to_owned).collect()));

@@ -116,7 +116,8 @@ impl LocalProject {
             .filter(|_| files.is_empty())
             .chain(&[".env"])
             .map(|name| directory.join(name));
-        for path in files.iter().chain(&env_files).cloned().chain(usual.filter(|path| path.is_file())) {
+        for path in files.iter().chain(&env_files).cloned().chain(usual.filter(|path| path.exists() && !path.is_dir()))
+        {
             project.add(&path)?;
         }
         Ok(project)
@@ -162,10 +163,13 @@ impl LocalProject {
         let text = file.text.as_deref().unwrap_or_default();
         let words: BTreeSet<&str> =
             text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').collect();
-        let shell =
-            std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let shell = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
         let is_named = |name: &str| words.contains(name) || name.starts_with("COMPOSE_") || name == "HOME";
-        self.source.variables.extend(shell.filter(|(name, _value)| is_named(name)));
+        for (name, value) in shell.filter(|(name, _value)| is_named(name)) {
+            let invalid = |_bytes| Failure::invalid(format!("cannot send the variable {name}: its value is not UTF-8"));
+            let value = value.into_string().map_err(invalid)?;
+            self.source.variables.insert(name, value);
+        }
         if words.contains("PWD") {
             self.source
                 .variables
