@@ -315,6 +315,7 @@ pub(super) async fn up(session: &mut Session, args: UpArgs) -> Result<u8, Failur
         source: project.source,
         is_default_name: args.name.is_none(),
         is_new: false,
+        if_version: None,
         timeout_ms: session.timeout_ms(),
     };
     if !report.copies.is_empty() {

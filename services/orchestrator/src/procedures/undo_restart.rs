@@ -36,7 +36,8 @@ pub(crate) async fn prepare(
     {
         let source = earlier_source(&acp, &stack, index).await?;
         let name = stack.name.parse().map_err(|error| Failure::invalid(format!("{error}")))?;
-        let request = UpStackRequest { name, source, is_default_name: false, is_new: false, timeout_ms: None };
+        let request =
+            UpStackRequest { name, source, is_default_name: false, is_new: false, if_version: None, timeout_ms: None };
         return super::stack::up::prepare(acp, uploads, request).await;
     }
     let mut plan = acp.service(CLUSTER)?.of_controller().plan::<Undo>(UndoRequest { index }).await?;

@@ -121,6 +121,9 @@ pub struct UpStackRequest {
     /// Whether an existing stack with this name is refused instead of changed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
+    /// Version of the stack that `source` is based on. If the stack has another one, the call fails with `Conflict`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_version: Option<u64>,
     /// Time that each container gets to become ready, in milliseconds; absent: it follows from its health check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
@@ -268,7 +271,8 @@ pub struct DownStackRequest {
 pub struct UpdateStackRequest {
     /// The stack.
     pub name: Name,
-    /// Whether to return to the images and the disks from before the last update, within 7 days.
+    /// Whether to return to the images and the disks from before the last update, within 7 days. It is refused after a
+    /// later change of a container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rollback: bool,
     /// Time that each container gets to become ready, in milliseconds; absent: it follows from its health check.

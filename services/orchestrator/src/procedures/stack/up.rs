@@ -272,19 +272,37 @@ async fn image_steps(acp: &Connection, uploads: &Uploads, translation: &Translat
     Ok(steps)
 }
 
-pub(crate) async fn prepare(acp: Connection, uploads: Uploads, request: UpStackRequest) -> Result<Procedure, Failure> {
-    let UpStackRequest { name, source, is_default_name, is_new, timeout_ms } = &request;
-    if *is_new && optional(acp.objects().get_consistent(Kind::Stack, name.as_str()).await)?.is_some() {
+/// Refuses a request that would replace a version of the stack that its sender has not seen.
+fn check_version(
+    UpStackRequest { name, is_new, if_version, .. }: &UpStackRequest,
+    found: Option<u64>,
+) -> Result<(), Failure> {
+    if *is_new && found.is_some() {
         return Err(Failure::new(
             Code::AlreadyExists,
             format!("name: stack {name} exists already; choose another name"),
         ));
     }
+    if if_version.is_some() && *if_version != found {
+        return Err(Failure::new(
+            Code::Conflict,
+            format!("somebody has changed stack {name} meanwhile; read it again"),
+        ));
+    }
+    Ok(())
+}
+
+pub(crate) async fn prepare(acp: Connection, uploads: Uploads, request: UpStackRequest) -> Result<Procedure, Failure> {
+    let UpStackRequest { name, source, is_default_name, timeout_ms, .. } = &request;
     // The name that Docker Compose chooses lacks the project.
     let has_project = acp.objects().project_of(name.as_str()).await?.is_full(name.as_str());
     let check =
         CheckStackRequest { name: (!is_default_name || has_project).then(|| name.clone()), source: source.clone() };
     let checked = examine(&acp, &uploads, &check).await?;
+    check_version(
+        &request,
+        optional(acp.objects().get_consistent(Kind::Stack, name.as_str()).await)?.map(|old| old.version),
+    )?;
     let Translation { report, objects, stack, .. } = &checked.translation;
     if report.name.as_ref().is_some_and(|chosen| chosen != name) {
         return Err(Failure::invalid("is_default_name: Docker Compose has chosen another name"));
@@ -367,4 +385,19 @@ pub(super) async fn declare(calls: &StepCalls<'_>, all: &[Declaration]) -> Resul
         calls.run.wait(objects.settled(kind, uid, version, APPLY_LIMIT)).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_that_is_based_on_another_version_is_refused() {
+        let code = |if_version: Option<u64>, found| {
+            let request = json!({ "name": "shop", "source": { "directory": "/shop" }, "if_version": if_version });
+            check_version(&serde_json::from_value(request).expect("a request"), found).err().map(|failure| failure.code)
+        };
+        assert_eq!([code(None, Some(7)), code(Some(7), Some(7))], [None; 2]);
+        assert_eq!([code(Some(6), Some(7)), code(Some(6), None)], [Some(Code::Conflict); 2]);
+    }
 }

@@ -72,6 +72,8 @@ export interface Flow {
 }
 
 /** The state of a form: its input, the verdict of the server, and the request that is running. */
+const differs = (one: JsonObject, other: JsonObject) => JSON.stringify(one) !== JSON.stringify(other);
+
 function useForm({ id, initial, suggested, action, hasPlan, isEdit, done, failed, flow, ...props }: SchemaFormProps) {
   const draft = useDraft(id, initial, suggested);
   const root = flow?.rootOf?.(draft.value) ?? props.root;
@@ -83,8 +85,17 @@ function useForm({ id, initial, suggested, action, hasPlan, isEdit, done, failed
   const overlaps = isEdit && !running ? conflicts(draft.base, draft.value, initial) : [];
   const verdict = usePlan(hasPlan && !missing.length ? request : undefined);
   const completed = verdict && !verdict.isOutdated && !running && flow?.complete?.(draft.value, verdict.details);
+  const rebase = () => {
+    const value = fieldsIn(merged(initial, patchBack(draft.value, draft.base)));
+    draft.update({ value, base: initial, yaml: undefined });
+    // A request that has failed can have changed the object itself.
+    setRefusal((last) => (last?.value === draft.value ? { ...last, value } : last));
+  };
+  // A flow sends all its fields, so those that the user has not changed must follow the object.
+  const isBehind = flow && isEdit && !running && !overlaps.length && differs(draft.base, initial);
   useEffect(() => {
-    if (completed) draft.update({ value: completed });
+    if (isBehind) rebase();
+    else if (completed) draft.update({ value: completed });
   });
   const isOpen = useRef(true);
   useEffect(() => {
@@ -122,11 +133,11 @@ function useForm({ id, initial, suggested, action, hasPlan, isEdit, done, failed
     setRefusal(undefined);
     planAgain();
   };
-  return { root, draft, request, running, missing, overlaps, verdict, errors, refusal, submit, check, recheck };
+  return { root, draft, request, running, missing, overlaps, verdict, errors, refusal, submit, check, recheck, rebase };
 }
 
 export function SchemaForm(props: SchemaFormProps) {
-  const { initial, isEdit = false, featured = {}, about, flow } = props;
+  const { isEdit = false, featured = {}, about, flow } = props;
   const form = useForm(props);
   const { root, draft, refusal } = form;
   const [isYaml, setYaml] = useState(!!draft.yaml);
@@ -146,8 +157,7 @@ export function SchemaForm(props: SchemaFormProps) {
     setYaml(view === "YAML");
   };
   const keepMine = () => {
-    const value = fieldsIn(merged(initial, patchBack(draft.value, draft.base)));
-    draft.update({ value, base: initial, yaml: undefined });
+    form.rebase();
     setYaml(false);
   };
   const onSubmit = (event: React.SyntheticEvent) => {
@@ -222,7 +232,7 @@ function Overlaps({ pointers, keep }: { pointers: string[]; keep: () => void }) 
   if (!pointers.length) return null;
   return (
     <p className="warn small wrapped" role="alert" data-invalid tabIndex={-1}>
-      Somebody else has changed {listed(pointers.map((one) => keysOf(one).slice(1).join(".")))} too.{" "}
+      Somebody else has changed {listed(pointers.map((one) => keysOf(one).slice(1).join(".") || one.slice(1)))} too.{" "}
       <button type="button" className="btn s" onClick={keep}>
         Keep my values
       </button>

@@ -124,7 +124,10 @@ function inputOf({ compose, variables }: Chosen): Application {
   return { text: compose, variables: Object.fromEntries(values.filter(([, value]) => value)) };
 }
 
-export default function ApplicationDialog({ stack, close }: { stack?: Resource<"stack">; close: () => void }) {
+export default function ApplicationDialog({ stack: opened, close }: { stack?: Resource<"stack">; close: () => void }) {
+  const stacks = useResources("stack");
+  // Others can change it while the dialog is open.
+  const stack = stacks.resources.find(({ uid }) => uid === opened?.uid) ?? opened;
   const navigate = useNavigate();
   const [tab, setTab] = useState<Tab>(stack ? "Compose file" : lastTab);
   const [picked, setPicked] = useState(stack ? undefined : lastTemplate);
@@ -135,7 +138,6 @@ export default function ApplicationDialog({ stack, close }: { stack?: Resource<"
   /** The registry that has refused a pull. */
   const [registry, setRegistry] = useState<string>();
   // The new stack must not change the suggested name while it is deployed.
-  const stacks = useResources("stack");
   const [taken, setTaken] = useState<{ name: string }[]>();
   if (stacks.ready && !taken) setTaken(stacks.resources.map(({ name }) => ({ name: shortName(name) })));
   const suggested = ({ image, text }: Application) =>
@@ -146,7 +148,7 @@ export default function ApplicationDialog({ stack, close }: { stack?: Resource<"
     const source = sourceOf(tab === "Image" ? { ...value, text: composeOf(value) } : value, !stack);
     const options = (["accept", "grant"] as const).flatMap((one) => (source[one] ? ` --${one}` : []));
     return {
-      ...act("upStack", "Deploy", { name, source, is_new: name !== begun }, on),
+      ...act("upStack", "Deploy", { name, source, is_new: name !== begun, if_version: stack?.version }, on),
       command: `acpctl ${on ? `--node ${word(on)} ` : ""}stack up ${word(name)} -f compose.yaml${stack ? "" : " --copy"}${options.join("")}`,
       hasSecret: true,
     };
@@ -186,6 +188,7 @@ export default function ApplicationDialog({ stack, close }: { stack?: Resource<"
           action={action}
           label="Deploy"
           hasPlan
+          isEdit={!!stack}
           featured={{ "/variables": [], "/files": [] }}
           about={tabs}
           flow={{
