@@ -42,8 +42,8 @@ step "The plan changes nothing"
 run rest POST "${update[0]}?plan=true" "${update[1]}"
 run not prints postgres-17 acpctl image list
 
-# The steps are: fetch image, check, stop, snapshot, set image. The sixth, start, fails.
-for number in 1 2 3 4 5; do
+# The steps are: fetch image, check, stop, close to clients, snapshot, set image. The seventh, start, fails.
+for number in 1 2 3 4 5 6; do
     step "The orchestrator crashes after step $number"
     arm kill $number
     start_job "${update[@]}"
@@ -63,7 +63,7 @@ for number in 1 2 3 4 5; do
 done
 
 step "The key is revoked while the database is down"
-arm stop 4
+arm stop 5
 start_job "${update[@]}"
 eventually test -e $points/jobs.step.ran.fired
 run acpctl key revoke ops

@@ -25,6 +25,7 @@ const NAME: &str = "name=";
 const RESTORE_POINT: &str = "restore-point=";
 const SEQUENCE: &str = "sequence=";
 const SCHEDULE: &str = "schedule=";
+const STACK_SNAPSHOT: &str = "stack-snapshot=";
 const UNTIL: &str = "until=";
 const KIND: &str = "kind=";
 const GENERATION: &str = "generation=";
@@ -47,6 +48,7 @@ pub(crate) fn create(node: &str, state: &BackedUpState, disks: &[(Name, u64)]) -
     add(RESTORE_POINT, &state.restore_point);
     add(SEQUENCE, &state.sequence);
     state.schedule.iter().for_each(|schedule| add(SCHEDULE, schedule));
+    state.stack_snapshot.iter().for_each(|snapshot| add(STACK_SNAPSHOT, snapshot));
     state.until_ms.iter().for_each(|until| add(UNTIL, until));
     disks.iter().for_each(|(name, bytes)| add(DISK, &format_args!("{name}:{bytes}")));
     add(KIND, &state.kind.name());
@@ -116,6 +118,7 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
         sequence: tag(snapshot, SEQUENCE).and_then(|sequence| sequence.parse().ok()).unwrap_or_default(),
         taken_ms: u64::try_from(snapshot.time.timestamp().as_millisecond()).ok()?,
         until_ms: tag(snapshot, UNTIL).and_then(|until| until.parse().ok()),
+        stack_snapshot: tag(snapshot, STACK_SNAPSHOT).and_then(|name| name.parse().ok()),
         schedule: tag(snapshot, SCHEDULE).and_then(|name| name.parse().ok()),
     };
     let statistics =
@@ -145,6 +148,7 @@ mod tests {
             sequence: 5,
             taken_ms: 1_766_448_000_123,
             until_ms: Some(1_766_448_000_124),
+            stack_snapshot: "backup-1".parse().ok(),
             schedule: "nightly".parse().ok(),
             kind: BackupKind::Share,
             generation: 2,

@@ -316,6 +316,7 @@ impl Attempt<'_> {
             restore_point: self.restore_point,
             taken_ms,
             was_running: *was_running,
+            stack_snapshot: self.to.order.snapshot.clone(),
             omitted_disks: omitted.clone(),
             images: images.clone(),
             ..self.to.state(BackupKind::System, (shown.uid, identity_of(shown)), name.clone())

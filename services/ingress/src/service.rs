@@ -238,8 +238,10 @@ impl Service {
     /// once the host has one.
     fn complete(&self, ways: &mut LocalIngresses, mirror: &Mirror) -> Result<(), String> {
         let systems = mirror.objects().filter(|object| object.kind == Kind::System);
-        let unhealthy = systems
-            .filter(|system| system.status_as().is_some_and(|status: SystemStatus| status.healthy == Some(false)));
+        let unhealthy = systems.filter(|system| {
+            system.runtime.trial.is_some()
+                || system.status_as().is_some_and(|status: SystemStatus| status.healthy == Some(false))
+        });
         let unhealthy: BTreeSet<&str> = unhealthy.map(|system| system.name.as_str()).collect();
         for (spec, way) in ways.values_mut() {
             let own = way.own.iter().filter(|(name, _)| unhealthy.contains(name.as_str()));

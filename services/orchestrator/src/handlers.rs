@@ -196,7 +196,22 @@ async fn abandon(service: Service, call: Call<AbandonJob>) -> Result<JobReply, F
     if let Some(mut changes) = service.jobs.watch(id) {
         drop(changes.wait_for(|job| job.state.is_final()).await);
     }
+    // A job can be given up without a quorum. `health` reports a container that stays closed.
+    if let Err(failure) = open_containers(&service, &call.caller, id).await {
+        tracing::warn!(job = %id, %failure, "cannot open the containers of a job that was given up");
+    }
     current(&service, id)
+}
+
+/// Opens the containers that an update has closed to their clients.
+async fn open_containers(service: &Service, caller: &acp_io_daemon::Caller, job: Uid) -> Result<(), Failure> {
+    let acp = service.on_behalf(caller)?;
+    for system in acp.systems().list().await? {
+        if system.runtime.trial.as_ref().is_some_and(|trial| trial.job == job) {
+            update::trial::open(&acp, &system).await?;
+        }
+    }
+    Ok(())
 }
 
 fn current(service: &Service, id: Uid) -> Result<JobReply, Failure> {

@@ -23,7 +23,10 @@ use crate::{
         schedule_run::ScheduleRun,
         selftest::SelftestStep,
         stack::StackStep,
-        update::{KEPT, Update},
+        update::{
+            Update,
+            trial::{self, KEPT, Trial},
+        },
     },
     uploads,
 };
@@ -45,10 +48,12 @@ pub(crate) enum Step {
     ReplaceDisk(Rebuild),
     CheckUpdate(Update),
     StopForUpdate(Update),
+    BeginTrial(Trial),
     SnapshotForUpdate(Update),
     SetImage(Update),
     TryImage(Update),
     FinishUpdate(Update),
+    PassTrial(Trial),
     Stack(StackStep),
     RestoreCopy(BackupTest),
     WaitForGuest(BackupTest),
@@ -91,7 +96,9 @@ impl fmt::Display for Step {
             Self::ReplaceDisk(_) => "replace disk",
             Self::CheckUpdate(_) => "check",
             Self::StopForUpdate(_) | Self::Stop(_) => "stop",
+            Self::BeginTrial(_) => "close to clients",
             Self::SetImage(_) => "set image",
+            Self::PassTrial(_) => "open to clients",
             Self::FinishUpdate(_) | Self::FinishRecovery(_) | Self::Summarize(_) => "finish",
             Self::Recover(recovery) => return write!(f, "recover {}", recovery.row.name),
             Self::RestoreRest(rest) => return write!(f, "recover {}", rest.source.path()),
@@ -131,6 +138,8 @@ impl Step {
             Self::CheckUpdate(update) => return update.check(calls).await,
             Self::StopForUpdate(update) => calls.stop(update.system).await,
             Self::SnapshotForUpdate(update) => update.take_snapshot(calls).await,
+            Self::BeginTrial(trial) => trial.begin(calls).await,
+            Self::PassTrial(trial) => trial.pass(calls).await,
             Self::SetImage(update) => update.set_image(calls).await,
             Self::TryImage(update) => update.try_image(calls).await,
             Self::FinishUpdate(update) => update.finish(calls).await,
@@ -179,12 +188,17 @@ impl Step {
             Self::Stack(step) => return step.undo(calls).await,
             Self::Batch(step) => return step.undo(calls).await,
             Self::Selftest(step) => return step.undo(calls).await,
-            Self::SnapshotForUpdate(_) | Self::SetImage(_) if calls.is_marked(KEPT) => return Ok(false),
+            Self::StopForUpdate(_) | Self::SnapshotForUpdate(_) if calls.is_marked(KEPT) => return Ok(false),
+            Self::SetImage(_) if !trial::may_undo(calls).await? => return Ok(false),
+            Self::BeginTrial(trial) => return trial.give_up(calls).await,
+            Self::PassTrial(trial) => {
+                trial.note_if_passed(calls);
+                return Ok(false);
+            }
             Self::StopForUpdate(update) => update.start_again(calls).await,
             Self::SnapshotForUpdate(update) => update.delete_snapshot(calls).await,
             Self::SetImage(update) => update.restore(calls).await,
-            // The undo of the step before it stops the container.
-            Self::TryImage(_) => Ok(()),
+            Self::TryImage(_) => return trial::may_undo(calls).await,
             Self::RestoreCopy(test) => test.delete_copy(calls).await,
             Self::CreateSystem(_)
             | Self::StartNewSystem(_)

@@ -2,8 +2,13 @@
 
 use std::{
     fs,
+    io::Read as _,
+    net::{SocketAddr, TcpStream},
     os::unix::fs::{chown, symlink},
     path::PathBuf,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
 };
 
 use acp_dev_testkit::wait_for;
@@ -21,6 +26,8 @@ cases! {
     }
     slow {
         an_update_can_be_undone: updates;
+        a_restore_of_a_stack_takes_a_whole_backup_or_stops_nothing: restores;
+        a_failed_update_loses_no_commit_and_no_rollback: failed_updates;
         a_stack_starts_in_order_with_its_node: reboots;
     }
 }
@@ -72,6 +79,10 @@ impl<'a> Shop<'a> {
 
     fn delete(&self) -> Result<()> {
         self.run("stack down shop --volumes", 0, &["stack shop is deleted"])?;
+        self.delete_images()
+    }
+
+    fn delete_images(&self) -> Result<()> {
         let images = self.world.node.json(&["image", "list", "--where", "name=box-1*"])?;
         for image in images.as_array().into_iter().flatten().filter_map(|image| image["name"].as_str()) {
             self.run(&format!("image delete {image}"), 0, &[])?;
@@ -183,6 +194,106 @@ fn updates(world: &World) -> Result<()> {
     shop.inside("twin", "busybox cat /run/secrets/password", "hunter2")?;
     shop.run("system delete --purge --force twin", 0, &[])?;
     shop.run("repository delete stacks", 0, &[])?;
+    shop.delete()
+}
+
+/// A database that commits a row for each connection, and a web server that only starts once it has reached the database.
+const LEDGER: &str = r#"
+name: shop
+services:
+  db:
+    image: ${REGISTRY}/box:1
+    init: true
+    command: busybox nc -ll -p 5432 -e sh -c 'echo >> /data/rows; echo ok'
+    volumes: [rows:/data]
+    ports: ["8086:5432"]
+    healthcheck: {test: "busybox netstat -ltn | busybox grep :5432", interval: 1s}
+  web:
+    image: ${REGISTRY}/box:1
+    init: true
+    environment: [TITLE]
+    command: sh -c 'busybox nc db 5432 </dev/null && busybox touch /up; exec httpd -f'
+    depends_on: {db: {condition: service_healthy}}
+    healthcheck: {test: '[ "$$VERSION" != broken -a -e /up ]', interval: 1s, retries: 4}
+volumes: {rows: {x-acp: {size: 64MiB}}}
+"#;
+
+/// Commits rows from the node until the flag is set. Returns the number that the database has acknowledged.
+fn commit_until(is_done: &AtomicBool) -> usize {
+    let commit = || {
+        let limit = Duration::from_millis(300);
+        let mut stream = TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], 8086)), limit).ok()?;
+        let mut answer = [0; 2];
+        stream.set_read_timeout(Some(limit)).and_then(|()| stream.read_exact(&mut answer)).ok()
+    };
+    std::iter::repeat_with(commit).take_while(|_result| !is_done.load(Ordering::Relaxed)).flatten().count()
+}
+
+fn failed_updates(world: &World) -> Result<()> {
+    let shop = Shop::prepare(world, "failed-updates")?;
+    shop.log_in()?;
+    fs::write(shop.dir.join("compose.yaml"), LEDGER)?;
+    shop.run("stack up -f DIR", 0, &[])?;
+    shop.registry.publish(world, "VERSION=2")?;
+    shop.run("stack update shop", 0, &["stack shop is updated"])?;
+
+    shop.registry.publish(world, "VERSION=broken")?;
+    let (is_done, namespace) = (AtomicBool::new(false), world.node.layout().namespace());
+    let acknowledged = thread::scope(|scope| {
+        let client = scope.spawn(|| namespace.run(|| Ok(commit_until(&is_done))));
+        let failed = shop.run("stack update shop", 4, &["has its previous images and disks again"]);
+        is_done.store(true, Ordering::Relaxed);
+        failed.and(client.join().expect("it does not panic"))
+    })?;
+    let rows = world.node.run(&["system", "exec", "shop-db", "--", "busybox", "cat", "/data/rows"])?.len();
+    ensure!((1..=rows).contains(&acknowledged), "{acknowledged} commits were acknowledged, and {rows} remain");
+    let plan = ["from image box-1_2 to image box-1\n", "until now; the snapshot before-rollback keeps it"];
+    shop.run("stack update shop --rollback --plan", 0, &plan)?;
+    fs::write(shop.dir.join(".env"), format!("REGISTRY={REGISTRY}\nTITLE=new"))?;
+    shop.run("stack up -f DIR", 0, &[])?;
+    shop.run("stack update shop --rollback", 4, &["shop-web was changed after the update"])?;
+    shop.run("stack down shop --volumes", 0, &[])?;
+
+    // The old program does not start by itself on the files of a share.
+    shop.run("share create ledger", 0, &[])?;
+    let create =
+        "system create one --image box-1 --share ledger,mount=/data --check-interval 1s --check-grace 1s --start";
+    let program = ["--command", "httpd -f", "--check", r#"sh -c '[ "$VERSION" != broken ]'"#];
+    world.node.run(&create.split(' ').chain(program).collect::<Vec<_>>())?;
+    shop.run("system update one --image box-1_2", 0, &[])?;
+    shop.run("system update one --image box-1_3", 4, &["is stopped with its new images", "share ledger"])?;
+    world.wait_state("one", "stopped", LIMIT)?;
+    shop.run("system update one --rollback", 0, &["uses image box-1_2 again", "share ledger has no snapshot"])?;
+    shop.run("system update one --rollback", 0, &["uses image box-1 again"])?;
+    shop.run("system delete --purge --force one", 0, &[])?;
+    shop.run("share delete ledger", 0, &[])?;
+    shop.delete_images()
+}
+
+fn restores(world: &World) -> Result<()> {
+    let shop = Shop::prepare(world, "restores")?;
+    shop.log_in()?;
+    fs::write(shop.dir.join("compose.yaml"), LEDGER)?;
+    fs::write(shop.dir.join("compose.override.yaml"), b"# f\xfcr\n")?;
+    shop.run("stack up -f DIR --plan", 64, &["compose.override.yaml: it must be", "UTF-8"])?;
+    fs::remove_file(shop.dir.join("compose.override.yaml"))?;
+    shop.run("stack up -f DIR", 0, &[])?;
+    Repository::create(world, "whole", &world.scratch("whole")?)?;
+    shop.inside("shop-db", "echo -n old > /data/note", "")?;
+    shop.run("backup create whole/stack/shop", 0, &[])?;
+    shop.inside("shop-db", "echo -n new > /data/note", "")?;
+    // A backup of the stack that is cancelled after its first container leaves the same.
+    shop.run("backup create whole/shop-db", 0, &[])?;
+    shop.run("backup restore whole/stack/shop --restart", 0, &["is skipped"])?;
+    shop.inside("shop-db", "busybox cat /data/note", "old")?;
+    for number in 2..=8 {
+        shop.run(&format!("snapshot create shop-db before-revert-{number}"), 0, &[])?;
+    }
+    wait_for("the snapshots to be listed", LIMIT, || {
+        let refusal = ["8 snapshots from earlier reverts"];
+        shop.run("backup restore whole/stack/shop --restart --plan", 4, &refusal).map_err(|error| format!("{error:#}"))
+    })?;
+    shop.run("repository delete whole", 0, &[])?;
     shop.delete()
 }
 

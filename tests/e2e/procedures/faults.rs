@@ -78,7 +78,10 @@ fn sweep(world: &World, case: &Case<'_>) -> Result<()> {
     let points = Failpoints::open(world.node.layout())?;
     let steps = attempt(world, &points, case, &[])?["steps"].as_array().map_or(0, Vec::len);
     ensure!(steps > 0, "`{}` has no steps", case.command);
-    for faults in (1..=steps).flat_map(|step| faults_at(step, steps)) {
+    // An update is final once its last step has opened the container.
+    let last = steps - usize::from(case.command.starts_with("system update"));
+    let of_final_step = (last < steps).then(|| faults_at(steps, steps)).into_iter().flatten();
+    for faults in (1..=last).flat_map(|step| faults_at(step, last)).chain(of_final_step) {
         attempt(world, &points, case, &faults).with_context(|| format!("`{}` with {faults:?}", case.command))?;
     }
     Ok(())
@@ -118,7 +121,7 @@ fn attempt(world: &World, points: &Failpoints, case: &Case<'_>, faults: &[(&str,
     }
     let job = wait_for_job(world, &id, end, LIMIT)?;
     faults.iter().try_for_each(|(point, _mode, _pass)| points.disarm(point))?;
-    (case.check)(end == "succeeded").with_context(|| job.to_string())?;
+    (case.check)(end == "succeeded" || job["result"]["is_kept"] == true).with_context(|| job.to_string())?;
     Ok(job)
 }
 
@@ -192,7 +195,7 @@ fn rollback(world: &World) -> Result<()> {
         if world.show("db")?.spec["disks"]["root"]["image"] == "box-1" {
             run(world, "system update db")?;
         }
-        delete_all(world, "snapshot", "before-revert")?;
+        delete_all(world, "snapshot", "before-r")?;
         inside(world, "echo -n new > /data/rows").map(drop)
     };
     let check = |is_done: bool| check_container(world, if is_done { "v:old" } else { "v2:new" });

@@ -128,6 +128,8 @@ pub struct DesiredTap {
     pub is_observed: bool,
     /// Limit for each direction in bits per second.
     pub rate: Option<u64>,
+    /// Ports that are closed to clients while an update tries the container.
+    pub closed: Option<crate::guard::trial::ClosedPorts>,
 }
 
 impl DesiredTap {

@@ -5,6 +5,8 @@
 //!
 //! **Invariant**: a guest that is not trusted can only use its own addresses, and cannot act as router or DHCP server.
 
+pub(crate) mod trial;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -64,6 +66,7 @@ pub fn bridge_document(desired: &DesiredState, observed: &ObservedState) -> Valu
         overlay::gateways(BRIDGE_FAMILY, desired),
         plain_switches(desired, observed),
         guest_addresses::rules(desired, observed),
+        trial::rules(desired),
     ]
     .concat();
     if guarded().next().is_some() || has_firewalls || !others.is_empty() {

@@ -379,6 +379,9 @@ pub struct BackedUpState {
     /// Disks with `backup=no`, which are stored without their data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub omitted_disks: Vec<Name>,
+    /// The snapshot of its stack that it was made from. All containers of that backup of the stack name the same one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack_snapshot: Option<Name>,
     /// IDs of the images that the system needs to start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<Uid>,
@@ -400,6 +403,7 @@ impl BackedUpState {
             taken_ms,
             until_ms: None,
             schedule: None,
+            stack_snapshot: None,
             kind: BackupKind::System,
             generation: 0,
             was_running: false,

@@ -3,7 +3,7 @@
 //! The log stores it beside the spec. A change does not raise the version of the spec, and `apply`, undo, clones and
 //! backups ignore it.
 
-use acp_base::Name;
+use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -27,9 +27,15 @@ pub struct Runtime {
     /// Whether a container was started without its program.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hold: bool,
-    /// Image of a container before its last update, for `acpctl system update --rollback`.
+    /// Image of a container before an update that has left no entry in `rollbacks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_image: Option<Name>,
+    /// Updates of a container that `acpctl system update --rollback` can undo, the newest one last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rollbacks: Vec<Rollback>,
+    /// While an update tries a container: its trial.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial: Option<Trial>,
     /// Number that grows whenever the disks of a virtual machine return to an earlier state. Its generation ID depends on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_generation: Option<u64>,
@@ -99,6 +105,37 @@ impl Runtime {
     pub fn stale_volumes<'a>(&'a self, spec: &'a SystemSpec) -> impl Iterator<Item = (&'a Name, &'a Name)> {
         self.stale_copies.0.iter().filter_map(|(disk, pool)| Some((pool, spec.disks.0.get(disk)?.volume.as_ref()?)))
     }
+}
+
+/// The state of a container before an update.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Rollback {
+    /// The job of the update.
+    pub job: Uid,
+    /// ID of the image.
+    pub image: Uid,
+    /// The snapshot with the disks.
+    pub snapshot: Name,
+    /// Time of the snapshot in milliseconds since 1970.
+    pub taken_ms: u64,
+    /// Number of containers that the job has updated together.
+    pub containers: u32,
+    /// Whether the container was changed after the update. A rollback is refused then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
+}
+
+/// The time in which an update may still revert the disks of a container. Clients cannot connect to the container meanwhile.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Trial {
+    /// The job of the update.
+    pub job: Uid,
+    /// Its beginning in milliseconds since 1970.
+    pub since_ms: u64,
+    /// MAC addresses of the containers that the job would revert together. They can connect to each other.
+    pub peers: Vec<String>,
 }
 
 /// Power intent of a floating system in the log.

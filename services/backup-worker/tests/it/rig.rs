@@ -294,6 +294,7 @@ impl Rig {
             was_running: false,
             omitted_disks: Vec::new(),
             is_before_restore: false,
+            stack_snapshot: None,
             images: Vec::new(),
             identity: None,
             cluster: Uid::from_u128(self.cluster),

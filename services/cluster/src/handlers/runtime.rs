@@ -63,7 +63,7 @@ pub(super) async fn forget_stale_copy(
 pub(super) fn check_patch(caller: &Caller, kind: Kind, patch: &Value) -> Result<(), Failure> {
     let allowed: &[&str] = match (kind, caller.daemon()) {
         (Kind::System, Some("hypervisor")) => &["created_volumes", "disk_generation", "hold", "stale_copies"],
-        (Kind::System, None) => &["previous_image"],
+        (Kind::System, None) => &["previous_image", "rollbacks", "trial"],
         _ => &[],
     };
     let fields = patch.as_object().ok_or_else(|| Failure::invalid("runtime: give an object with fields"))?;

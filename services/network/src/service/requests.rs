@@ -11,8 +11,9 @@ use acp_wire_model::{
     host_name::HostName,
     zone::{self, ZoneSpec},
 };
+use futures_util::FutureExt as _;
 
-use super::Service;
+use super::{CHANGES_MAX, Service};
 use crate::{
     error::OpenError,
     handlers::OpenTap,
@@ -24,6 +25,9 @@ impl Service {
     /// Creates the requested tap, and applies the rules for its guest before the caller gets an answer.
     pub(super) async fn answer(&mut self, command: OpenTap) {
         let OpenTap { request, answer } = command;
+        // An update closes a container before it starts it, and that change may still be in the queue.
+        (0..CHANGES_MAX).map_while(|_| self.objects.next().now_or_never()).for_each(drop);
+        let is_on_trial = self.objects.get(request.system).is_some_and(|system| system.runtime.trial.is_some());
         let planned = TapPlan::new(&self.here(), &self.objects, &request);
         if self.tracks_bridges.is_none() && planned.as_ref().is_ok_and(TapPlan::has_firewall) {
             self.tracks_bridges = self.guard.tracks_bridges().await;
@@ -38,7 +42,7 @@ impl Service {
         if result.is_ok() {
             self.coming.extend(coming_system(&self.objects, &request).map(|system| (system.uid, system)));
             // The link carries no traffic before the caller has the answer.
-            if self.unfiltered.is_some() || !link.is_some_and(|link| self.guarded.contains(&link)) {
+            if is_on_trial || self.unfiltered.is_some() || !link.is_some_and(|link| self.guarded.contains(&link)) {
                 self.reconcile().await;
             }
             // The isolation and a firewall must be active before the guest starts.

@@ -8,9 +8,9 @@ use std::{
 };
 
 use acp_base::Uid;
-use acp_core_network::bridge_link;
+use acp_core_network::{bridge_link, tap_link};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_wire_model::{Kind, node::GuestAccess, object::Facet};
+use acp_wire_model::{Kind, entry::Action, node::GuestAccess, object::Facet};
 use nix::sched::{CloneFlags, setns};
 use serde_json::{Value, json};
 
@@ -156,6 +156,49 @@ fn only_forwarded_ports_and_replies_enter_a_network() {
         node.create("mistake", "192.0.2.1/24").await.expect_err("this is the address of the node");
         expect(&[(&site, Guest(78, 5), 6379, true), (&other, Guest(78, 5), 6379, true), (&site, THIS_NODE, 53, true)])
             .await;
+    });
+}
+
+#[test]
+#[ignore = "needs root; run `cargo xtask test`"]
+fn a_container_on_trial_accepts_only_the_others_of_its_update() {
+    on_node(|node| async move {
+        let site = site();
+        network(&node, 77, json!({})).await;
+        let (web, other) = (guest(&node, 77, 6, json!({})), guest(&node, 77, 7, json!({})));
+        assert!(web.run("ip link set eth0 address 52:54:00:00:00:06"));
+        let forwards = json!({ "sql": "8080:80", "vpn": "51820:51820/udp" });
+        let db = guest(&node, 77, 5, json!({ "slot": 1, "trusted": true, "forwards": forwards }));
+        let uid = node.cluster.object(Kind::System, "guest77-5").uid;
+        let tap = tap_link(uid, 0).expect("a name");
+        ip(&["link", "set", "guest77-5", "down"]);
+        ip(&["link", "set", "guest77-5", "name", &tap, "up"]);
+        let set_trial = |trial: Value| {
+            let (patch, runtime) = (json!({}), Some(json!({ "trial": trial })));
+            node.cluster
+                .order(Action::Update { kind: Kind::System, uid, patch, runtime, if_version: None })
+                .expect("valid");
+        };
+        let _servers = [&site, &db].map(|space| inside(space, || listen(&[80])));
+        let cases = |is_open| {
+            let clients = [(&site, THIS_NODE, 8080, is_open), (&other, Guest(77, 5), 80, is_open)];
+            [clients, [(&web, Guest(77, 5), 80, true), (&db, STRANGER, 80, true)]].concat()
+        };
+        set_trial(json!({ "job": FAR, "since_ms": 1, "peers": ["52:54:00:00:00:06"] }));
+        expect(&cases(false)).await;
+        let as_ingress = TcpStream::connect_timeout(&SocketAddr::from(([10, 77, 0, 5], 80)), SILENCE);
+        as_ingress.expect_err("the node is a client too");
+        for port in [514, 51820] {
+            let server = inside(&db, || UdpSocket::bind(("0.0.0.0", port))).expect("the port is free");
+            server.set_read_timeout(Some(LIMIT)).expect("a valid time");
+            for from in [&other, &web] {
+                inside(from, || UdpSocket::bind("0.0.0.0:0")?.send_to(b"row", ("10.77.0.5", port)))
+                    .expect("it is sent");
+            }
+            assert_eq!(server.recv_from(&mut [0; 4]).expect("it arrives").1.ip(), Guest(77, 6).addresses()[0]);
+        }
+        set_trial(Value::Null);
+        expect(&cases(true)).await;
     });
 }
 

@@ -32,6 +32,7 @@ pub(crate) async fn prepare(acp: Connection, _all: Empty) -> Result<Procedure, F
         let name = to_name(&image.name)?;
         if !image.runtime.protected
             && systems.iter().all(|system| system.runtime.previous_image.as_ref() != Some(&name))
+            && systems.iter().flat_map(|system| &system.runtime.rollbacks).all(|rollback| rollback.image != image.uid)
             && !is_kept(acp.service(STORAGE)?.plan::<DeleteImage>(ImageRequest { name: name.clone() }).await)?
         {
             let size = ByteSize::mib(image.spec["size_bytes"].as_u64().unwrap_or_default().div_ceil(1 << 20));

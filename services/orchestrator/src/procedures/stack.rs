@@ -47,7 +47,7 @@ pub(crate) enum StackStep {
     CheckUpdate(Name, Vec<Update>),
     /// Its undo starts them again.
     StopForUpdate(Containers),
-    TryUpdate(update::Trial),
+    TryUpdate(update::FirstStart),
     Transfer(backup::Transfer),
     TakeSnapshots(snapshot::Snapshots),
     DeleteSnapshots(snapshot::Snapshots),
@@ -77,8 +77,8 @@ impl StackStep {
             Self::Stop(containers) | Self::StopForUpdate(containers) => containers.stop(calls).await,
             Self::Declare(all) => up::declare(calls, all).await,
             Self::Remove(removal) => removal.run(calls).await,
-            Self::CheckUpdate(name, updates) => return update::check(calls, name, updates),
-            Self::TryUpdate(trial) => trial.run(calls).await,
+            Self::CheckUpdate(name, updates) => return update::check(calls, name, updates).await,
+            Self::TryUpdate(start) => start.run(calls).await,
             Self::Transfer(transfer) => transfer.run(calls).await,
             Self::TakeSnapshots(snapshots) => snapshots.take(calls).await,
             // They expire by themselves.
@@ -92,7 +92,7 @@ impl StackStep {
     pub(crate) async fn undo(&self, calls: &StepCalls<'_>) -> Result<bool, Failure> {
         match self {
             Self::StopForUpdate(containers) => update::start_again(calls, containers).await,
-            Self::TryUpdate(trial) => trial.undo(calls).await,
+            Self::TryUpdate(start) => start.undo(calls).await,
             Self::Transfer(transfer) => transfer.cancel(calls).await.map(|()| false),
             Self::Revert(revert) => revert.undo(calls).await.map(|()| true),
             Self::TakeSnapshots(snapshots) => snapshots.undo(calls).await.map(|()| true),
@@ -329,6 +329,10 @@ impl Containers {
         }
         if calls.system(uid).await?.status.is_some_and(|status| !status.pending.is_empty()) {
             calls.stop(uid).await?;
+        }
+        // The job that has closed it has ended, or this one could not work on it.
+        if system.object.runtime.trial.as_ref().is_some_and(|trial| trial.job != calls.run.job.id()) {
+            super::update::trial::open(&calls.acp, &system.object).await?;
         }
         calls.mark(&format!("tried {uid}"))?;
         calls.start(uid).await?;

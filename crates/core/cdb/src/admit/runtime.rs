@@ -61,6 +61,10 @@ pub(crate) fn complete(
     }
     if let Some(Spec::System(before)) = old.map(|old| &old.spec) {
         follow_disk_moves(&new.name, before, spec, runtime)?;
+        let is_update = patch.is_some_and(|patch| patch.get("rollbacks").is_some());
+        if !runtime.rollbacks.is_empty() && !is_update && outdates_rollbacks(before, spec) {
+            runtime.rollbacks.iter_mut().for_each(|rollback| rollback.is_outdated = true);
+        }
         if before.node != spec.node {
             runtime.power = runtime.power.map(|power| state.in_epoch(power.after_failover()));
         }
@@ -84,6 +88,19 @@ pub(crate) fn complete(
     let volumes: Vec<String> = volumes.map(|(pool, volume)| format!("{pool}/{volume}")).collect();
     runtime.created_volumes.retain(|volume| volumes.contains(volume));
     Ok(new)
+}
+
+/// Returns whether a container differs in more than where and when it runs, and where and how large its disks are.
+fn outdates_rollbacks(before: &SystemSpec, after: &SystemSpec) -> bool {
+    let program = |spec: &SystemSpec| {
+        let mut spec = SystemSpec { node: before.node.clone(), placement: before.placement.clone(), ..spec.clone() };
+        (spec.autostart, spec.start_order, spec.floating, spec.copies, spec.partner) = Default::default();
+        for disk in spec.disks.0.values_mut() {
+            (disk.pool, disk.moving_to, disk.size_bytes) = Default::default();
+        }
+        spec
+    };
+    program(before) != program(after)
 }
 
 /// Applies a patch. References can be names or IDs; the result contains names.

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::{
     rules::with,
-    world::{World, image},
+    world::{World, image, uid},
 };
 
 #[test]
@@ -48,6 +48,27 @@ fn a_container_image_creates_a_container_and_its_spec_is_validated() {
     let web = world.uid_of(Kind::System, "web");
     world.update(Kind::System, web, onto("newer")).expect("its files lie above whichever image");
     world.update(Kind::System, web, onto("base")).expect_err("a disk's image");
+}
+
+#[test]
+fn a_change_after_an_update_outdates_its_rollback() {
+    let rollback = json!({"job": uid(1), "image": uid(2), "snapshot": "before-update", "taken_ms": 5, "containers": 1});
+    for (patch, is_outdated) in [
+        (json!({"disks": {"root": {"image": "broken"}}}), true),
+        (json!({"container": {"env": {"A": "b"}}}), true),
+        (json!({"autostart": true, "notes": {"tags": {"team": "shop"}}}), false),
+    ] {
+        let mut world = World::furnished();
+        for name in ["debian", "broken"] {
+            world.create(Kind::Image, name, with(image("default"), "format", json!("oci"))).expect("an image");
+        }
+        world.create(Kind::System, "web", container(json!({}))).expect("a container");
+        let web = world.uid_of(Kind::System, "web");
+        world.change_runtime(web, json!({"rollbacks": [rollback]})).expect("an update");
+        world.update(Kind::System, web, patch.clone()).expect("a change");
+        let found = &world.state().get(web).expect("it exists").runtime.rollbacks[0];
+        assert_eq!(found.is_outdated, is_outdated, "{patch}");
+    }
 }
 
 fn container(own: serde_json::Value) -> serde_json::Value {

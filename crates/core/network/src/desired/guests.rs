@@ -13,7 +13,13 @@ use acp_wire_model::{
 };
 
 use super::{DesiredForward, DesiredState, DesiredTap, NetworkInput, SystemInput};
-use crate::{Mac, dhcp::Host, firewall::Members, guard::Sender, link::tap_link};
+use crate::{
+    Mac,
+    dhcp::Host,
+    firewall::Members,
+    guard::{Sender, trial::ClosedPorts},
+    link::tap_link,
+};
 
 impl DesiredState {
     pub(super) fn add_system(&mut self, system: &SystemInput, networks: &BTreeMap<Name, &NetworkInput>) {
@@ -42,6 +48,7 @@ impl DesiredState {
                         .and_then(|name| networks.get(name))
                         .is_some_and(|network| !network.spec.is_routed()),
                 rate: nic.rate.map(|rate| rate.bits_per_s()),
+                closed: system.runtime.trial.as_ref().map(|trial| ClosedPorts::new(trial, nic)),
             };
             let Some(bridge) = self.bridges.get(uid) else {
                 self.taps.insert(link, tap);

@@ -45,7 +45,7 @@ pub struct UpdateRequest {
     /// JSON merge patch (RFC 7396).
     pub patch: Value,
     /// Merge patch for the runtime state of a system, in the same entry. Only the hypervisor may change other fields than
-    /// `previous_image`.
+    /// `previous_image`, `rollbacks` and `trial`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runtime: Option<Value>,
     /// Expected version of the object. If it differs, the call fails with `Conflict`.

@@ -56,10 +56,9 @@ pub(crate) async fn run(session: &mut Session, args: UpdateArgs) -> Result<u8, F
         let request = UpdateSystemRequest { name: name.clone(), image, rollback, complete, timeout_ms };
         let home = session.home_of(name).await;
         if rollback && !session.is_plan() {
-            home.service(ORCHESTRATOR)?.plan::<UpdateSystem>(request.clone()).await?;
-            session.confirm(&format!(
-"return {name} to its image and its disks from before the update; what it has written since is kept for 7 days as \
-                 the snapshot before-rollback"))?;
+            let plan = home.service(ORCHESTRATOR)?.plan::<UpdateSystem>(request.clone()).await?;
+            let sentences: Vec<String> = plan.warnings.into_iter().chain(plan.effects).collect();
+            session.confirm(&format!("roll back {name}: {}", sentences.join("; ")))?;
         }
         let Some(job) = procedure::perform::<UpdateSystem>(session, &home, request, args.wait).await? else {
             return Ok(crate::DONE);

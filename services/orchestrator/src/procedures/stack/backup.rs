@@ -1,15 +1,14 @@
 //! Backs up and restores a stack. Its volumes are of one moment, and its directories come after them, so
 //! that each file that a database names is in the backup.
 
+mod choice;
+
 use std::{fmt, path::Path};
 
 use acp_base::{Code, Failure, Name, WallTime};
 use acp_client::Connection;
 use acp_wire_api::{
-    backup::{
-        BackupsRequest, CreateBackup, CreateBackupRequest, DiskAction, ListBackups, RestoreBackup,
-        RestoreBackupRequest, worker::StoredBackup,
-    },
+    backup::{CreateBackup, CreateBackupRequest, DiskAction, RestoreBackup, RestoreBackupRequest},
     orchestrator::stack::{BackUpStackRequest, RestoreStackRequest},
     plan::Plan,
 };
@@ -27,8 +26,8 @@ use super::{
     snapshot::{Selection, Snapshots},
 };
 use crate::{
-    calls::{StepCalls, optional, result_of, spec_of, to_name},
-    procedures::Procedure,
+    calls::{StepCalls, System, result_of, spec_of, to_name},
+    procedures::{Procedure, update::snapshots::check_room_for_reverts},
     steps::Step,
 };
 
@@ -173,52 +172,30 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
         )));
     }
     let directory = stack.object.as_ref().and_then(|stack| stack.spec["directory"].as_str()).unwrap_or_default();
-    let (at, mut newest_ms) = (at.unwrap_or_default(), 0);
-    for transfer in &mut all {
-        let share = shares
-            .iter()
-            .find(|(share, _node)| transfer.of.kind.is_some() && share.name == transfer.of.system.as_str());
-        let granted = share.and_then(|(share, _node)| share.spec["path"].as_str());
+    let granted = |transfer: &Transfer| {
+        let is_it =
+            |(share, _node): &&(&Object, _)| transfer.of.kind.is_some() && share.name == transfer.of.system.as_str();
+        shares.iter().find(is_it).map(|(share, _node)| share.spec["path"].as_str())
+    };
+    all.retain(|transfer| {
         // The directory of the project has the user's own work.
-        if let Some(granted) = granted.filter(|granted| Path::new(directory).starts_with(granted)) {
-            let path = transfer.path();
-            warnings.push(format!("{granted} contains the project, and stays as it is; to restore it: acpctl backup restore {repository}/{path}"));
-            continue;
-        }
-        let request = BackupsRequest {
-            repository: repository.clone(),
-            system: transfer.of.system.clone(),
-            from: None,
-            kind: transfer.of.kind,
+        let Some(granted) = granted(transfer).flatten().filter(|granted| Path::new(directory).starts_with(granted)) else {
+            return true;
         };
-        let backups = acp.on(Some(&transfer.node)).call::<ListBackups>(BACKUP, request).await;
-        let mut backups = optional(backups)?.map(|reply| reply.backups).unwrap_or_default();
-        backups.retain(|backup| !backup.state.is_before_restore);
-        // It was added after the last backup.
-        if backups.is_empty() && only.is_none() {
-            warnings.push(format!("{} has no backup, and keeps its data", transfer.path()));
-            continue;
-        }
-        // A share or its volume gets the backup that is nearest in time to those of the containers.
-        // Unless the pool of a directory is shared, each node has its own.
-        let is_here = |one: &StoredBackup| one.state.identity.is_none() || one.node == transfer.node.as_str();
-        let is_container = transfer.of.kind.is_none() && transfer.disk.is_none();
-        let found = match is_container {
-            true => backups
-                .iter()
-                .rfind(|one| one.id.starts_with(&at) || WallTime(one.state.taken_ms).to_string().starts_with(&at)),
-            false => backups
-                .iter()
-                .filter(|one| transfer.disk.is_some() || is_here(one))
-                .min_by_key(|one| one.state.taken_ms.abs_diff(newest_ms)),
-        };
-        newest_ms = newest_ms.max(found.filter(|_| is_container).map_or(0, |one| one.state.taken_ms));
         let path = transfer.path();
-        let found = found.ok_or_else(|| {
-            Failure::not_found(format!("{path} has no such backup; see: acpctl backup list {repository}"))
-        })?;
-        let kept = share
-            .map(|_| format!("; the present files in {} are kept as a backup for a week", granted.unwrap_or("it")));
+        warnings.push(format!("{granted} contains the project, and stays as it is; to restore it: acpctl backup restore {repository}/{path}"));
+        false
+    });
+    let mut all = choice::choose(&acp, &chosen, (all, &at.unwrap_or_default()), &mut warnings).await?;
+    for member in chosen.systems() {
+        let is_its = |(one, _backup): &&(Transfer, _)| one.of.kind.is_none() && one.of.system.as_str() == member.name;
+        check_room_for_reverts(&System::read(&acp, &member.uid).await?, all.iter().filter(is_its).count()).await?;
+    }
+    for (transfer, found) in &mut all {
+        let (path, is_container) = (transfer.path(), transfer.of.kind.is_none() && transfer.disk.is_none());
+        let kept = granted(transfer).map(|granted| {
+            format!("; the present files in {} are kept as a backup for a week", granted.unwrap_or("it"))
+        });
         effects.push(format!("{path} gets the data of {}{}", WallTime(found.state.taken_ms), kept.unwrap_or_default()));
         transfer.restores = Some(found.id.clone());
         let request =
@@ -239,13 +216,8 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
             Ok(_) | Err(_) => {}
         }
     }
-    all.retain(|transfer| transfer.restores.is_some());
-    if all.iter().all(|transfer| transfer.of.kind.is_some()) {
-        return Err(Failure::not_found(format!(
-            "repository {repository} has no backup of a container of stack {name}"
-        )));
-    }
     let mut plan = Plan { effects, warnings, ..Plan::default() };
-    let steps = chosen.while_stopped(&acp, all.into_iter().map(StackStep::Transfer).collect(), &mut plan).await?;
+    let transfers = all.into_iter().map(|(transfer, _backup)| StackStep::Transfer(transfer));
+    let steps = chosen.while_stopped(&acp, transfers.collect(), &mut plan).await?;
     Ok(stack.procedure("stack-restore", steps, plan))
 }

@@ -25,6 +25,7 @@ import { ContainerLog } from "../systems";
 import ApplicationDialog from "./ApplicationDialog";
 import { NewApplicationButton } from "./buttons";
 import { applicationOf } from "./compose";
+import { RollBackButton } from "./RollBack";
 
 interface Application {
   stack: Resource<"stack">;
@@ -144,11 +145,7 @@ function Details({ stack, containers, style }: Application) {
     "Its containers stop and start again.",
   );
   const update = asking(act("updateStack", "Update", { name }), `acpctl stack update ${stackName}`, UPDATE);
-  const rollBack = asking(
-    act("updateStack", "Roll back", { name, rollback: true }),
-    `acpctl stack update ${stackName} --rollback`,
-    ROLL_BACK,
-  );
+  const hasUpdate = containers.some(({ system: { runtime } }) => runtime.rollbacks?.length || runtime.previous_image);
   const openers = Object.entries(VERBS).map(
     ([id, title]): Opener => ({
       title,
@@ -175,14 +172,7 @@ function Details({ stack, containers, style }: Application) {
         {containers.length > 0 && (
           <>
             <ActionButton action={update} />
-            <ActionButton
-              action={rollBack}
-              not={
-                containers.some(({ system }) => system.runtime.previous_image)
-                  ? undefined
-                  : "There is no update to undo."
-              }
-            />
+            <RollBackButton name={name} not={hasUpdate ? undefined : "There is no update to undo."} />
             {!isOff && <ActionButton action={restart} />}
             {style.glyph !== "runs" && <ActionButton action={start} look="pri" />}
             {!isOff && <ActionButton action={stop} />}
@@ -231,6 +221,4 @@ function Details({ stack, containers, style }: Application) {
 }
 
 const UPDATE =
-  "It restarts with the newest images of its tags. If it does not become ready, it gets back its images and its data.";
-const ROLL_BACK =
-  "It returns to the images and the data from before the last update. Everything written since then is lost.";
+  "It restarts with the newest images of its tags, and accepts no clients until it is ready. If it fails, it gets back its images and its data, or stays stopped if it may have changed files without a snapshot.";
