@@ -214,6 +214,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(outcomes::host_network(known).chain(outcomes::misfits(known)));
     found.extend(pools::purged(wall, known));
     found.extend(outages::unserved(known).into_iter().chain(outages::left_off(known)));
+    found.extend(outages::closed(known));
     found.extend(placement::misplaced(known));
     found.extend(groups::broken(known));
     found.extend(placement::no_witness(known));

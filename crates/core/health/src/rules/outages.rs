@@ -1,10 +1,12 @@
-//! Work that is not done although no service complains: an ingress without a ready system, and systems that a failed job has
-//! left off.
+//! Work that is not done although no service complains: an ingress without a ready system, and systems that a job has left
+//! off or closed to clients.
 
 use std::collections::BTreeMap;
 
-use acp_base::{Name, Uid};
+use acp_base::{Name, Risk, Uid};
+use acp_wire_api::{orchestrator::UpdateSystem, remedy::Request};
 use acp_wire_model::{Kind, job::procedure_of};
+use serde_json::json;
 
 use super::{Finding, Rule, RuleInput, backups::finding, is_online, rule};
 use crate::{Subject, remedy, subject::FailedJob};
@@ -14,6 +16,9 @@ const UNSERVED: Rule = rule("unserved", 30, [5, 40]);
 
 /// A failed job has left a system off. The hold time lets the user who has seen the failure start it.
 const LEFT_OFF: Rule = rule("left-off", 30, [5, 40]);
+
+/// An update keeps clients from a container. The hold time is longer than a usual trial.
+const CLOSED: Rule = rule("closed", 600, [5, 40]);
 
 /// Verbs of the jobs that are meant to leave their systems off.
 const STOPPING_VERBS: [&str; 2] = ["stack-down", "stack-stop"];
@@ -73,6 +78,17 @@ pub(super) fn left_off(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
         let name = system.name.parse().ok()?;
         let remedy = vec![remedy::start_system(&name), remedy::keep_off(&name)];
         Some(Finding { since_ms, remedy, ..finding(LEFT_OFF, system, text) })
+    })
+}
+
+pub(super) fn closed(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
+    known.subjects.values().filter_map(|system| {
+        let (name, (job, image)) = (&system.name, system.system.as_ref()?.closed_by.as_ref()?);
+        // An update to its own image only opens it, and is refused while the other job has it.
+        let request = Request::with_inputs::<UpdateSystem>(&json!({ "name": name, "image": image }), &[]);
+        let open = request.with_command(format!("system update {name} --image {image}")).remedy("Open", Risk::Safe);
+        let text = format!("clients cannot connect to it, because its update has not finished; its job is {job}");
+        Some(Finding { remedy: vec![open], ..finding(CLOSED, system, text) })
     })
 }
 

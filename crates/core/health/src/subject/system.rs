@@ -1,6 +1,6 @@
 //! The facts about systems and jobs that the rules about outages and placement groups need.
 
-use acp_base::Name;
+use acp_base::{Name, Uid};
 use acp_wire_model::{
     Kind, Object,
     job::{Job, JobState, PowerRequest},
@@ -16,6 +16,8 @@ pub(crate) struct SystemFacts {
     pub(crate) off_after: Option<PowerRequest>,
     /// Why the start that this request asked for has failed, if it has.
     pub(crate) start_failure: Option<String>,
+    /// The update that has closed it to clients, and its present image.
+    pub(crate) closed_by: Option<(Uid, Name)>,
     pub(crate) anti_affinity: Option<Name>,
     pub(crate) affinity: Option<Name>,
 }
@@ -35,6 +37,7 @@ impl SystemFacts {
                 && (!spec.is_container() || status.phase == Some(Phase::Ready)),
             off_after,
             start_failure: (was_to_start && status.exit == Some(ExitReason::StartFailed)).then_some(status.reason),
+            closed_by: object.runtime.trial.as_ref().map(|trial| trial.job).zip(spec.image().cloned()),
             anti_affinity: spec.placement.anti_affinity,
             affinity: spec.placement.affinity,
         })

@@ -29,6 +29,18 @@ fn job(world: &mut World, verb: &str, state: &str) {
 }
 
 #[test]
+fn a_container_that_stays_on_trial_is_a_problem() {
+    let mut world = World::new(2);
+    container(&mut world, (50, "db"), "running", json!({"phase": "ready"}));
+    let db = world.objects.get_mut(&Uid::from_u128(50)).expect("it was put");
+    db.spec["disks"] = json!({"root": {"image": "box"}});
+    db.runtime.trial = serde_json::from_value(json!({"job": Uid::from_u128(70), "since_ms": START, "peers": []})).ok();
+    assert_eq!(world.after(60).summary, WELL);
+    let said = world.says(600);
+    assert!(said.contains("clients cannot connect") && said.contains("acpctl system update db --image box"), "{said}");
+}
+
+#[test]
 fn an_ingress_needs_one_ready_system() {
     let mut world = World::new(2);
     let spec = json!({"host": "shop.example.org", "systems": ["a", "b"]});
