@@ -46,8 +46,8 @@ impl State {
     /// Returns the actions that add this node's objects to another log, in a valid order.
     ///
     /// - An object that already exists there gets this node added.
-    /// - An object whose name is taken there is left out, unless an object that is added needs it. Then it is added as
-    ///   `NAME-NODE`, and references to it are updated.
+    /// - An object whose name is taken there is left out, unless it is a repository or an object that is added needs it.
+    ///   Then it is added as `NAME-NODE`, and references to it are updated.
     /// - A system keeps its name. If the name is taken, its creation is rejected.
     /// - Addresses that are taken there are assigned anew.
     pub fn bring(&self, node: &Name, into: &Self) -> Vec<Action> {
@@ -100,15 +100,15 @@ impl State {
         actions
     }
 
-    /// Returns the objects to add: all systems, objects that exist there or whose name is free, and all objects that
-    /// these refer to.
+    /// Returns the objects to add: all systems and repositories, objects that exist there or whose name is free, and all
+    /// objects that these refer to. A repository has the only key of its backups.
     fn coming(&self, node: &Name, into: &Self) -> BTreeSet<Uid> {
         let mut coming = BTreeSet::new();
         let own: Vec<&Arc<Record>> = self.on_node(node).collect();
         for record in own.into_iter().rev() {
             let is_free = into.objects.named(record.kind, &record.name).is_none_or(|there| there.uid == record.uid);
             let is_needed = || self.claims().users(record.kind, &record.name).any(|user| coming.contains(&user));
-            if record.kind == Kind::System || is_free || is_needed() {
+            if matches!(record.kind, Kind::System | Kind::Repository) || is_free || is_needed() {
                 coming.insert(record.uid);
             }
         }
