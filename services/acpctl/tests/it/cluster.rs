@@ -66,6 +66,20 @@ async fn root_key_is_deleted_if_the_cluster_does_not_accept_it() {
 }
 
 #[tokio::test]
+async fn join_asks_before_it_deletes_objects_of_the_node() {
+    let bench = Bench::new(Cluster::None, true);
+    let schedule = json!({ "kind": "schedule", "name": "nightly", "uid": Uid::from_u128(9), "version": 1, "spec": {} });
+    bench.objects.lock().expect("no panic").push(serde_json::from_value(schedule).expect("an object"));
+    let with_token = format!("node join 10.0.0.1 --token {TOKEN}");
+    for line in [with_token.as_str(), "node join 10.0.0.1"] {
+        let run = bench.run(line).await;
+        assert!(run.status != Some(0) && run.err.contains("delete schedule nightly"), "{run:?}");
+    }
+    assert_eq!(bench.heard.take(), []);
+    assert_eq!(bench.run(&format!("--yes {with_token}")).await.status, Some(0));
+}
+
+#[tokio::test]
 async fn member_cannot_init_or_join_and_creates_no_root_key() {
     let bench = Bench::new(Cluster::Here, true);
     for line in ["cluster init other".to_owned(), format!("node join 10.0.0.1 --token {TOKEN}")] {

@@ -79,7 +79,12 @@ pub(crate) async fn plan(node: &Arc<Node>, request: &JoinClusterRequest) -> Resu
         found.cluster.name,
         found.nodes + 1
     ));
-    let mut plan = Plan { warnings: vec!["the users, sessions and API keys of this node end".to_owned()], ..plan };
+    let warnings = [
+        "the users, sessions and API keys of this node end",
+        "its schedules, projects, registries and other settings for a whole cluster are deleted",
+        "its stacks keep their containers and volumes, but lose their stored compose files",
+    ];
+    let mut plan = Plan { warnings: warnings.map(str::to_owned).into(), ..plan };
     plan.warnings.extend(clock_warning(asked_ms, wall_now().0, found.now_ms));
     let plan = plan.with_obstacles(found.obstacles.clone()).with_details::<JoinCluster>(&found);
     plan.check(|obstacles| Failure::new(code, obstacles.join("; ")))

@@ -2,12 +2,13 @@
 
 use std::fmt::Write;
 
-use acp_base::Failure;
+use acp_base::{Failure, listed};
 use acp_wire_api::{
     Empty,
-    agent::{GetStatus, JoinCluster, JoinClusterRequest, JoinReply, Rejoin, RequestJoinRequest},
+    agent::{AgentStatus, GetStatus, JoinCluster, JoinClusterRequest, JoinReply, Rejoin, RequestJoinRequest},
     hub::JoinPlan,
 };
+use acp_wire_model::Kind;
 
 use super::{CANNOT, join_request};
 use crate::{
@@ -22,6 +23,43 @@ use crate::{
 /// Hint for a missing token.
 const HOW_TO_GIVE_ONE: &str =
     "give --token-file FILE, or --token-file - and the token on the standard input or at the terminal";
+
+/// Kinds that people create for a whole cluster, so that a joining node cannot bring them.
+const LEFT_BEHIND: [Kind; 13] = [
+    Kind::Schedule,
+    Kind::Stack,
+    Kind::User,
+    Kind::Grant,
+    Kind::Provider,
+    Kind::Project,
+    Kind::Registry,
+    Kind::Issuer,
+    Kind::Rule,
+    Kind::Element,
+    Kind::Window,
+    Kind::Manifest,
+    Kind::TemplateList,
+];
+
+/// Maximum number of these objects that the question names.
+const NAMED_MAX: usize = 20;
+
+/// Asks before a join deletes objects of this node.
+pub(super) async fn confirm_losses(session: &Session, status: &AgentStatus) -> Result<(), Failure> {
+    if session.is_agreed() || status.cluster.is_some() {
+        return Ok(());
+    }
+    let mut lost = Vec::new();
+    for kind in LEFT_BEHIND {
+        let objects = session.list(kind, Vec::new()).await?;
+        lost.extend(objects.iter().map(|object| format!("{kind} {}", object.name)));
+    }
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let lost = listed(&lost, NAMED_MAX);
+    session.confirm(&format!("delete {lost}, which this node cannot bring into a cluster (its systems stay)"))
+}
 
 /// Joins a cluster, either with a token or with a join request.
 pub(super) async fn run(session: &mut Session, arguments: JoinArgs) -> Result<u8, Failure> {
@@ -56,8 +94,10 @@ pub(super) async fn run(session: &mut Session, arguments: JoinArgs) -> Result<u8
             .service(AGENT)?
             .plan_with_obstacles::<JoinCluster>(JoinClusterRequest { root_key_hash, ..request })
             .await?;
+        plan.warnings.iter().for_each(|warning| error::say(&format!("note: {warning}")));
         return show(session, &plan.details::<JoinCluster>()?);
     }
+    confirm_losses(session, &before).await?;
     let request = JoinClusterRequest { root_key_hash: root_key_to_enter_with(session, &before)?, ..request };
     let joined = session.call::<JoinCluster>(AGENT, request).await?;
     entered(session, &before, &joined, &is_member(&joined))

@@ -11,7 +11,7 @@ use acp_wire_api::{
 };
 use tokio::time::interval;
 
-use super::join::is_member;
+use super::join::{confirm_losses, is_member};
 use crate::{
     commands::cluster::{AGENT, entered, root_key_to_enter_with},
     error,
@@ -24,6 +24,7 @@ const ALREADY: u8 = Code::AlreadyExists.exit_status();
 
 pub(super) async fn run(session: &mut Session, request: RequestJoinRequest) -> Result<u8, Failure> {
     let before = session.call::<GetStatus>(AGENT, Empty {}).await?;
+    confirm_losses(session, &before).await?;
     let request = RequestJoinRequest { root_key_hash: root_key_to_enter_with(session, &before)?, ..request };
     let (member, wait_ms) = (request.member.clone(), request.wait_ms);
     let mut replies = session.service(AGENT)?.stream::<RequestJoin>(request).await?;
