@@ -7,7 +7,10 @@ use acp_wire_api::{
     plan::Plan,
     storage::{DeleteImage, ImageRequest},
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{
+    Kind,
+    image::{ImageSpec, is_downloadable},
+};
 
 use super::Procedure;
 use crate::{
@@ -36,7 +39,9 @@ pub(crate) async fn prepare(acp: Connection, _all: Empty) -> Result<Procedure, F
             && !is_kept(acp.service(STORAGE)?.plan::<DeleteImage>(ImageRequest { name: name.clone() }).await)?
         {
             let size = ByteSize::mib(image.spec["size_bytes"].as_u64().unwrap_or_default().div_ceil(1 << 20));
-            plan.effects.push(format!("image {name} is deleted ({size})"));
+            let has_source = image.spec_as::<ImageSpec>().is_ok_and(|spec| is_downloadable(&spec.source));
+            let loss = if has_source { "" } else { "; it was built or uploaded, and cannot be fetched again" };
+            plan.effects.push(format!("image {name} is deleted ({size}){loss}"));
             unused.push(name);
         }
     }
