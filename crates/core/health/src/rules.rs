@@ -15,6 +15,7 @@ mod placement;
 mod pools;
 mod replicas;
 mod roles;
+mod shares;
 mod silent;
 mod unapplied;
 mod unused;
@@ -217,6 +218,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(outages::closed(known));
     found.extend(placement::misplaced(known));
     found.extend(groups::broken(known));
+    found.extend(shares::split(known));
     found.extend(placement::no_witness(known));
     found.extend(placement::out_of_failovers(known));
     found.extend(maintenance::upgrade(known));

@@ -12,7 +12,9 @@ use acp_wire_model::{
     maintenance::MaintenanceState,
     notes::{NOTES, Notes},
     object::{Facet, Slot},
+    pool::PoolSpec,
     resource::{Claim, Home, Named, Resource},
+    share::ShareSpec,
     stack::STACK_TAG,
     system::{ExitReason, Kill, Phase, PowerIntent, SystemState, SystemStatus},
     unit::{REPEATED, UnitExit, UnitState, UnitStatus},
@@ -63,6 +65,10 @@ pub struct Subject {
     pub(crate) only: Option<Box<str>>,
     /// Whether the system has two copies.
     pub(crate) is_mirrored: bool,
+    /// Whether the object is a pool in which each node has its own files.
+    pub(crate) is_local_pool: bool,
+    /// Whether the object is a share that is neither a path of the host nor the volume of a container.
+    pub(crate) is_pool_directory: bool,
     /// Last kill of the guest, if the object is a system.
     pub(crate) killed: Option<Box<Kill>>,
     /// Why KVM does not work, if the object is a node that should have it.
@@ -170,6 +176,9 @@ impl Subject {
             tags: if object.kind == Kind::Node { Notes::of(&object.spec).tags } else { Named::default() },
             stack: object.spec[NOTES]["tags"][STACK_TAG].as_str().map(Box::from),
             is_mirrored: object.runtime.mirror.is_some(),
+            is_local_pool: object.kind == Kind::Pool && object.spec_as::<PoolSpec>().is_ok_and(|spec| !spec.shared),
+            is_pool_directory: object.kind == Kind::Share
+                && object.spec_as::<ShareSpec>().is_ok_and(|spec| spec.path.is_none() && spec.volume.is_none()),
             only: object.spec["placement"]["node_selector"]
                 .as_str()
                 .filter(|_| object.kind == Kind::System)

@@ -91,3 +91,23 @@ fn a_broken_group_is_reported_if_another_placement_would_be_better() {
     assert_eq!(says(2, "affinity", &["n1", "n1"]), "100");
     assert!(says(2, "affinity", &["n1", "n2", "n1"]).contains("s51; s50 of its --affinity group g is on n1"));
 }
+
+#[test]
+fn a_local_share_with_systems_on_several_nodes_is_reported() {
+    let says = |is_shared: bool, homes: [&str; 2]| {
+        let mut world = World::new(2);
+        let ready = json!({"state": "ready", "reason": "", "capacity_bytes": 1_000, "free_bytes": 900});
+        world.put(Kind::Pool, 100, "bulk", json!({"shared": is_shared}), "storage@n1", ready);
+        world.put(Kind::Share, 101, "docs", json!({"pool": "bulk"}), "storage@n1", json!({}));
+        for (uid, node) in (50..).zip(homes) {
+            let status = json!({"state": "running", "intent": "on", "node": node, "since_ms": 1});
+            let spec = json!({"node": node, "shares": {"docs": {}}});
+            world.put(Kind::System, uid, &format!("s{uid}"), spec, &format!("hypervisor@{node}"), status);
+        }
+        world.says(70)
+    };
+    let said = says(false, ["n1", "n2"]);
+    assert!(said.contains("docs; s50 on n1 and s51 on n2 see different files"), "{said}");
+    assert!(!says(false, ["n1", "n1"]).contains("different files"));
+    assert!(!says(true, ["n1", "n2"]).contains("different files"));
+}
