@@ -22,6 +22,7 @@ use crate::{
     create::JobDetail,
     maintenance::{self, exceeding},
     repository::Repository,
+    schedules::schedule_names,
 };
 
 /// Maximum duration of a backup. Data that was marked as unused is deleted after a week, so a backup must have ended by then.
@@ -55,6 +56,10 @@ impl<'a> Destination<'a> {
         let (all, owner) = (repository.list(None).await?, api.owner(repository).await?);
         let sequence = next_sequence(&all, owner.cluster, order.system);
         let generation = owner.generation_in(&all);
+        if order.schedule.is_some() {
+            // The schedule can be renamed during its first backup.
+            schedule_names(api, repository).await?;
+        }
         Ok(Self {
             api,
             job,
@@ -139,7 +144,9 @@ impl<'a> Destination<'a> {
             return;
         };
         let removed = async {
-            let object = api.service("cluster").call::<Get>(GetRequest::named(Kind::Schedule, schedule)).await?.object;
+            let names = schedule_names(api, repository).await?;
+            let Some(schedule) = names.last_with(schedule) else { return Ok(()) };
+            let object = api.service("cluster").call::<Get>(GetRequest::of(Kind::Schedule, schedule)).await?.object;
             let spec: ScheduleSpec =
                 object.spec_as().map_err(|error| Failure::internal(format!("schedule: {error}")))?;
             let series = api.series(repository, repository.list(None).await?).await?;
@@ -147,8 +154,7 @@ impl<'a> Destination<'a> {
                 .iter()
                 .filter(|series| series.from.is_none() && series.system == identity)
                 .flat_map(|series| &series.backups);
-            let own: Vec<&StoredBackup> =
-                own.filter(|backup| backup.state.schedule.as_ref() == Some(schedule)).collect();
+            let own: Vec<&StoredBackup> = own.filter(|backup| names.owner(&backup.state) == Some(schedule)).collect();
             let backups = exceeding(&spec, wall_now(), &own);
             if backups.is_empty() { Ok(()) } else { api.forget(repository, backups).await }
         };

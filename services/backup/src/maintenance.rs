@@ -15,7 +15,7 @@ use std::{
 use acp_base::{Failure, WallTime};
 use acp_core_system::{
     retention::{RestorePoint, expired_in_order},
-    schedule::recent_since,
+    schedule::{ScheduleNames, recent_since},
 };
 use acp_io_daemon::wall_now;
 use acp_wire_api::{
@@ -63,6 +63,9 @@ pub(crate) struct Record {
     /// Time since which nothing has needed the backups of deleted images, by their ids.
     #[serde(default)]
     pub(crate) unused_images: BTreeMap<Uid, u64>,
+    /// The names under which schedules have stored their backups.
+    #[serde(default, skip_serializing_if = "ScheduleNames::is_empty")]
+    pub(crate) schedule_names: ScheduleNames,
 }
 
 impl Record {

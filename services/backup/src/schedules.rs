@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, WallTime};
 use acp_client::conditions;
-use acp_core_system::schedule::{is_due, last};
+use acp_core_system::schedule::{ScheduleNames, is_due, last};
 use acp_io_daemon::{Pace, wall_now};
 use acp_io_rpc::Mirror;
 use acp_wire_api::backup::worker::StoredBackup;
@@ -53,6 +53,22 @@ pub(crate) async fn run(api: Api) {
     }
 }
 
+/// Records and returns the names of the schedules. The repository must have been opened: its record says that it exists.
+pub(crate) async fn schedule_names(api: &Api, repository: &Repository) -> Result<ScheduleNames, Failure> {
+    let all = api.list(Kind::Schedule).await?.into_iter();
+    let all = all.filter(|schedule| schedule.spec_as::<ScheduleSpec>().is_ok_and(|spec| spec.backup.is_some()));
+    let present: Vec<(Uid, Name)> = all.filter_map(|one| Some((one.uid, one.name.parse().ok()?))).collect();
+    let mut record = repository.record();
+    let before = record.schedule_names.clone();
+    record.schedule_names.follow(&present, wall_now());
+    if record.schedule_names != before
+        && let Err(failure) = repository.save(&record)
+    {
+        tracing::warn!(%failure, "cannot record the names of schedules; trying again with the next check");
+    }
+    Ok(record.schedule_names)
+}
+
 /// Returns the time of the last backup of each schedule on this node, and its first problem.
 async fn statuses(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Result<Statuses, Failure> {
     let (repositories, mut statuses) = (api.repositories().await?, Statuses::new());
@@ -62,8 +78,9 @@ async fn statuses(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Resu
         // The hypervisor reports a filter that cannot be read.
         let Ok(filter) = conditions(Kind::System, &schedule.spec.filter()) else { continue };
         let (systems, stored) = (api.systems(filter).await?, repository.listed());
+        let names = repository.record().schedule_names;
         let is_own = |backup: &&StoredBackup| {
-            backup.state.schedule.as_ref() == Some(&schedule.name)
+            names.owner(&backup.state) == Some(schedule.uid)
                 && systems.iter().any(|system| system.uid == backup.state.system)
         };
         let taken_ms = stored.iter().flatten().rfind(is_own).map(|backup| backup.state.taken_ms);
@@ -193,13 +210,13 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
             continue;
         };
         let generation = api.owner(repository).await?.generation_in(&stored);
-        let series = api.series(repository, stored).await?;
+        let (names, series) = (schedule_names(api, repository).await?, api.series(repository, stored).await?);
         for item in items(api, repository, &schedule.spec, &series).await? {
             let own = own(&series, item.identity);
             // Counted from its end: it may have waited for hours until others were done.
             let has_failed =
                 repository.failed_at(item.uid).is_some_and(|failed| wall_now().0.abs_diff(failed.0) < RETRY_MS);
-            let started = if !has_failed && is_backup_due(schedule, &item, (&series, generation)) {
+            let started = if !has_failed && is_backup_due((schedule, &names), &item, (&series, generation)) {
                 item.start(api, repository, &schedule.name)
             } else if let Some(backup) =
                 backup_to_test(schedule, &item, own).filter(|_| repository.attempt("test", item.identity))
@@ -222,12 +239,15 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
     Ok(())
 }
 
-fn is_backup_due(schedule: &DeclaredObject<ScheduleSpec>, item: &Item, (series, generation): (&[Series], u64)) -> bool {
+fn is_backup_due(
+    (schedule, names): (&DeclaredObject<ScheduleSpec>, &ScheduleNames),
+    item: &Item,
+    (series, generation): (&[Series], u64),
+) -> bool {
     let (own, now) = (own(series, item.identity), wall_now());
     // Only the backup that was made last counts. If its time is in the future, the next one is due.
-    let previous = own
-        .iter()
-        .rfind(|backup| backup.state.system == item.uid && backup.state.schedule.as_ref() == Some(&schedule.name));
+    let previous =
+        own.iter().rfind(|backup| backup.state.system == item.uid && names.owner(&backup.state) == Some(schedule.uid));
     let newest = last(now, previous.iter().map(|backup| WallTime(backup.state.taken_ms)));
     let is_due = is_due(&schedule.spec, now, newest, WallTime::offset_ms);
     match (item.kind, &item.system) {

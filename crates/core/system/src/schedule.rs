@@ -2,9 +2,12 @@
 //!
 //! **Invariant**: the newest snapshots of a schedule are kept.
 
+mod names;
+
 use acp_base::{Name, WallTime};
 use acp_wire_model::{keep::Keep, schedule::ScheduleSpec};
 
+pub use self::names::ScheduleNames;
 use crate::retention::{RestorePoint, expired};
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
