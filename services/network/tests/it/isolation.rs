@@ -204,6 +204,37 @@ fn a_container_on_trial_accepts_only_the_others_of_its_update() {
 
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
+fn a_node_routes_for_a_bridge_of_the_host_but_not_between_its_cards() {
+    on_node(|mut node| async move {
+        // A new namespace inherits this from the machine.
+        std::fs::write("/proc/sys/net/ipv4/ip_forward", "0").expect("root may");
+        let site = site();
+        let behind = |link: &str, subnet: u8| {
+            let (space, [old, new]) = (Space::new(), Guest(subnet, 1).addresses());
+            space.cable(&format!("card{subnet}"), "eth0");
+            ip(&["link", "set", &format!("card{subnet}"), "up"]);
+            ip(&["address", "add", &format!("{old}/24"), "dev", link]);
+            ip(&["address", "add", &format!("{new}/64"), "dev", link, "nodad"]);
+            configure(&space, &[Guest(subnet, 5)], Guest(subnet, 1));
+            space
+        };
+        ip(&["link", "add", "virbr0", "up", "type", "bridge"]);
+        let (storage, of_libvirt) = (behind("card88", 88), behind("virbr0", 89));
+        ip(&["link", "set", "card89", "master", "virbr0"]);
+        let _servers = [&site, &storage].map(|space| inside(space, || listen(&[80])));
+        let cases =
+            [(&of_libvirt, STRANGER, 80, true), (&site, Guest(88, 5), 80, false), (&storage, STRANGER, 80, false)];
+        network(&node, 77, json!({})).await;
+        expect(&cases).await;
+        node.stop().await;
+        node.start();
+        node.delete("net77").await;
+        expect(&cases).await;
+    });
+}
+
+#[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn guests_reach_only_the_services_for_guests_on_every_node() {
     on_node(|mut node| async move {
         let site = site();
