@@ -12,6 +12,7 @@ mod error;
 mod exec;
 mod exit;
 mod gate;
+mod growth;
 mod inherited;
 mod layer;
 mod lifecycle;
@@ -153,6 +154,7 @@ fn monitor(fds: &[String]) -> Result<(), ContainerError> {
     set_child_subreaper(Some(getpid())).trying("adopt orphaned processes")?;
     children::reap();
     let disks = Disks::attach(&mounts, &container)?;
+    growth::note(&container);
     prepare_kind(&mut container, &disks, mounts)?;
     let machine = Arc::new(Machine::default());
     prepare_network(&container, &machine)?;

@@ -101,7 +101,11 @@ fn carry_out(
 ) -> Result<Value, Refusal> {
     match command {
         "qmp_capabilities" => {}
-        "query-status" => return Ok(machine.status()),
+        "query-status" => {
+            let mut status = machine.status();
+            status["ungrown_disks"] = json!(crate::growth::ungrown_disks());
+            return Ok(status);
+        }
         "cont" => machine.cont(),
         "stop" => machine.stop(),
         "sync" => disks::sync()?,

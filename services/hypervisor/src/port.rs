@@ -30,6 +30,8 @@ pub(crate) enum Request {
         phase: Option<acp_wire_model::system::Phase>,
         restarts: u32,
     },
+    /// The disks of a container that could not grow, from its monitor.
+    UngrownDisks { uid: Uid, watch: u64, disks: Vec<acp_wire_model::system::UngrownDisk> },
     /// The watchdog of a machine has reset its guest.
     WatchdogReset { uid: Uid },
     /// A guest has reported a crash.

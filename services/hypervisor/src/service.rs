@@ -362,6 +362,11 @@ impl Owner {
                     self.drive(uid, Input::Machine(guest));
                 }
             }
+            Request::UngrownDisks { uid, watch, disks } => {
+                if let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.watches == watch) {
+                    entry.guest.ungrown_disks = disks;
+                }
+            }
             Request::Panicked { uid } => {
                 self.note_kill(uid, acp_io_daemon::wall_now(), acp_wire_api::vmm::PANICKED.to_owned());
                 self.publish_system(uid);

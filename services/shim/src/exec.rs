@@ -12,6 +12,7 @@ use std::{
 use acp_io_supervised_process::{
     capability::Capability,
     launch::{JOINED, Launch},
+    ungrown::UNGROWN,
 };
 use rustix::{
     fs::{FileType, Mode, OFlags, open},
@@ -92,7 +93,8 @@ fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<!, ExecError> {
             let assigned = joined.as_ref().map_or(assigned, |joined| joined.first);
             command.envs(launch.joins.map(|pid| (JOINED, pid.to_string())));
             let ids = sandbox::Ids::choose(launch, assigned, received).trying("choose its user IDs")?;
-            mount_disks(&launch.disks, received, &ids)?;
+            let ungrown = mount_disks(&launch.disks, received, &ids)?;
+            command.envs((!ungrown.is_empty()).then(|| (UNGROWN, ungrown.join("\n"))));
             if is_sandboxed {
                 sandbox::enter_root(launch, &ids).trying("create its root directory")?;
             }
@@ -104,7 +106,8 @@ fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<!, ExecError> {
                     .filter(|_| !is_sandboxed)
                     .map(|bind| crate::host_paths::detach_directory(bind, ids.first))
             };
-            let mount = directory.map(namespaces::copy_mount).or_else(of_host).transpose();
+            let mount = directory.map(|directory| namespaces::copy_mount(directory).map(|(mount, _failed)| mount));
+            let mount = mount.or_else(of_host).transpose();
             let mount = mount.trying("mount the directory it was given")?;
             match joined {
                 Some(joined) => joined.enter(ids.first).trying("share the network of the other container")?,
@@ -126,26 +129,29 @@ fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<!, ExecError> {
 }
 
 /// Replaces the descriptors with these numbers by mounts. Each is a directory, a file with a file system, or a connection to an
-/// NBD server. The server names its disks after the order of their connections: `0`, `1` and so on.
-fn mount_disks(numbers: &[usize], received: &mut [OwnedFd], ids: &sandbox::Ids) -> Result<(), ExecError> {
-    let (mut disks, mut served) = (Vec::new(), 0..);
+/// NBD server. The server names its disks after the order of their connections: `0`, `1` and so on. Returns the lines of
+/// [`UNGROWN`].
+fn mount_disks(numbers: &[usize], received: &mut [OwnedFd], ids: &sandbox::Ids) -> Result<Vec<String>, ExecError> {
+    let (mut disks, mut served, mut ungrown) = (Vec::new(), 0.., Vec::new());
     for (_number, disk) in received.iter_mut().enumerate().filter(|(number, _disk)| numbers.contains(number)) {
         // All disks are attached before one is mounted, because the server waits only some seconds for a handshake.
         let number = namespaces::has_type(disk, FileType::Socket).then(|| served.next()).flatten();
         let device = number.map(|number| namespaces::attach_served(disk, number)).transpose();
-        disks.push((disk, device.trying("attach a disk")?));
+        disks.push((disks.len(), disk, device.trying("attach a disk")?));
     }
     // Directories come first. Mounting a file system leaves the mount namespace in which they can be copied.
-    disks.sort_by_key(|(disk, _device)| !namespaces::has_type(disk, FileType::Directory));
-    for (disk, device) in disks {
+    disks.sort_by_key(|(_position, disk, _device)| !namespaces::has_type(disk, FileType::Directory));
+    for (position, disk, device) in disks {
         let mount = match &device {
             Some((path, _device)) => namespaces::mount_served(path),
             None => namespaces::copy_mount(disk),
         };
-        let mount = mount.and_then(|mount| ids.apply(&mount).map(|()| mount));
-        rustix::io::dup2(mount.trying("mount a disk")?, disk).trying("pass a disk on")?;
+        let (mount, failed) = mount.trying("mount a disk")?;
+        ids.apply(&mount).trying("mount a disk")?;
+        rustix::io::dup2(mount, disk).trying("pass a disk on")?;
+        ungrown.extend(failed.map(|failed| format!("{position} {} {}", failed.size_bytes, failed.reason)));
     }
-    Ok(())
+    Ok(ungrown)
 }
 
 fn enter_cgroups(launch: &Launch) -> Result<(), ExecError> {

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod exec;
+mod growth;
 mod guard;
 mod guest_resources;
 mod host_paths;

@@ -28,6 +28,11 @@ use rustix::{
     thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid},
 };
 
+use crate::growth::{FailedGrowth, grow};
+
+/// A detached mount, and the failure to extend its file system.
+pub(crate) type DetachedMount = (OwnedFd, Option<FailedGrowth>);
+
 /// Namespaces that the unit does not share. It uses the control groups and the pid namespace of the host.
 const OWN: CloneFlags = CloneFlags::CLONE_NEWUSER
     .union(CloneFlags::CLONE_NEWNS)
@@ -37,13 +42,13 @@ const OWN: CloneFlags = CloneFlags::CLONE_NEWUSER
 
 /// Returns a directory as a detached mount, which can be moved to another namespace. If it is a file or a volume
 /// with a file system, that file system is mounted instead.
-pub(crate) fn copy_mount(directory: &mut OwnedFd) -> io::Result<OwnedFd> {
+pub(crate) fn copy_mount(directory: &mut OwnedFd) -> io::Result<DetachedMount> {
     if has_type(directory, FileType::RegularFile) || has_type(directory, FileType::BlockDevice) {
-        mount_disk(directory)?;
-        return directory.try_clone();
+        let failed = mount_disk(directory)?;
+        return Ok((directory.try_clone()?, failed));
     }
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
-    Ok(open_tree(&*directory, "", flags)?)
+    Ok((open_tree(&*directory, "", flags)?, None))
 }
 
 pub(crate) fn has_type(descriptor: &OwnedFd, kind: FileType) -> bool {
@@ -64,7 +69,7 @@ pub(crate) fn attach_served(connection: &OwnedFd, number: usize) -> io::Result<(
 }
 
 /// Mounts the file system of a device from [`attach_served`].
-pub(crate) fn mount_served(device: &str) -> io::Result<OwnedFd> {
+pub(crate) fn mount_served(device: &str) -> io::Result<DetachedMount> {
     mount_detached(device, DISK_OPTIONS)
 }
 
@@ -83,7 +88,7 @@ const MOUNTING: libc::off_t = 400;
 ///
 /// **Invariant**: the loop device holds the lock of the file. So no other node can open the file until this kernel has
 /// written its cached data, which can be long after the last process has ended.
-fn mount_disk(file: &mut OwnedFd) -> io::Result<()> {
+fn mount_disk(file: &mut OwnedFd) -> io::Result<Option<FailedGrowth>> {
     fcntl(&*file, FcntlArg::F_OFD_SETLKW(&byte(MOUNTING, libc::F_WRLCK)?))?;
     let mut other = byte(WRITE_USED, libc::F_WRLCK)?;
     fcntl(&*file, FcntlArg::F_OFD_GETLK(&mut other))?;
@@ -92,23 +97,25 @@ fn mount_disk(file: &mut OwnedFd) -> io::Result<()> {
         if libc::c_int::from(other.l_type) == libc::F_UNLCK { None } else { loop_device::find(file.as_fd())? };
     fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(WRITE_USED, libc::F_RDLCK)?))?;
     let (path, _device) = attached.map_or_else(|| loop_device::attach(file.as_fd()), Ok)?;
-    let mounted = mount_detached(&path, DISK_OPTIONS)?;
+    let (mounted, failed) = mount_detached(&path, DISK_OPTIONS)?;
     fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(MOUNTING, libc::F_UNLCK)?))?;
-    Ok(dup2(&mounted, file)?)
+    dup2(&mounted, file)?;
+    Ok(failed)
 }
 
 /// Mounts a file system where nobody else sees it, and gives its top directory to root of the guest.
-fn mount_detached(source: &str, options: &str) -> io::Result<OwnedFd> {
+fn mount_detached(source: &str, options: &str) -> io::Result<DetachedMount> {
     leave_host_mounts()?;
     run("mount", &["--no-canonicalize", "--types", "ext4", "--options", options, source, MOUNT])?;
-    if let Err(error) = grow() {
-        crate::say(&format!("cannot grow the file system of a disk: {error}"));
+    let failed = grow(source)?;
+    if let Some(failed) = &failed {
+        crate::say(&format!("cannot grow the file system of a disk: {}", failed.reason));
     }
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let mounted = open_tree(CWD, MOUNT, flags)?;
     unmount(MOUNT, UnmountFlags::DETACH)?;
     chownat(&mounted, "", Some(Uid::from_raw(STORED_IDS)), Some(Gid::from_raw(STORED_IDS)), AtFlags::EMPTY_PATH)?;
-    Ok(mounted)
+    Ok((mounted, failed))
 }
 
 /// Moves this process to a mount namespace whose mounts the host does not see.
@@ -125,17 +132,8 @@ fn byte(l_start: libc::off_t, kind: libc::c_int) -> io::Result<libc::flock> {
     Ok(libc::flock { l_type: short(kind)?, l_whence: short(libc::SEEK_SET)?, l_start, l_len: 1, l_pid: 0 })
 }
 
-/// Extends the mounted file system to the size of its volume, which may have grown.
-fn grow() -> io::Result<()> {
-    let device = run("findmnt", &["--noheadings", "--output", "SOURCE", "--mountpoint", MOUNT])?;
-    if device.starts_with("/dev/loop") {
-        run("losetup", &["--set-capacity", device.trim()])?;
-    }
-    run("resize2fs", &[device.trim()]).map(drop)
-}
-
 /// Runs a program of the distribution, and returns its output.
-fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
+pub(crate) fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
     let mut command = Command::new(program);
     command.args(arguments).env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").stdin(Stdio::null());
     let done = command.output()?;

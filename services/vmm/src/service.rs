@@ -210,6 +210,7 @@ impl Monitor {
             is_looping: false,
             is_healthy: None,
             phase: None,
+            ungrown_disks: Vec::new(),
             restarts: 0,
             watchdog_resets: 0,
             reason: String::new(),
@@ -410,7 +411,12 @@ impl Monitor {
 fn take_program(status: &mut MachineStatus, message: &Value) -> bool {
     let Ok(phase @ Some(_)) = serde_json::from_value(message["phase"].clone()) else { return false };
     let reason = message["reason"].as_str().unwrap_or_default();
-    let is_new = (status.phase, status.reason.as_str()) != (phase, reason);
+    let mut is_new = (status.phase, status.reason.as_str()) != (phase, reason);
+    // Only the answer to a query lists them.
+    if let Ok(ungrown_disks) = serde_json::from_value::<Vec<_>>(message["ungrown_disks"].clone()) {
+        is_new |= status.ungrown_disks != ungrown_disks;
+        status.ungrown_disks = ungrown_disks;
+    }
     (status.phase, status.reason) = (phase, reason.to_owned());
     is_new
 }

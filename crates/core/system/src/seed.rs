@@ -6,6 +6,8 @@
 //! **Invariant**: the instance ID is the identity of the system. So after a rename, a migration or a restore, cloud-init
 //! sees the same instance and keeps the host keys, but a clone gets its own.
 
+pub mod first_start;
+
 use std::collections::BTreeMap;
 
 use acp_base::{Name, Uid};

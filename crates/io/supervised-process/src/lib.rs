@@ -15,6 +15,7 @@ pub mod loop_device;
 pub mod mount_attributes;
 pub mod procfs;
 pub mod record;
+pub mod ungrown;
 
 #[cfg(feature = "supervise")]
 mod account;

@@ -1,6 +1,10 @@
 //! `acp.vmm`: monitor of one running system.
 
-use acp_wire_model::{program::Program, snapshot::Consistency, system::Phase};
+use acp_wire_model::{
+    program::Program,
+    snapshot::Consistency,
+    system::{Phase, UngrownDisk},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use zlink::introspect::Type;
@@ -108,6 +112,9 @@ pub struct MachineStatus {
     /// For a container: the phase of its program, as its monitor reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
+    /// For a container: the disks that could not grow at its start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ungrown_disks: Vec<UngrownDisk>,
     /// Number of times that the guest has restarted by itself, since its monitor started.
     #[serde(default)]
     pub restarts: u32,

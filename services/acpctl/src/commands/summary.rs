@@ -91,7 +91,7 @@ fn render(system: &Object, spec: &SystemSpec, related: &RelatedObjects, now_ms: 
         .filter(|used| runs && *used >= 1 << 20)
         .map(|used| format!("{} of ", size(used.min(memory) >> 20 << 20)));
     rows.push(("Memory", format!("{}{}", used.unwrap_or_default(), size(memory))));
-    rows.extend(disks(spec, &related.volumes).into_iter().map(|disk| ("Disks", disk)));
+    rows.extend(disks(spec, status.as_ref(), &related.volumes).into_iter().map(|disk| ("Disks", disk)));
     let data_path = status.as_ref().and_then(|status| status.data_path.as_deref());
     rows.extend(data_path.into_iter().flat_map(|text| text.split("; ")).map(|part| ("Data path", part.to_owned())));
     let snapshots: Vec<SnapshotStatus> = related.snapshots.iter().filter_map(Object::status_as).collect();
@@ -169,15 +169,17 @@ fn addresses(spec: &SystemSpec, links: &Value) -> Vec<String> {
     if nics.is_empty() { vec!["no network".to_owned()] } else { nics.into_iter().map(describe).collect() }
 }
 
-fn disks(spec: &SystemSpec, volumes: &[Object]) -> Vec<String> {
+fn disks(spec: &SystemSpec, system: Option<&SystemStatus>, volumes: &[Object]) -> Vec<String> {
     let described = spec.disks.0.iter().filter_map(|(name, disk)| {
         let (pool, volume) = disk.place()?;
         let is_it = |status: &&Value| status["node"].as_str().is_none_or(|node| node == spec.node.as_str());
         let named = volumes.iter().filter(|object| object.name == format!("{pool}/{volume}"));
         let status = named.filter_map(|object| Some(&object.status()?.data)).find(is_it).unwrap_or(&Value::Null);
         let used = status["allocated_bytes"].as_u64().map(|used| format!("{} of ", size(used))).unwrap_or_default();
-        let whole = status["size_bytes"]
-            .as_u64()
+        let ungrown = system.iter().flat_map(|system| &system.ungrown_disks).find(|ungrown| ungrown.name == *name);
+        let whole = ungrown
+            .map(|ungrown| ungrown.size_bytes.0)
+            .or(status["size_bytes"].as_u64())
             .or(disk.size_bytes.map(|size| size.0))
             .map_or_else(|| volume.to_string(), size);
         let mount = disk.mount.as_ref().map(|mount| format!(" at {mount}")).unwrap_or_default();

@@ -72,6 +72,7 @@ pub(crate) async fn machine(client: Client, owner: OwnerHandle, uid: Uid, watch:
                 if !std::mem::replace(&mut had_panicked, has_panicked) && has_panicked {
                     drop(owner.send(Request::Panicked { uid }).await);
                 }
+                drop(owner.send(Request::UngrownDisks { uid, watch, disks: status.ungrown_disks.clone() }).await);
                 let (is_stuck, is_looping) = (status.run_state == "io-error", status.is_looping);
                 let (is_healthy, phase, restarts) = (status.is_healthy, status.phase, status.restarts);
                 let (guest, said) = (guest(&status), status.reason);

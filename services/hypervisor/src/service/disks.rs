@@ -116,6 +116,13 @@ impl Owner {
         let seen = result.and_then(|()| {
             for disk in &missing {
                 let Some(key) = disks::key(&disk.disk) else { continue };
+                if matches!(disk.task, disks::Task::Make | disks::Task::Take | disks::Task::Find)
+                    && acp_core_system::seed::first_start::is_boot_disk(&entry.spec, &disk.name, &disk.disk)
+                {
+                    // A start that waits for the disk has begun already.
+                    let is_off = !entry.system.durable().is_on();
+                    entry.has_new_boot_disk = is_off && disk.task == disks::Task::Make && disk.disk.snapshot.is_none();
+                }
                 match disk.task {
                     disks::Task::Find => entry.disks.found.push(key),
                     disks::Task::Make => drop(entry.made.insert(key, None)),

@@ -82,6 +82,8 @@ pub(crate) struct GuestState {
     pub(crate) is_healthy: Option<bool>,
     /// For a container: the phase that its monitor reports.
     pub(crate) phase: Option<acp_wire_model::system::Phase>,
+    /// For a container: the disks that could not grow at its start.
+    pub(crate) ungrown_disks: Vec<acp_wire_model::system::UngrownDisk>,
     /// Number of times the guest has rebooted by itself, or the program of a container was restarted.
     pub(crate) restarts: u32,
     /// CPU usage at the last measurement.
@@ -147,6 +149,8 @@ pub(crate) struct Entry {
     pub(crate) started: Option<SystemSpec>,
     /// Whether that run is on hold.
     pub(crate) is_run_held: bool,
+    /// See [`Record::has_new_boot_disk`].
+    pub(crate) has_new_boot_disk: bool,
     pub(crate) gathered: OpenResources,
     /// Memory that is reserved while the system runs or is being started.
     pub(crate) limit: Option<ByteSize>,
@@ -217,6 +221,7 @@ impl Entry {
             plugging: HotplugState::default(),
             started: record.started,
             is_run_held: record.is_run_held,
+            has_new_boot_disk: record.has_new_boot_disk,
             gathered: OpenResources::default(),
             limit: None,
             accelerator: None,
@@ -273,6 +278,7 @@ impl Entry {
             made: self.made.clone(),
             started: self.started.clone(),
             is_run_held: self.is_run_held,
+            has_new_boot_disk: self.has_new_boot_disk,
             leased: self.leased,
             still: self.still.clone(),
             leaves: self.leaves.clone(),
@@ -296,7 +302,8 @@ impl Entry {
             (self.started, self.is_run_held) = (next, self.is_held());
         }
         let was_still = begins && self.still.take().is_some();
-        is_other || was_still
+        let was_new = begins && std::mem::take(&mut self.has_new_boot_disk);
+        is_other || was_still || was_new
     }
 
     /// Returns the spec of the next run. The machine type stays that of the last run unless the spec sets one.

@@ -116,7 +116,10 @@ impl Owner {
             }
             false => in_terms_of(entry, &reason(report, &entry.lease.borrow().reason)),
         };
+        let ungrown_disks = if runs { entry.guest.ungrown_disks.clone() } else { Vec::new() };
+        let ungrown = ungrown_disks.first().map(|disk| not_grown(&entry.name, disk));
         let problem = match entry.disks.problem() {
+            "" if let Some(ungrown) = &ungrown => ungrown,
             "" if entry.spec.is_restoring() && report.state == SystemState::Stopped => {
                 "its disks are not completely restored: start it to continue the restore"
             }
@@ -155,6 +158,8 @@ impl Owner {
             pending: if runs { entry.pending() } else { Vec::new() },
             cpus_now: (runs && run.cpus != spec.cpus).then_some(run.cpus.get()),
             memory_now_bytes: (runs && run.memory_bytes != spec.memory_bytes).then_some(run.memory_bytes),
+            ungrown_disks,
+            has_new_boot_disk: entry.has_new_boot_disk && report.intent == PowerIntent::Off,
             exit: report.exit,
             killed: entry.killed.clone(),
             node,
@@ -363,4 +368,11 @@ fn in_terms_of(entry: &Entry, text: &str) -> String {
         true => text.replace("QEMU", "the container").replace("service log qemu@", "service log container@"),
         false => text.to_owned(),
     }
+}
+
+fn not_grown(system: &acp_base::Name, disk: &acp_wire_model::system::UngrownDisk) -> String {
+    format!(
+        "disk {} still has {}, because its file system cannot grow: {}; each start tries again: acpctl system restart {system}",
+        disk.name, disk.size_bytes, disk.reason
+    )
 }

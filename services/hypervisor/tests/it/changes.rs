@@ -54,6 +54,31 @@ async fn disks_and_interfaces_are_hot_plugged() {
 }
 
 #[tokio::test]
+async fn a_boot_disk_is_new_until_the_system_starts_from_it() {
+    let node = Node::start().await;
+    let uid = node.create().await;
+    assert!(node.wait_for_spec(uid).await.has_new_boot_disk);
+    node.act::<StartSystem>().await.expect("it starts");
+    node.act::<StopSystem>().await.expect("it stops");
+    assert!(!node.wait_for_status(uid, |status| status.exit.is_some()).await.has_new_boot_disk);
+    node.change(uid, |spec| spec["disks"]["root"]["volume"] = json!("demo-root-2"));
+    assert!(node.wait_for_spec(uid).await.has_new_boot_disk, "it was rebuilt");
+}
+
+#[tokio::test]
+async fn a_disk_that_has_not_grown_is_a_problem_with_its_real_size() {
+    let node = Node::start().await;
+    let uid = node.create().await;
+    node.act::<StartSystem>().await.expect("it starts");
+    let ungrown = json!([{"name": "root", "size_bytes": 32 << 20, "reason": "resize2fs: Permission denied"}]);
+    let ungrown = serde_json::from_value(ungrown).expect("a list of disks");
+    node.world.lock().machines[&uid.simple()].send_modify(|status| status.ungrown_disks = ungrown);
+    let status = node.wait_for_status(uid, |status| !status.problem.is_empty()).await;
+    assert!(status.problem.starts_with("disk root still has 32MiB"), "{}", status.problem);
+    assert_eq!((status.reason, status.ungrown_disks.len()), (status.problem, 1));
+}
+
+#[tokio::test]
 async fn a_reset_applies_changes_that_need_a_restart() {
     let node = Node::start().await;
     let uid = node.create().await;

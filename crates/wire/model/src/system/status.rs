@@ -115,6 +115,18 @@ pub struct Kill {
     pub reason: String,
 }
 
+/// A disk of a running container whose file system could not be extended to the size of its volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct UngrownDisk {
+    /// Name of the disk, or of the share through which the container mounts it.
+    pub name: Name,
+    /// Size that its file system still has.
+    pub size_bytes: ByteSize,
+    /// Cause, as a sentence.
+    pub reason: String,
+}
+
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
 const fn is_zero(count: &u32) -> bool {
     *count == 0
@@ -152,6 +164,12 @@ pub struct SystemStatus {
     /// Current memory, if the spec has changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_now_bytes: Option<ByteSize>,
+    /// For a running container: the disks that are smaller than their volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ungrown_disks: Vec<UngrownDisk>,
+    /// Whether its node has created its boot disk, and has not started the system since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_new_boot_disk: bool,
     /// Why it last stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit: Option<ExitReason>,

@@ -26,6 +26,7 @@ fn status(state: MachineState, guest_shutdown: bool) -> MachineStatus {
         is_looping: false,
         is_healthy: None,
         phase: None,
+        ungrown_disks: Vec::new(),
         restarts: 0,
         watchdog_resets: 0,
         reason: String::new(),

@@ -28,7 +28,7 @@ export function DiskChange({ system, name, close }: FormProps & { name: string }
           <ActionButton action={adapt(system.name)} look="s" />
         </div>
       )}
-      <Form question={diskQuestion(system, name, bytes ?? written ?? 0, pools)} close={close} isInline />
+      <Form question={diskQuestion(system, name, Math.max(bytes ?? 0, written ?? 0), pools)} close={close} isInline />
     </>
   );
 }

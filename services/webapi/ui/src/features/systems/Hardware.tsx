@@ -43,6 +43,7 @@ export function Parts({ system, open, edit }: PartsProps) {
   const { vm = {}, container = {} } = spec;
   const { identity } = useConnection();
   const isEdited = !!edit && may(identity?.scope, "write");
+  const isOfStack = !!notesOf(system).tags.stack;
   const volumes = useVolumes(nodeOf(system));
   const pending: string[] = statusOf(system).pending ?? [];
   const [disks, nics] = [named(spec.disks), named(spec.nics)];
@@ -60,7 +61,8 @@ export function Parts({ system, open, edit }: PartsProps) {
     beside: React.ReactNode,
     end?: React.ReactNode,
   ) => {
-    const editor = EDITORS[key.split(" ")[0]!];
+    // The compose file of an application decides everything except the size of a disk.
+    const editor = isOfStack && !key.startsWith("disk ") ? undefined : EDITORS[key.split(" ")[0]!];
     const close = () => edit?.(undefined);
     return (
       <li
@@ -92,7 +94,7 @@ export function Parts({ system, open, edit }: PartsProps) {
               <IconPencil size={14} stroke={1.75} />
             </button>
           )}
-          {isEdited && <Removal system={system} part={key} />}
+          {isEdited && !isOfStack && <Removal system={system} part={key} />}
         </div>
         {isEdited && open === key && editor && (
           <div className="stack">
@@ -189,9 +191,9 @@ export function Parts({ system, open, edit }: PartsProps) {
         )}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
-        const room = [size(disk.size_bytes ?? written?.size_bytes), disk.pool && `in ${disk.pool}`]
-          .filter(Boolean)
-          .join(" ");
+        const ungrown = statusOf(system).ungrown_disks?.find((one) => one.name === disk.name);
+        const bytes = ungrown?.size_bytes ?? written?.size_bytes ?? disk.size_bytes;
+        const room = [size(bytes), disk.pool && `in ${disk.pool}`].filter(Boolean).join(" ");
         const about = [
           room,
           disk.moving_to && `moving to ${disk.moving_to}`,
@@ -207,7 +209,9 @@ export function Parts({ system, open, edit }: PartsProps) {
           IconDatabase,
           disk.name,
           about,
-          later(`disk ${disk.name}`) || (written && <Fill used={written.allocated_bytes} whole={written.size_bytes} />),
+          (ungrown && <span className="warn">cannot grow</span>) ||
+            later(`disk ${disk.name}`) ||
+            (written && <Fill used={written.allocated_bytes} whole={written.size_bytes} />),
         );
       })}
       {nics.map((nic) => {
@@ -368,13 +372,13 @@ export function Hardware({ system }: { system: Resource<"system"> }) {
   if (stack)
     return (
       <>
-        <Parts system={system} />
+        <Parts system={system} open={open} edit={setOpen} />
         <p className="s2 small">
           The compose file of{" "}
           <Link to="/applications/$name" params={{ name: stack }} className="link">
             application {stack}
           </Link>{" "}
-          decides this.
+          decides this, except for the size of a disk.
         </p>
       </>
     );

@@ -7,7 +7,7 @@ import { EMPTY_PLAN, FakeServer, refusal } from "../../testing/server";
 import { Bulk } from "./Bulk";
 import { ContainerLog } from "./ContainerLog";
 import { Disc } from "./DeviceForms";
-import { Parts } from "./Hardware";
+import { Hardware, Parts } from "./Hardware";
 
 const SPEC = { node: "n1", cpus: 1, memory_bytes: 2 ** 28 };
 
@@ -48,6 +48,25 @@ test("W18: “Start with the node” has a row of its own", async () => {
     .getByRole("button", { name: "Turn on" })
     .click();
   await expect.poll(() => server.changes).toMatchObject([{ method: "PATCH", body: { autostart: true } }]);
+});
+
+test("the disk of an application shows the size that it really has, and can be enlarged", async () => {
+  const server = new FakeServer("admin");
+  const disks = { data: { pool: "default", volume: "web-data", size_bytes: 2 ** 30, mount: "/data" } };
+  const ungrown_disks = [{ name: "data", size_bytes: 2 ** 28, reason: "resize2fs: Permission denied" }];
+  server.put(
+    "system",
+    "web",
+    { ...SPEC, type: "container", disks, notes: { tags: { stack: "shop" } } },
+    { n1: { state: "running", intent: "on", ungrown_disks } },
+  );
+  await showSystem((system) => <Hardware system={system} />);
+  await expect.element(page.getByText("256 MiB in default, at /data")).toBeVisible();
+  await expect.element(page.getByText("cannot grow")).toBeVisible();
+  await button("Edit disk data").click();
+  await field("Size").fill("2 GiB");
+  await button("Grow by 1 GiB").click();
+  await expect.poll(() => server.changes).toMatchObject([{ body: { disks: { data: { size_bytes: 2 ** 31 } } } }]);
 });
 
 test("W23: the log has older lines, and Download asks for all of it", async () => {

@@ -8,6 +8,7 @@ import { ask, type Question, YES_NO } from "../../forms/FormDialog";
 import { readSize, size } from "../../lib/format";
 import { patchFor, readVariables, variableLines } from "../../lib/spec";
 import { isOff } from "../../lib/states";
+import { notesOf } from "../../lib/tags";
 
 const NO_CHANGES = "No changes yet.";
 
@@ -26,7 +27,7 @@ export function diskQuestion(system: Resource<"system">, name: string, bytes: nu
     about: `A disk can only grow. ${later}${volume && pools.length > 1 ? " Choose another pool to move the disk there with its snapshots." : ""}`,
     fields: {
       room: { label: "Size", value: size(bytes) },
-      mount: { label: "Mount path", value: mount, only: () => isContainer },
+      mount: { label: "Mount path", value: mount, only: () => isContainer && !notesOf(system).tags.stack },
       thick: {
         label: "Reserve all its space",
         value: reserve ? "yes" : "no",
