@@ -108,11 +108,10 @@ run laptop ansible-playbook -i acp.yml container.yml
 run cmp home/team/random home/team/fetched
 run not prints . find . -name ran -not -path './lab/*'
 
-step "Plans warn about what has no effect or loses data, and refuse what is impossible"
-run says 'the change of user_data has no effect on system web.shop.*-replace' tofu plan -var 'user_data=#cloud-config'
-run not says 'next start' tofu plan -var 'user_data=#cloud-config'
+step "Plans warn about what loses data, and refuse what is impossible or has no effect"
+run refused 'user_data: web.shop has run' tofu plan -var 'user_data=#cloud-config'
 echo '#cloud-config' >home/team/user-data
-run prints 'user_data has no effect' laptop acpctl set web --user-data user-data --plan
+run prints 'user_data: web.shop has run' laptop acpctl set web --user-data user-data --plan
 run says 'system app.shop is deleted with data.*acpctl undelete app.shop' tofu plan -destroy
 run says 'must be replaced' tofu plan -var python=other.tar
 run refused 'a volume can only grow' tofu plan -var pages_size=32MiB

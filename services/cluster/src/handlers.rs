@@ -10,6 +10,7 @@ mod defaults;
 mod domain;
 mod failover;
 mod fields;
+mod first_start;
 mod follow;
 mod history;
 mod host;

@@ -159,11 +159,20 @@ impl App {
     async fn batch(&self, caller: &Caller, request: &BatchRequest) -> Result<Option<Batch>, Failure> {
         self.reach(Some(self.hubs.read_index().await?)).await?;
         let state = self.database.look(State::clone).await?;
-        match (&request.proposal, &request.by) {
-            (Some(name), None) => self.approval(caller, name, state).await,
-            (None, Some(by)) => self.reversal(caller, by, request, state).await.map(Some),
-            _ => Err(Failure::invalid("give either a proposal or by")),
+        let batch = match (&request.proposal, &request.by) {
+            (Some(name), None) => self.approval(caller, name, state).await?,
+            (None, Some(by)) => Some(self.reversal(caller, by, request, state).await?),
+            _ => return Err(Failure::invalid("give either a proposal or by")),
+        };
+        for action in batch.iter().flat_map(|batch| batch.actions.iter().map(move |action| (batch, action))) {
+            // The earlier changes of a system that the batch deletes need not reach its guest.
+            if let (batch, Action::Update { kind: Kind::System, uid, patch, .. }) = action
+                && batch.deleted().all(|deleted| deleted != *uid)
+            {
+                self.check_first_start(caller, *uid, patch).await?;
+            }
         }
+        Ok(batch)
     }
 
     async fn reversal(

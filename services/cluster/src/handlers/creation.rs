@@ -36,6 +36,7 @@ impl App {
         }
         check_spec_keys(kind, &spec)?;
         check_size(&spec)?;
+        super::first_start::clean_keys(kind, &mut spec);
         if defaults {
             spec = self.with_defaults(kind, name.clone(), spec).await?;
         }

@@ -31,6 +31,7 @@ use super::{
     App,
     conditions::check_conditions,
     fields::{check_disk_progress, check_first_boot, check_time_zone},
+    first_start::{check_keys, clean_keys},
     maintenance::keeps_maintenance,
     secrets::{Viewer, check_declares, is_writer, keeps_nodes},
 };
@@ -49,6 +50,10 @@ const APPLY_MAX: Duration = Duration::from_secs(10);
 const ENTRY_FRAME_BYTES: usize = 4 << 10;
 
 pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<PreparedCall<WriteReply>, Failure> {
+    // The keys of an archive are on its disks already.
+    if !call.request.reassign {
+        check_keys(&call.caller, call.request.kind, &call.request.spec)?;
+    }
     let is_placed = call.request.kind == Kind::System && call.request.spec["node"].is_null();
     let (action, conflicts) = app.complete_new(call.request.clone(), super::writers::is_limited(&call.caller)).await?;
     let is_open = is_placed && !app.peers.borrow().is_alone();
@@ -68,6 +73,7 @@ pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<Prepared
     let UpdateRequest { kind, uid, mut patch, runtime, if_version } = call.request.clone();
     runtime.iter().try_for_each(|patch| super::runtime::check_patch(&call.caller, kind, patch))?;
     check_patch_keys(kind, &patch)?;
+    clean_keys(kind, &mut patch);
     if has_secrets(kind, &patch) {
         let revealed = app.database.look(move |state| {
             state.reveal(kind, uid, &mut patch);
@@ -90,9 +96,10 @@ pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<Prepared
 }
 
 pub(super) async fn replace(app: Arc<App>, call: Call<Replace>) -> Result<PreparedCall<WriteReply>, Failure> {
-    let ReplaceRequest { kind, uid, spec, if_version } = call.request.clone();
+    let ReplaceRequest { kind, uid, mut spec, if_version } = call.request.clone();
     check_declares(&call.caller, kind)?;
     check_spec_keys(kind, &spec)?;
+    clean_keys(kind, &mut spec);
     // The patch must also undo the changes that were confirmed on other nodes a moment ago.
     app.reach(Some(app.hubs.read_index().await?)).await?;
     let mut patch = app.database.look(move |state| state.replacement(kind, uid, &spec)).await??;
@@ -321,6 +328,8 @@ impl App {
     ) -> Result<(), Failure> {
         check_size(patch)?;
         check_first_boot(kind, patch)?;
+        check_keys(caller, kind, patch)?;
+        self.check_first_start(caller, uid, patch).await?;
         check_time_zone(kind, patch)?;
         self.check_only(kind, patch).await?;
         self.check_cpu_reserve(uid, patch).await?;

@@ -24,6 +24,7 @@ use super::{
     App,
     conditions::check_conditions,
     fields::{check_first_boot, check_time_zone},
+    first_start::{check_keys, clean_keys},
     objects::{WriteOutcome, check_size, is_running, random_key},
     secrets::{check_declares, is_writer, keeps_nodes},
     writers::is_limited,
@@ -79,6 +80,10 @@ fn check_step(caller: &Caller, step: &mut PlanStep) -> Result<(), Failure> {
     check_declares(caller, if is_import { Kind::System } else { step.kind })?;
     let Some(spec) = &mut step.spec else { return Ok(()) };
     check_spec_keys(step.kind, spec)?;
+    clean_keys(step.kind, spec);
+    if step.action == PlanAction::Create {
+        check_keys(caller, step.kind, spec)?;
+    }
     if (step.action, step.kind) == (PlanAction::Create, Kind::Repository) && spec.is_object() && spec["key"].is_null() {
         spec["key"] = json!(random_key()?);
     }
@@ -235,14 +240,7 @@ impl App {
             !systems.is_some_and(|(_old, new)| new.is_container() && ["cpus", "memory"].contains(&field.as_str()))
         });
         let mut data_loss = systems.map(|(old, new)| detached(old, new)).unwrap_or_default();
-        let ignored = systems.map(|(old, new)| new.first_start_changes(old)).filter(|fields| !fields.is_empty());
-        let mut warnings = Vec::from_iter(ignored.map(|fields| {
-            format!(
-                "the change of {} has no effect if {name} has run before, because cloud-init applies it only at the first start; \
-                 make it inside the guest, or replace the system",
-                fields.join(" and ")
-            )
-        }));
+        let mut warnings = Vec::new();
         if runs && systems.is_some_and(|(old, new)| new.is_container() && old.wants_mirror() != new.wants_mirror()) {
             warnings.push(format!("{name} restarts once, because its files move"));
         }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod damage;
+mod first_start;
 mod history;
 mod log;
 mod node;

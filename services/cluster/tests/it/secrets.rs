@@ -114,6 +114,7 @@ async fn changes_and_plans_keep_a_secret_without_showing_it() {
     for answer in [undone, said::<api::Rename>(&mut writer, rename).await] {
         assert!(answer.contains(r#""password":"***""#), "{answer}");
     }
+    crate::first_start::report(&node, uid, true).await;
     let step = api::PlanStep::new(api::PlanAction::Replace, kind, valid("web"));
     let steps = vec![api::PlanStep { spec: Some(cloud("$6$other$hush")), ..step }];
     let plan = said::<api::Plan>(&mut acting(&node, Scope::Admin).await, api::PlanRequest { steps }).await;

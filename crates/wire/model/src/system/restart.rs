@@ -26,17 +26,6 @@ impl SystemSpec {
         self.vm.cloud_init.clone().unwrap_or_default()
     }
 
-    /// Lists the differences from an earlier spec that cloud-init applies only at the first start.
-    pub fn first_start_changes(&self, earlier: &Self) -> Vec<String> {
-        let (now, then) = (self.cloud_init(), earlier.cloud_init());
-        let all = [
-            ("keys", now.keys != then.keys),
-            ("password", now.password != then.password),
-            ("user_data", now.user_data != then.user_data),
-        ];
-        all.into_iter().filter(|(_, is_other)| *is_other).map(|(field, _)| field.to_owned()).collect()
-    }
-
     /// Lists the differences from the spec of the running guest that need a restart.
     pub fn restart_reasons(&self, running: &Self) -> Vec<String> {
         let (now, then) = (self, running);
