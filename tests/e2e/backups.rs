@@ -186,6 +186,7 @@ fn whole_life(world: &World) -> Result<()> {
 
     write(&mut inside, "third")?;
     drop(inside);
+    backs_up_a_paused_guest(&nas)?;
     world.stop_system("safe")?;
     let id = first["id"].as_str().context("an id")?;
     // The name that the restore would give to its snapshot is taken.
@@ -226,6 +227,31 @@ fn whole_life(world: &World) -> Result<()> {
     world.delete("safe")?;
     spares_other_clusters(&nas, second)?;
     world.node.run(&["--yes", "repository", "delete", "nas"]).map(drop)
+}
+
+fn backs_up_a_paused_guest(nas: &Repository<'_>) -> Result<()> {
+    let (node, earlier) = (&nas.world.node, nas.list("safe")?.len());
+    let layers = || {
+        let names = fs::read_dir(nas.volumes()?)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        Ok::<_, anyhow::Error>(names.filter(|name| name.starts_with("safe-data@") && name.ends_with(".qcow2")).count())
+    };
+    node.run(&["system", "pause", "safe"])?;
+    for _backup in 0..3 {
+        node.run(&["backup", "create", "nas/safe"])?;
+    }
+    let paused = nas.list("safe")?.split_off(earlier);
+    holds(&nas.frozen(paused.last().context("a backup")?)?["safe-data"], 9, "third")?;
+    let count = layers()?;
+    ensure!(paused.len() == 3 && count <= 3, "{} backups have left {count} layers", paused.len());
+    node.run(&["system", "resume", "safe"])?;
+    wait_for("the layers to be merged", LIMIT, || match layers() {
+        Ok(1) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })?;
+    for backup in paused {
+        node.run(&["--yes", "backup", "delete", "nas/safe", backup["id"].as_str().context("an id")?])?;
+    }
+    Ok(())
 }
 
 fn warns_about_schedules(world: &World) -> Result<()> {

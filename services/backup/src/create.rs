@@ -154,7 +154,7 @@ async fn back_up_system(api: &Api, job: &JobHandle, order: &JobDetail, repositor
     };
     let snapshot = order.snapshot.as_ref().map(find).transpose()?;
     let restore_point = snapshot.as_ref().map_or_else(new_uid, |label| label.restore_point);
-    let attempt = Attempt { api, job, to: &to, repository, system, stored, layers, restore_point };
+    let mut attempt = Attempt { api, job, to: &to, repository, system, stored, layers, restore_point };
     let done = match snapshot {
         // Its layers are copies, which no merge changes.
         Some(label) => attempt.store(label.taken_ms, false).await,
@@ -265,7 +265,7 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    async fn run(&self) -> Result<StoredBackup, Failure> {
+    async fn run(&mut self) -> Result<StoredBackup, Failure> {
         if self.system.disks.is_empty() {
             return self.store(wall_now().0, false).await;
         }
@@ -276,7 +276,8 @@ impl Attempt<'_> {
             base_for: self.repository.uid,
             is_scheduled: self.to.order.schedule.is_some(),
         };
-        let mut hold = freezing::freeze(self.api, request).await?;
+        let (mut hold, restore_point) = freezing::freeze(self.api, request).await?;
+        self.restore_point = restore_point;
         let taken_ms = wall_now().0;
         point("backup.create.frozen")?;
         // While this call is open, nothing changes the layers.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use acp_base::Failure;
+use acp_base::{Failure, Uid};
 use acp_core_system::work::Work;
 use acp_io_rpc::{Backoff, Replies};
 use acp_wire_api::hypervisor::{TakeRestorePoint, TakeRestorePointRequest};
@@ -20,14 +20,14 @@ const FREEZE_LIMIT: Duration = acp_wire_api::storage::PACK_MAX;
 /// While this call is open, nothing changes the frozen layers.
 pub(crate) type Hold = Replies<TakeRestorePoint>;
 
-/// Takes a restore point.
-pub(crate) async fn freeze(api: &Api, request: TakeRestorePointRequest) -> Result<Hold, Failure> {
+/// Takes a restore point. Returns its id, which is that of an earlier one if a paused guest has not changed since.
+pub(crate) async fn freeze(api: &Api, request: TakeRestorePointRequest) -> Result<(Hold, Uid), Failure> {
     let until = Instant::now() + MERGE_LIMIT;
     loop {
         let mut hold =
             api.service("hypervisor").deadline(FREEZE_LIMIT).stream::<TakeRestorePoint>(request.clone()).await?;
         match hold.next().await.unwrap_or_else(|| Err(lost())) {
-            Ok(_taken) => return Ok(hold),
+            Ok(taken) => return Ok((hold, taken.unchanged.unwrap_or(request.restore_point))),
             Err(failure) if failure.busy_with.as_deref() == Some(Work::Merge.name()) && Instant::now() < until => {
                 Backoff::new(MERGE_PAUSE, MERGE_PAUSE).wait().await;
             }

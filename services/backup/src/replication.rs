@@ -11,6 +11,7 @@ use acp_wire_model::schedule::{ScheduleSpec, ScheduleStats};
 use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{ByteSize, Code, Failure, Mutex, Name, Uid};
+use acp_core_system::work::Work;
 use acp_io_daemon::PreparedCall;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
@@ -121,8 +122,7 @@ async fn transfer(api: &Api, pair: Pair, job: Option<&JobHandle>) -> Result<(), 
         never = follow_limit(api, schedule, &pacer) => never,
         sent = round::perform(api, pair, (&system, &disks), (&target, &pacer), job) => sent,
     };
-    // Giving way to a migration or a deletion is no problem of the replica, nor is a mistyped node.
-    if !sent.as_ref().is_err_and(|failure| matches!(failure.code, Code::Conflict | Code::InvalidArgument)) {
+    if sent.as_ref().err().is_none_or(is_problem) {
         let stats = ReplicaStats {
             sent_bytes: sent.as_ref().map_or(ByteSize(0), |sent| *sent),
             duration_ms: u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX),
@@ -132,6 +132,13 @@ async fn transfer(api: &Api, pair: Pair, job: Option<&JobHandle>) -> Result<(), 
         report(api);
     }
     sent.map(drop)
+}
+
+/// Returns whether a failure is a problem of the replica. A mistyped node is none, nor is giving way to an operation such as a
+/// migration. A transfer fails for a merge only after it has waited for minutes.
+fn is_problem(failure: &Failure) -> bool {
+    let gives_way = failure.busy_with.as_deref().is_some_and(|work| work != Work::Merge.name());
+    failure.code != Code::InvalidArgument && !(failure.code == Code::Conflict && gives_way)
 }
 
 /// Returns the schedule whose limit applies to a replica: one that includes it, preferably with a limit.
@@ -252,4 +259,17 @@ async fn node(api: &Api, node: &str) -> Result<(Uid, Name), Failure> {
     let found = api.service("cluster").call::<Get>(request).await?.object;
     let name = found.name.parse().map_err(|error| Failure::internal(format!("{}: {error}", found.name)))?;
     Ok((found.uid, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_conflict_is_reported_unless_the_transfer_has_given_way() {
+        let name = "web".parse().expect("a name");
+        assert!(is_problem(&Failure::new(Code::Conflict, "a layer is being merged")));
+        assert!(is_problem(&Work::Merge.busy(&name, None)));
+        assert!(!is_problem(&Work::Leave.busy(&name, None)));
+    }
 }

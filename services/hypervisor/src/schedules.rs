@@ -315,6 +315,9 @@ impl Schedules {
         let last = schedule::last(now, own.iter().map(|point| point.taken).chain(remembered));
         let status = system.status_as::<SystemStatus>()?;
         let is_unchanged = last.is_some_and(|last| status.is_unchanged_since(last.0));
+        // The disks of a paused guest do not change either.
+        let is_paused = status.state == acp_wire_model::system::SystemState::Paused && !spec.is_container();
+        let is_unchanged = is_unchanged || (is_paused && last.is_some_and(|last| status.since_ms < last.0));
         let is_due = !is_unchanged && schedule::is_due(&schedule.spec, now, last, WallTime::offset_ms);
         Some(ScheduledSystem { uid: system.uid, name, own, is_due, disks: spec.disks.0.into_values().collect() })
     }

@@ -7,6 +7,7 @@ mod disk_moves;
 mod disks;
 mod drive;
 pub(crate) mod entry;
+mod failed_merges;
 mod floating;
 mod full_pools;
 mod hotplug;
@@ -122,6 +123,8 @@ pub(crate) enum Message {
     ChangeLayers { name: Name, deed: LayerOperation, is_wanted: bool, reply: snapshots::SnapshotReply },
     /// An operation has ended.
     Ended { uid: Uid, work: Work },
+    /// Result of a merge of layers that was not cancelled.
+    Merged { uid: Uid, failure: Option<Failure> },
     /// The disks of a system have been reverted.
     Reverted { uid: Uid, outcome: LayerOutcome },
     /// Request to move a disk to another pool.
@@ -331,6 +334,7 @@ impl Owner {
             Message::LeftoverDeleted { uid, problem } => self.leftover_deleted(uid, problem),
             Message::CheckMove { name, to, reply } => drop(reply.send(self.plan_move(&name, to))),
             Message::PlanRevert { name, reply } => drop(reply.send(self.disks_of_next_run(&name))),
+            Message::Merged { uid, failure } => self.merged(uid, failure),
             Message::Reverted { uid, outcome } => self.reverted(uid, &outcome),
             Message::Moved { uid, end } => self.moved(uid, end),
             Message::Elsewhere { uid } => self.elsewhere(uid),

@@ -164,8 +164,8 @@ fn start_hypervisor(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         let hold = Hold(Arc::clone(&own));
         async move {
             hold.0.lock().is_held = true;
-            sink.send(Empty {}).await?;
-            std::future::pending::<Result<Empty, Failure>>().await
+            sink.send(hypervisor::TakeRestorePointReply { unchanged: None }).await?;
+            std::future::pending::<Result<_, Failure>>().await
         }
     });
     context.serve(router).expect("a free socket");

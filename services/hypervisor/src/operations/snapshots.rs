@@ -11,7 +11,7 @@ mod reverting;
 
 use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
 
-use acp_base::{BootInstant, Change, Code, Failure, Name, Uid};
+use acp_base::{BootInstant, Change, Code, Failure, Name, Uid, WallTime};
 use acp_core_lease::Timing;
 use acp_core_system::{additions::Additions, freeze, migrate, schedule};
 use acp_io_daemon::{boot_now, new_uid, wall_now};
@@ -73,6 +73,8 @@ pub(crate) struct LayerOutcome {
     pub(crate) has_memory: bool,
     /// Differences between the reverted system and the snapshot, as sentences.
     pub(crate) notes: Vec<String>,
+    /// Earlier restore point that serves as the base, because the disks of the paused guest have not changed since.
+    pub(crate) unchanged: Option<Uid>,
 }
 
 /// Slot, ID of the pool, and volume of a disk.
@@ -89,6 +91,8 @@ pub(crate) struct DiskChains {
     pub(crate) system: Subject,
     pub(crate) disks: Vec<Disk>,
     pub(crate) is_running: bool,
+    /// Time since which the guest is paused, if it is.
+    pub(crate) paused_at: Option<WallTime>,
     /// Cancelled when the guest ends or loses its lease.
     pub(crate) guest_end: CancellationToken,
     /// Cancelled when a merge has to stop for another operation.
@@ -114,6 +118,9 @@ impl DiskChains {
                 self.freeze_or_merge(&label, machine.as_ref()).await.map(|()| LayerOutcome::default())
             }
             LayerOperation::TakeBase { restore_point, base_for, .. } => {
+                if let Some(point) = self.unchanged_point().await? {
+                    return Ok(LayerOutcome { unchanged: Some(point), ..LayerOutcome::default() });
+                }
                 let label = Label { restore_point, base_for: [base_for].into(), ..self.label(None, None) };
                 let taken = match self.is_running {
                     _ if self.system.spec.copies_disks() => self.freeze_files(label).await,
@@ -122,9 +129,7 @@ impl DiskChains {
                 };
                 taken.map(|()| LayerOutcome::default())
             }
-            LayerOperation::Merge => self.merge().await.map(|_layers| LayerOutcome::default()).inspect_err(|failure| {
-                tracing::warn!(system = %self.name, %failure, "cannot merge unused layers; trying again later");
-            }),
+            LayerOperation::Merge => self.merge().await.1.map(|()| LayerOutcome::default()),
             LayerOperation::Revert { snapshot, disk, no_memory } => {
                 self.revert(&snapshot, self.plan_revert(&snapshot, disk.as_ref(), no_memory).await?).await
             }
@@ -184,10 +189,10 @@ impl DiskChains {
     async fn freeze_or_merge(&self, label: &Label, machine: Option<&SavedMachine>) -> Result<(), Failure> {
         let taken = self.freeze_running(label, machine).await;
         let is_full = taken.as_ref().is_err_and(|failure| failure.code == Code::ResourceExhausted);
-        if is_full && self.merge().await.unwrap_or_default() > 0 {
+        if is_full && self.merge().await.0 > 0 {
             return self.freeze_running(label, machine).await;
         }
-        taken
+        if is_full { self.explain_pause(taken).await } else { taken }
     }
 
     /// Describes the machine of the current guest, or of the next one.

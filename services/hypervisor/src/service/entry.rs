@@ -99,6 +99,8 @@ pub(crate) struct GuestState {
     pub(crate) failed_pool: Option<Name>,
     /// Limit of processes and threads, if a container has reached it.
     pub(crate) exhausted_task_limit: Option<u64>,
+    /// Failures of the merges of its layers.
+    pub(super) failed_merges: Option<super::failed_merges::FailedMerges>,
     /// Whether the system has run since its last exit was counted.
     pub(crate) has_run: bool,
     /// Whether this process has seen the system run.

@@ -55,6 +55,9 @@ impl Owner {
         if has_started {
             // The spec may have changed since the start began.
             self.plug(uid, true);
+            if before == Some(SystemState::Paused) {
+                self.merge_layers(uid);
+            }
         }
     }
 
@@ -104,6 +107,12 @@ impl Owner {
                     "its guest keeps restarting; {memory} of memory may be too little; to see its output: acpctl \
                      system log {name}"
                 )
+            }
+            false
+                if report.state == SystemState::Running
+                    && let Some(problem) = entry.merge_problem() =>
+            {
+                problem
             }
             // The machine monitor knows the exit status of the program. A stop on request needs no reason.
             false
@@ -200,6 +209,7 @@ impl Owner {
         self.check_pool_space();
         self.sync_power_again();
         self.plug_again();
+        self.merge_again();
         self.delete_leftovers();
         self.follow_deletions();
         self.update_cpu_limits();

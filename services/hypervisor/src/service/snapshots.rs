@@ -51,6 +51,9 @@ impl Owner {
             {
                 drop(inbox.send(Message::Reverted { uid, outcome: outcome.clone() }).await);
             }
+            if work == Work::Merge && !stacks.cancelled.is_cancelled() {
+                drop(inbox.send(Message::Merged { uid, failure: result.as_ref().err().cloned() }).await);
+            }
             drop(inbox.send(Message::Ended { uid, work }).await);
             drop(reply.send(result.map(|outcome| LayerOutcome { system: Some(uid), ..outcome })));
         });
@@ -162,6 +165,7 @@ impl Owner {
             system,
             disks,
             is_running,
+            paused_at: entry.report.as_ref().filter(|report| report.state == SystemState::Paused).map(|_| entry.since),
             guest_end,
             cancelled,
             lease,

@@ -1,8 +1,11 @@
 //! Tests of other operations while the disks are read for a backup.
 
-use acp_base::{Code, Uid};
+use acp_base::{Code, Failure, Uid};
 use acp_io_rpc::Replies;
-use acp_wire_api::hypervisor::{DeleteSystem, StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest};
+use acp_wire_api::hypervisor::{
+    DeleteSystem, PauseSystem, ResumeSystem, StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest,
+};
+use acp_wire_model::system::SystemState;
 
 use crate::node::{Node, deletion, name};
 
@@ -33,4 +36,39 @@ async fn only_a_manual_backup_blocks_the_deletion_of_its_system() {
     let given_up = scheduled.next().await.expect("a reply").expect_err("it gives way");
     assert_eq!(given_up.code, Code::Conflict);
     node.wait_for_job(deleted.expect("it ends").expect("begun").job.expect("a job")).await.expect("it is deleted");
+}
+
+#[tokio::test]
+async fn an_old_qemu_merges_the_layers_of_a_pause_after_its_guest_has_continued() {
+    let node = Node::start().await;
+    let uid = node.create().await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.world.lock().hardware.get_mut(&uid.simple()).expect("it runs").seen.qemu = "7.2.22".to_owned();
+    node.begin::<PauseSystem>().await.expect("it runs");
+    node.wait_for_state(uid, SystemState::Paused).await;
+    for _backup in 0..3 {
+        drop(read(&node, false).await);
+    }
+    assert!(!node.world.was_called("Apply add-fd"), "QEMU would keep the descriptors of a merge, and their locks");
+    node.begin::<ResumeSystem>().await.expect("it is paused");
+    node.wait("layers to be merged", |node| node.world.was_called("EndMerge")).await;
+}
+
+#[tokio::test]
+async fn merges_that_keep_failing_are_reported_until_one_succeeds() {
+    let node = Node::start().await;
+    let uid = node.create().await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.world.fail("Apply block-commit", Failure::precondition("the layer is locked"));
+    for backups in 1..=3 {
+        drop(read(&node, false).await);
+        node.wait("a merge to be undone", |node| node.world.count("Apply remove-fd") >= 2 * backups - 1).await;
+    }
+    node.wait_for_status(uid, |status| {
+        status.reason.contains("cannot be merged") && status.reason.contains("is locked")
+    })
+    .await;
+    node.world.mend();
+    drop(read(&node, false).await);
+    node.wait_for_status(uid, |status| status.reason.is_empty()).await;
 }

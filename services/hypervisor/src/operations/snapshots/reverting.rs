@@ -85,7 +85,7 @@ impl DiskChains {
         back?;
         point("hypervisor.revert.disks-back")?;
         memory.as_ref().map_or(Ok(()), |memory| memory.note(&self.system.memory))?;
-        Ok(LayerOutcome { system: None, has_memory: memory.is_some(), notes })
+        Ok(LayerOutcome { system: None, has_memory: memory.is_some(), unchanged: None, notes })
     }
 
     /// Notes in the record that the disks are being reverted to this snapshot, or that all disks are consistent again.
