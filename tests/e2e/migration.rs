@@ -88,6 +88,17 @@ fn goes_on(cluster: &Cluster) -> Result<()> {
         (early..=before + 1).contains(&kept),
         "its snapshot has {kept}, and was taken between {early} and {before}"
     );
+    // The state before the revert is migrated too, although the disks do not depend on it.
+    wait_for("another migration", LIMIT, || {
+        cluster.run(NodeId::N1, &["system", "move", name, "n2"]).map_err(|error| format!("{error:#}"))
+    })?;
+    wait_for("its snapshots to be known", LIMIT, || {
+        cluster
+            .run(NodeId::N2, &["--yes", "system", "revert", name, "before-revert"])
+            .map_err(|error| format!("{error:#}"))
+    })?;
+    let kept: u64 = first_line(&volume(cluster, NodeId::N2, data)?.context("its disk is there")?)?.parse()?;
+    ensure!(kept >= after, "before the revert, the disk had {kept}, and the guest had counted to {after}");
     cluster.run(NodeId::N1, &["--yes", "system", "delete", "--purge", name]).map(drop)
 }
 

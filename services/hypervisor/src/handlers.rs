@@ -16,7 +16,7 @@ use acp_wire_api::{
         AdaptSystem, AdaptSystemReply, CheckMove, CheckMoveReply, CommitMigration, FetchDisks, FreezePart, GetNode,
         GetNodeReply, MeasureLink, MoveSystemRequest, ReceiveSystem, RecordReplica, RecordReplicaRequest,
         RestartGuests, RevertSystemRequest, ShutdownGuests, ShutdownSystemRequest, TakeRestorePoint,
-        TakeRestorePointRequest, TransferFirmware, TransferPart,
+        TakeRestorePointReply, TakeRestorePointRequest, TransferFirmware, TransferPart,
     },
     jobs::{JobRequest, StartedJob, Watch},
 };
@@ -114,6 +114,9 @@ impl Handlers {
         });
         routes.once::<CommitMigration, _>(|arrivals, call| arrivals.keep(call));
         routes.once::<TransferFirmware, _>(|arrivals, call| arrivals.store_firmware(call));
+        routes.upgrade::<acp_wire_api::hypervisor::TransferSnapshot, _, _, _>(|arrivals, call| {
+            arrivals.store_snapshot(call)
+        });
         routes.once::<FreezePart, _>(|arrivals, call| arrivals.freeze(call));
     }
 
@@ -122,13 +125,13 @@ impl Handlers {
         self,
         request: TakeRestorePointRequest,
         sink: Sink<TakeRestorePoint>,
-    ) -> Result<Empty, Failure> {
+    ) -> Result<TakeRestorePointReply, Failure> {
         let TakeRestorePointRequest { name, restore_point, base_for, is_scheduled } = request;
         let reading = CancellationToken::new();
         let _ended = reading.clone().drop_guard();
         let deed = snapshots::LayerOperation::TakeBase { restore_point, base_for, reading: reading.clone() };
-        self.change_layers(name.clone(), deed, !is_scheduled).await?;
-        sink.send(Empty {}).await?;
+        let unchanged = self.change_layers(name.clone(), deed, !is_scheduled).await?.unchanged;
+        sink.send(TakeRestorePointReply { unchanged }).await?;
         reading.cancelled().await;
         let text = format!("system {name} is being migrated or deleted: try again afterwards");
         Err(Failure::new(Code::Conflict, text))

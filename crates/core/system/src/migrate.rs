@@ -8,8 +8,11 @@
 use crate::fetch;
 use std::{ops::RangeInclusive, time::Duration};
 
-use acp_base::ByteSize;
-use acp_wire_api::vmm::{BlockJob, BlockNode, Hardware, Step};
+use acp_base::{ByteSize, Uid};
+use acp_wire_api::{
+    storage::FrozenLayer,
+    vmm::{BlockJob, BlockNode, Hardware, Step},
+};
 use serde_json::json;
 
 use crate::{
@@ -116,6 +119,20 @@ fn copy(slot: u32, how: &str, from: &BlockNode, is_above: bool) -> Vec<Step> {
 /// much on the target. Large disks get larger units, so that the bitmap of the job stays small.
 fn granularity_bytes(disk_bytes: u64) -> u64 {
     (disk_bytes / BITMAP_BITS_MAX).next_power_of_two().clamp(4 << 10, 64 << 10)
+}
+
+/// Lists the snapshots among the layers of a disk that it does not depend on, because a revert has left them behind. QEMU does not
+/// have them, so they are sent separately, in this order. Each comes with the restore point to which its changes refer: the
+/// previous snapshot, which usually lies directly below it.
+pub fn branches<'a>(layers: impl Iterator<Item = &'a FrozenLayer>) -> Vec<(&'a FrozenLayer, Option<Uid>)> {
+    let mut snapshots: Vec<_> =
+        layers.filter(|layer| layer.label.snapshot.is_some() && layer.label.replica.is_none()).collect();
+    snapshots.sort_by_key(|layer| layer.label.taken_ms);
+    let with_base = |(at, layer): (usize, &&'a FrozenLayer)| {
+        let base = snapshots[..at].iter().rfind(|earlier| earlier.size_bytes <= layer.size_bytes);
+        (*layer, base.map(|base| base.label.restore_point))
+    };
+    snapshots.iter().enumerate().filter(|(_at, layer)| layer.depth.is_none()).map(with_base).collect()
 }
 
 /// Returns the jobs that copy disks.
@@ -287,6 +304,31 @@ mod tests {
         let commands: Vec<&str> = forgotten.iter().map(|step| step.command.execute.as_str()).collect();
         assert_eq!(commands, ["job-dismiss", "blockdev-del"]);
         assert!(give_up(&jobs).iter().chain(&forgotten).all(|step| step.may_fail), "it may have ended already");
+    }
+
+    #[test]
+    fn snapshots_that_a_revert_has_left_behind_follow_their_predecessors() {
+        let layer = |number: u64, depth, size| {
+            let label = acp_wire_model::snapshot::Label::for_test("s");
+            let mut layer = FrozenLayer {
+                pool: Uid::from_u128(1),
+                volume: "web".parse().expect("a name"),
+                size_bytes: ByteSize(size),
+                label,
+                depth,
+            };
+            (layer.label.restore_point, layer.label.taken_ms) = (Uid::from_u128(number.into()), number);
+            layer
+        };
+        let mut layers =
+            [layer(4, None, 8), layer(3, None, 9), layer(2, None, 8), layer(1, Some(1), 8), layer(0, None, 8)];
+        let order = |layers: &[FrozenLayer]| {
+            let found = branches(layers.iter()).into_iter();
+            found.map(|(layer, base)| (layer.label.taken_ms, base.map(|base| base.as_u128()))).collect::<Vec<_>>()
+        };
+        assert_eq!(order(&layers), [(0, None), (2, Some(1)), (3, Some(2)), (4, Some(2))]);
+        layers[2].label.snapshot = None;
+        assert_eq!(order(&layers[..4]), [(3, Some(1)), (4, Some(1))], "the base of a backup stays behind");
     }
 
     #[test]

@@ -3,14 +3,17 @@
 //! Each change begins with its position, the number of zeros there, and the length of the data that follows them. An empty
 //! change marks the end.
 
-use std::{io, time::Duration};
+use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     time::timeout,
 };
 
-use crate::TransferError;
+use crate::{PACED_BYTES, Pacer, TransferError};
+
+/// Size of the parts in which data is read and sent.
+const PART_BYTES: usize = 1 << 20;
 
 /// Maximum length of the data of a change in bytes: that of a chunk in a backup.
 pub const CHANGE_BYTES_MAX: usize = 4 << 20;
@@ -76,6 +79,53 @@ pub async fn read_change(
     };
     let silent = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, format!("no data was received for {silence:?}"));
     timeout(silence, read).await.map_err(silent)?
+}
+
+/// Sends these parts of a disk as changes. Each has a flag for whether it consists of zeros. `read` fills a buffer from an offset,
+/// and may block. `on_sent` gets the length of each piece of data.
+///
+/// # Errors
+/// Errors of `read` and of the stream, and a timeout if the stream takes nothing for `silence`.
+pub async fn send_changes(
+    read: impl Fn(u64, &mut [u8]) -> io::Result<()> + Send + Sync + 'static,
+    parts: Vec<(Range<u64>, bool)>,
+    (mut to, pacer, silence): (impl AsyncWrite + Unpin, &Pacer, Duration),
+    mut on_sent: impl FnMut(u64),
+) -> Result<(), TransferError> {
+    let read = Arc::new(read);
+    for (Range { start: mut offset, end }, is_zero) in parts {
+        if is_zero && offset < end {
+            write_change(&mut to, ChangeHeader { offset, zeros: end - offset, bytes: 0 }, &[], silence).await?;
+            continue;
+        }
+        while offset < end {
+            let most = if pacer.rate_bytes() > 0 { PACED_BYTES } else { PART_BYTES };
+            let (read, mut data) =
+                (Arc::clone(&read), vec![0; usize::try_from(end - offset).unwrap_or(most).min(most)]);
+            let filled = tokio::task::spawn_blocking(move || read(offset, &mut data).map(|()| data)).await;
+            let data = filled.map_err(io::Error::from).and_then(|data| data).map_err(TransferError::Sender)?;
+            let bytes = u32::try_from(data.len()).unwrap_or(u32::MAX);
+            pacer.pause(data.len()).await;
+            write_change(&mut to, ChangeHeader { offset, zeros: 0, bytes }, &data, silence).await?;
+            offset += u64::from(bytes);
+            on_sent(bytes.into());
+        }
+    }
+    write_change(&mut to, ChangeHeader::END, &[], silence).await
+}
+
+async fn write_change(
+    mut to: impl AsyncWrite + Unpin,
+    header: ChangeHeader,
+    data: &[u8],
+    silence: Duration,
+) -> Result<(), TransferError> {
+    let written = async {
+        to.write_all(&header.to_bytes()).await?;
+        to.write_all(data).await?;
+        to.flush().await
+    };
+    timeout(silence, written).await.map_err(io::Error::from).and_then(|written| written).map_err(TransferError::Taker)
 }
 
 /// Forwards all changes up to their end.

@@ -13,7 +13,7 @@ mod pacer;
 mod pass;
 mod plain;
 
-pub use changes::{CHANGE_BYTES_MAX, ChangeHeader, pass_changes, read_change};
+pub use changes::{CHANGE_BYTES_MAX, ChangeHeader, pass_changes, read_change, send_changes};
 pub use file::{next_data, send, send_part, take};
 pub use header::{PIECE_BYTES, PieceHeader, read_piece};
 pub use pacer::{PACED_BYTES, Pacer};

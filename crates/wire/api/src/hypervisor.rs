@@ -15,7 +15,10 @@ use zlink::introspect::Type;
 
 pub use self::{
     output::{ReadOutputReply, ReadOutputRequest},
-    transfer::{CommitMigrationRequest, FreezePartRequest, Part, TransferFirmwareRequest, TransferPartRequest},
+    transfer::{
+        CommitMigrationRequest, FreezePartRequest, Part, TransferFirmwareRequest, TransferPartRequest,
+        TransferSnapshotRequest,
+    },
 };
 pub use crate::storage::mirror::KillGuestRequest;
 use crate::{Empty, cluster::Retention, jobs::StartedJob};
@@ -52,8 +55,9 @@ interface! {
     Once TakeSnapshot(TakeSnapshotRequest) -> Empty | Empty, Operate, ["cluster", "node"], system name
         => POST takeSnapshot "/systems/{name}/snapshot" "snapshot create";
     /// Takes a snapshot of all disks as the base of a backup or a replica. Replies when it is taken. Then its layers can
-    /// be read until the caller ends the call, or until the call fails because something else needs the system.
-    Stream TakeRestorePoint(TakeRestorePointRequest) -> Empty, Internal, ["backup"], system name;
+    /// be read until the caller ends the call, or until the call fails because something else needs the system. If
+    /// the guest is paused and has not changed since the newest base, that one may serve instead of a new one.
+    Stream TakeRestorePoint(TakeRestorePointRequest) -> TakeRestorePointReply, Internal, ["backup"], system name;
     /// Records whether a system has a replica on another node, or a backup. Such a system needs a quorum to start by itself.
     Once RecordReplica(RecordReplicaRequest) -> Empty, Internal, ["backup"];
     /// Makes a running system copy the data that its disks still read from a backup, and reports the progress. The last
@@ -92,6 +96,8 @@ interface! {
     /// Does the same for a snapshot with memory. The connection carries the size of the saved memory in 8 bytes (big-endian), then that
     /// memory. The target answers with one byte when it has stored the snapshot.
     Upgrade FreezePartWithMemory(FreezePartRequest) -> Empty, Internal, ["hypervisor", "node"];
+    /// Stores a snapshot of a disk that the disk does not depend on, as after a revert. The connection is that of `WriteLayer`.
+    Upgrade TransferSnapshot(TransferSnapshotRequest) -> Empty, Internal, ["hypervisor", "node"];
     /// Confirms that a system was received completely. Replies when it is on disk. Afterwards, the cluster log alone
     /// decides which node owns it.
     Once CommitMigration(CommitMigrationRequest) -> Empty, Internal, ["hypervisor", "node"];
@@ -216,6 +222,14 @@ pub struct TakeSnapshotRequest {
     /// Whether to include the guest's memory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub memory: bool,
+}
+
+/// See [`TakeRestorePoint`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct TakeRestorePointReply {
+    /// An earlier restore point to read instead of a new one: the guest is paused, and its disks have not changed since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchanged: Option<Uid>,
 }
 
 /// See [`TakeRestorePoint`].

@@ -116,11 +116,11 @@ interface! {
     /// Opens a frozen layer for reading, and lists the parts of the disk that have changed since another restore point.
     /// The reply contains a socket that is connected to an NBD server with the disk as its default export. While the
     /// socket is open, no file that the layer depends on is merged.
-    Once OpenLayer(OpenLayerRequest) -> OpenLayerReply, Internal, ["backup"];
+    Once OpenLayer(OpenLayerRequest) -> OpenLayerReply, Internal, ["backup", "hypervisor"];
     /// Creates a frozen layer from the changes since another restore point, which follow in the format of
     /// `acp-io-sparse-transfer`. The layer appears when all changes are on disk. The last message is the same as for
     /// `WriteVolume`. Another node can only write replicas of its own systems.
-    Upgrade WriteLayer(WriteLayerRequest) -> Empty, Internal, ["backup", "node"];
+    Upgrade WriteLayer(WriteLayerRequest) -> Empty, Internal, ["backup", "hypervisor", "node"];
     /// Makes a restore point the base for the next backup or replica, in place of the last one.
     Once SetBase(SetBaseRequest) -> Empty, Internal, ["backup"];
     /// Makes a restore point a snapshot, to which the system can be reverted.

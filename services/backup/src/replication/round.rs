@@ -3,15 +3,15 @@
 //! **Invariants**: nothing records the last transfer; each one compares the layers of both nodes. The base of the previous
 //! state is released only when the other node has confirmed the new one.
 
-use acp_io_sparse_transfer::{PACED_BYTES, Pacer};
-use std::{io, sync::Arc, time::Duration};
+use std::{io, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
-use acp_io_daemon::new_uid;
+use acp_core_system::work::Work;
+use acp_io_daemon::{new_uid, wall_now};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
 use acp_io_rpc::{Client, ServiceClient};
-use acp_io_sparse_transfer::{ChangeHeader, TransferError, deliver};
+use acp_io_sparse_transfer::{Pacer, deliver, send_changes};
 use acp_wire_api::{
     hypervisor::TakeRestorePointRequest,
     storage::{
@@ -20,11 +20,7 @@ use acp_wire_api::{
         WriteVolumeEnd,
     },
 };
-use acp_wire_model::{Kind, Object, replica::ReplicaPart, snapshot::Label, system::SystemSpec, volume::Extent};
-use tokio::{
-    io::{AsyncWrite, AsyncWriteExt as _},
-    time::timeout,
-};
+use acp_wire_model::{Kind, Object, replica::ReplicaPart, snapshot::Label, system::SystemSpec};
 
 use super::Pair;
 use crate::{
@@ -32,9 +28,6 @@ use crate::{
     firmware, freezing,
     parents::{Disk, has_layer},
 };
-
-/// Size of the parts in which data is read and sent.
-const PART_BYTES: u32 = 1 << 20;
 
 /// Maximum time without progress of a transfer.
 const SILENCE: Duration = Duration::from_secs(120);
@@ -57,17 +50,25 @@ pub(super) async fn perform(
     // An interrupted transfer may have left another base.
     round.set_base(base).await?;
     round.step("freezing the disks", None);
-    let restore_point = new_uid();
-    let request = TakeRestorePointRequest { name, restore_point, base_for: pair.node, is_scheduled: job.is_none() };
-    let mut hold = freezing::freeze(api, request).await?;
+    let (new_point, begun_ms) = (new_uid(), wall_now().0);
+    let request =
+        TakeRestorePointRequest { name, restore_point: new_point, base_for: pair.node, is_scheduled: job.is_none() };
+    let (mut hold, restore_point) = freezing::freeze(api, request).await?;
     let sent = tokio::select! {
         sent = round.send(restore_point, &theirs) => sent,
-        failure = freezing::ended(&mut hold) => Err(failure),
+        failure = freezing::ended(&mut hold) => Err(match failure.code {
+            Code::Conflict => failure.busy_with(Work::Leave.name()),
+            _ => failure,
+        }),
     };
-    let (sent, labels) = match sent {
+    let (sent, mut labels) = match sent {
         Ok(sent) => sent,
         Err(failure) => return round.set_base(base).await.and(Err(failure)),
     };
+    // An earlier restore point is still the present state, so the replica is as young as this transfer.
+    for label in labels.iter_mut().filter(|label| label.restore_point == restore_point && restore_point != new_point) {
+        label.taken_ms = begun_ms;
+    }
     point("backup.replica.sent")?;
     super::note(api, pair, true).await?;
     // If the reply is lost, both bases stay until the next transfer finds out which one the other node has.
@@ -194,7 +195,7 @@ impl Round<'_> {
         let (opened, mut fds) = storage.call_fds::<OpenLayer>(request, Vec::new()).await?;
         let socket = fds.pop().ok_or_else(|| Failure::internal("storage has sent no connection to the disk"))?;
         let failed = |error| Failure::unavailable(format!("disk {} was not sent completely: {error}", disk.name));
-        let source = Arc::new(blocking(move || acp_io_nbd::Client::new(socket, SILENCE)).await.map_err(failed)?);
+        let source = blocking(move || acp_io_nbd::Client::new(socket, SILENCE)).await.map_err(failed)?;
         let label = Label { replica: Some(ReplicaPart::Incomplete), ..label.clone() };
         let firmware = firmware::of_layer(self.api, disk, label.restore_point).await?;
         let request = WriteLayerRequest {
@@ -213,7 +214,9 @@ impl Round<'_> {
             done += bytes;
             self.step(&step, u32::try_from(done * 100 / total.max(1)).ok());
         };
-        let said = deliver(layer, END_LIMIT, |to| send_changes(source, &opened.extents, (to, self.pacer), say)).await;
+        let read = move |offset, data: &mut [u8]| source.read(offset, data).map_err(io::Error::other);
+        let parts = opened.extents.iter().map(|part| (part.offset..part.offset + part.bytes, part.is_zero)).collect();
+        let said = deliver(layer, END_LIMIT, |to| send_changes(read, parts, (to, self.pacer, SILENCE), say)).await;
         WriteVolumeEnd::read(&said.map_err(failed)?).map(|()| total).map_err(|failure| failure.context(self.target))
     }
 }
@@ -225,44 +228,6 @@ fn below<'a>(disk: &Disk, layers: &'a [FrozenLayer], restore_point: Uid) -> Vec<
     chain.truncate(chain.iter().position(|layer| layer.label.restore_point == restore_point).map_or(0, |at| at + 1));
     chain.retain(|layer| layer.label.started_ms.is_none() || layer.label.restore_point == restore_point);
     chain
-}
-
-/// Reads these parts of a disk, and sends them as changes.
-async fn send_changes(
-    source: Arc<acp_io_nbd::Client>,
-    extents: &[Extent],
-    (mut to, pacer): (impl AsyncWrite + Unpin, &Pacer),
-    mut on_sent: impl FnMut(u64),
-) -> Result<(), TransferError> {
-    for extent in extents.iter().filter(|extent| extent.bytes > 0) {
-        if extent.is_zero {
-            write(&mut to, ChangeHeader { offset: extent.offset, zeros: extent.bytes, bytes: 0 }, &[]).await?;
-            continue;
-        }
-        let (mut offset, end) = (extent.offset, extent.offset + extent.bytes);
-        while offset < end {
-            let part =
-                if pacer.rate_bytes() > 0 { u32::try_from(PACED_BYTES).unwrap_or(PART_BYTES) } else { PART_BYTES };
-            let (source, bytes) = (Arc::clone(&source), u32::try_from(end - offset).unwrap_or(part).min(part));
-            let mut data = vec![0; usize::try_from(bytes).unwrap_or_default()];
-            let data =
-                blocking(move || source.read(offset, &mut data).map(|()| data)).await.map_err(TransferError::Sender)?;
-            pacer.pause(data.len()).await;
-            write(&mut to, ChangeHeader { offset, zeros: 0, bytes }, &data).await?;
-            offset += u64::from(bytes);
-            on_sent(bytes.into());
-        }
-    }
-    write(&mut to, ChangeHeader::END, &[]).await
-}
-
-async fn write(mut to: impl AsyncWrite + Unpin, header: ChangeHeader, data: &[u8]) -> Result<(), TransferError> {
-    let written = async {
-        to.write_all(&header.to_bytes()).await?;
-        to.write_all(data).await?;
-        to.flush().await
-    };
-    timeout(SILENCE, written).await.map_err(io::Error::from).and_then(|written| written).map_err(TransferError::Taker)
 }
 
 async fn blocking<T: Send + 'static>(

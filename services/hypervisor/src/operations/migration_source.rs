@@ -3,6 +3,7 @@
 //! That state machine decides which action comes next. The owner task decides when a migration may begin and what
 //! happens to the system here afterwards. The target node's part is in `migration_target`.
 
+mod branches;
 mod page_cache;
 mod preflight;
 mod saved_memory;

@@ -1,6 +1,6 @@
 //! Requests with which the source of a migration sends the parts of a system.
 
-use acp_base::{Name, Uid};
+use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::snapshot::Label;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -55,6 +55,24 @@ pub struct FreezePartRequest {
     pub disk: Name,
     /// The snapshot.
     pub label: Label,
+}
+
+/// See [`TransferSnapshot`](super::TransferSnapshot).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct TransferSnapshotRequest {
+    /// The disk, by its name in the spec.
+    pub disk: Name,
+    /// The snapshot, with its system.
+    pub label: Label,
+    /// Restore point that the target has received, and to which the changes apply; absent: they apply to zeros.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backing: Option<Uid>,
+    /// Size of the disk in the snapshot.
+    pub size_bytes: ByteSize,
+    /// UEFI variables and TPM state in the snapshot.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub firmware: Vec<crate::storage::FirmwareContent>,
 }
 
 /// See [`CommitMigration`](super::CommitMigration).

@@ -18,7 +18,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind, Object,
     resource::Named,
-    snapshot::{Label, SnapshotStatus},
+    snapshot::{Consistency, Label, SnapshotStatus},
     system::DiskSpec,
     volume::VolumeStatus,
 };
@@ -157,8 +157,8 @@ impl MigrationPlan {
         let staying = if is_local { self.staying_snapshots().await? } else { Vec::new() };
         let kept = (!staying.is_empty()).then(|| {
             format!(
-                "snapshots that a revert has left behind cannot be migrated; delete them first: \
-                 acpctl snapshot delete {}",
+                "snapshots of detached disks, and those with memory that a revert has left behind, cannot be migrated; delete \
+                 them first: acpctl snapshot delete {}",
                 staying.join(" ")
             )
         });
@@ -219,17 +219,19 @@ impl MigrationPlan {
         Ok((receiving, reply))
     }
 
-    /// Lists the snapshots that cannot be migrated: those that are not layers below the current disks.
+    /// Lists the snapshots that cannot be migrated: those of none of the current disks, and those with memory that are not
+    /// below them.
     async fn staying_snapshots(&self) -> Result<Vec<String>, Failure> {
         let mut found = self.snapshots().await?;
         if found.is_empty() {
             return Ok(Vec::new());
         }
-        let mut labels = Vec::new();
-        for disk in self.system.spec.disks.0.values() {
-            labels.extend(self.frozen(disk).await?.into_iter().flatten());
-        }
-        found.retain(|status| !labels.iter().any(|label| label.snapshot.as_ref() == Some(&status.snapshot)));
+        let layers: Vec<_> = self.layers().await?.into_iter().flat_map(|(_name, _disk, layers)| layers).collect();
+        found.retain(|status| {
+            let own = || layers.iter().filter(|layer| layer.label.snapshot.as_ref() == Some(&status.snapshot));
+            own().next().is_none()
+                || own().any(|layer| layer.depth.is_none() && layer.label.consistency == Consistency::Memory)
+        });
         Ok(found.into_iter().map(|status| format!("{}/{}", status.system, status.snapshot)).collect())
     }
 

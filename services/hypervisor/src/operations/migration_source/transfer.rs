@@ -146,6 +146,7 @@ impl OutgoingMigration {
 
     async fn send(&self, has: &Hardware, frozen: &FrozenLayers, firmware: &FirmwareStates) -> Result<(), Failure> {
         self.copy_frozen(has, frozen, firmware).await?;
+        self.copy_branches().await?;
         // QEMU sends the later changes of a running guest with its memory.
         for (disk, _slot) in self.slots() {
             self.send_firmware(firmware, disk, None).await?;

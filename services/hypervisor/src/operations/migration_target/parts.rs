@@ -6,14 +6,16 @@ use std::{os::fd::OwnedFd, sync::Arc};
 use acp_base::{Failure, Name};
 use acp_core_system::{Step, migrate, placeholder};
 use acp_io_daemon::Call;
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Empty,
-    hypervisor::{TransferFirmware, TransferFirmwareRequest},
-    storage::{WriteFirmware, WriteFirmwareRequest},
+    hypervisor::{TransferFirmware, TransferFirmwareRequest, TransferSnapshot, TransferSnapshotRequest},
+    storage::{ListLayers, ListLayersRequest, WriteFirmware, WriteFirmwareRequest, WriteLayer, WriteLayerRequest},
     vmm::{Apply, ApplyRequest, Inspect, Migrate, MigrateRequest},
 };
 use acp_wire_model::snapshot::Label;
-use tokio::{net::UnixStream, sync::oneshot};
+use futures_util::future::BoxFuture;
+use tokio::{io::copy_bidirectional, net::UnixStream, sync::oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{IncomingMigrations, incoming::IncomingMigration};
@@ -57,7 +59,7 @@ impl IncomingMigrations {
         arrival: &IncomingMigration,
         disk: &Name,
         label: &Label,
-        memory: Option<&mut acp_io_rpc::UpgradedStream>,
+        memory: Option<&mut UpgradedStream>,
     ) -> Result<(), Failure> {
         let record = arrival.known()?;
         let place = record.spec.disks.0.get(disk).and_then(|disk| disk.slot.zip(disk.place()));
@@ -70,11 +72,40 @@ impl IncomingMigrations {
             disks: vec![(slot.get(), pool.clone(), volume.clone())],
             system: self.aside(&record),
             is_running: true,
+            paused_at: None,
             guest_end: CancellationToken::new(),
             cancelled: CancellationToken::new(),
             lease: None,
         };
         stacks.freeze_coming(label, memory).await
+    }
+
+    /// Passes a snapshot that a revert has left behind on to storage.
+    pub(crate) async fn store_snapshot(
+        self,
+        call: Call<TransferSnapshot>,
+    ) -> Result<(Empty, impl FnOnce(UpgradedStream) -> BoxFuture<'static, ()> + Send + use<>), Failure> {
+        let TransferSnapshotRequest { disk, label, backing, size_bytes, firmware } = call.request;
+        let arrival = self.find(label.system, &call.caller)?;
+        let spec = arrival.known()?.spec;
+        if spec.floating || label.snapshot.is_none() || label.replica.is_some() {
+            return Err(Failure::invalid("label: it is not a snapshot of a disk that is copied"));
+        }
+        let place = spec.disks.0.get(&disk).and_then(|disk| disk.place());
+        let (pool, volume) = place.ok_or_else(|| Failure::invalid(format!("disk: there is no {disk}")))?;
+        let (pool, volume, storage) = (pool.clone(), volume.clone(), self.shared.context.client.service("storage"));
+        let own = storage.call::<ListLayers>(ListLayersRequest { system: label.system }).await?.layers;
+        if backing.is_some_and(|backing| !own.iter().any(|layer| layer.label.restore_point == backing)) {
+            return Err(Failure::precondition("backing: this node does not have that restore point of the system"));
+        }
+        let request = WriteLayerRequest { pool, volume, label, has_files: false, backing, size_bytes, firmware };
+        let (_empty, mut layer) = storage.upgrade::<WriteLayer>(request).await?;
+        Ok((Empty {}, move |mut stream: UpgradedStream| -> BoxFuture<'static, ()> {
+            Box::pin(async move {
+                // The source fails without the answer of storage, which discards an incomplete layer.
+                let _ended = arrival.closing.run_until_cancelled(copy_bidirectional(&mut stream, &mut layer)).await;
+            })
+        }))
     }
 
     /// Gives a guest with a mirror its files, as soon as this node has mounted them.

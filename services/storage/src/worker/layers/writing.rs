@@ -85,7 +85,11 @@ impl Worker {
             let _changing = self.change().await?;
             let _using = self.use_files().await?;
             let inventory = self.inventory(&directory).await?;
-            if let Ok(present) = inventory.restore_point(&volume, label.restore_point) {
+            // A migration brings a snapshot of its own, even if an outdated replica here contains it.
+            let is_in_replica = |present| inventory.labels.get(present).is_some_and(|label| label.replica.is_some());
+            if let Ok(present) = inventory.restore_point(&volume, label.restore_point)
+                && !(label.snapshot.is_some() && label.replica.is_none() && is_in_replica(present))
+            {
                 let difference = "and contains this restore point".to_owned();
                 return Err(WorkerError::Exists { place: present.clone(), difference });
             }

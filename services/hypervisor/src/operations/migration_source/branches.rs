@@ -1,0 +1,92 @@
+//! Transfer of the snapshots that a revert has left behind. They are not below the disks, so storage reads them, not QEMU.
+
+use std::{io, time::Duration};
+
+use acp_base::{Code, Failure, Name, Uid};
+use acp_core_system::{convergence::silent_work_max, migrate};
+use acp_io_sparse_transfer::{deliver, send_changes};
+use acp_wire_api::{
+    hypervisor::{TransferSnapshot, TransferSnapshotRequest},
+    storage::{
+        FrozenLayer, ListLayers, ListLayersRequest, OPEN_LAYER_MAX, OpenLayer, OpenLayerRequest, ReadFirmware,
+        ReadFirmwareRequest, WriteVolumeEnd,
+    },
+};
+use acp_wire_model::{snapshot::Label, system::DiskSpec};
+
+use super::{MigrationPlan, OutgoingMigration};
+use crate::operations::migration_stream::{SENT, percent};
+
+/// Maximum time without progress of a transfer.
+const SILENCE: Duration = Duration::from_secs(120);
+
+impl MigrationPlan {
+    /// Returns the labelled layers of the disks that are copied, each disk with its name.
+    pub(super) async fn layers(&self) -> Result<Vec<(&Name, &DiskSpec, Vec<FrozenLayer>)>, Failure> {
+        if self.system.spec.floating {
+            return Ok(Vec::new());
+        }
+        let request = ListLayersRequest { system: self.system.uid };
+        let all = self.context.client.service("storage").call::<ListLayers>(request).await?.layers;
+        let of_disk = |disk: &DiskSpec| {
+            let is_its = |layer: &&FrozenLayer| {
+                disk.place()
+                    .is_some_and(|(pool, volume)| layer.volume == *volume && layer.pool.to_string() == pool.as_str())
+            };
+            all.iter().filter(is_its).cloned().collect()
+        };
+        Ok(self.system.spec.disks.0.iter().map(|(name, disk)| (name, disk, of_disk(disk))).collect())
+    }
+}
+
+impl OutgoingMigration {
+    /// Sends these snapshots. The target must have those below the disks.
+    pub(super) async fn copy_branches(&self) -> Result<(), Failure> {
+        for (name, disk, layers) in self.journey.layers().await? {
+            for (layer, base) in migrate::branches(layers.iter()) {
+                match self.copy_branch((name, disk), &layer.label, base).await {
+                    // The base has no room for another layer above it.
+                    Err(failure) if failure.code == Code::FailedPrecondition && base.is_some() => {
+                        self.copy_branch((name, disk), &layer.label, None).await?;
+                    }
+                    copied => copied?,
+                }
+            }
+        }
+        self.traffic.note();
+        Ok(())
+    }
+
+    async fn copy_branch(
+        &self,
+        (name, disk): (&Name, &DiskSpec),
+        label: &Label,
+        base: Option<Uid>,
+    ) -> Result<(), Failure> {
+        let (pool, volume) = disk.place().ok_or_else(|| crate::names::incomplete(name))?;
+        let (storage, to) = (self.journey.context.client.service("storage").deadline(OPEN_LAYER_MAX), &self.journey.to);
+        let (pool, volume, restore_point) = (pool.clone(), volume.clone(), label.restore_point);
+        let request = OpenLayerRequest { pool: pool.clone(), volume: volume.clone(), restore_point, since: base };
+        let (opened, mut fds) = storage.call_fds::<OpenLayer>(request, Vec::new()).await?;
+        let socket = fds.pop().ok_or_else(|| Failure::internal("storage has sent no connection to the disk"))?;
+        let failed = |error| Failure::unavailable(format!("cannot copy a snapshot of disk {name} to {to}: {error}"));
+        let connect = move || acp_io_nbd::Client::new(socket, SILENCE).map_err(io::Error::other);
+        let source = tokio::task::spawn_blocking(connect).await.map_err(io::Error::from).flatten().map_err(failed)?;
+        let request = ReadFirmwareRequest { pool, volume, restore_point: Some(restore_point) };
+        let firmware = storage.call::<ReadFirmware>(request).await?.firmware;
+        let (disk, label, size_bytes) = (name.clone(), label.clone(), opened.size_bytes);
+        let request = TransferSnapshotRequest { disk, label, backing: base, size_bytes, firmware };
+        let (_empty, stream) = self.journey.there().bulk().upgrade::<TransferSnapshot>(request).await?;
+        let total: u64 = opened.extents.iter().filter(|part| !part.is_zero).map(|part| part.bytes).sum();
+        let (step, mut done) = (format!("copying snapshots to {to}"), 0);
+        let say = |bytes| {
+            done += bytes;
+            self.job.step(&step, percent(done, total));
+        };
+        let read = move |offset, data: &mut [u8]| source.read(offset, data).map_err(io::Error::other);
+        let parts = opened.extents.iter().map(|part| (part.offset..part.offset + part.bytes, part.is_zero)).collect();
+        let send = |to| send_changes(read, parts, (to, &SENT, SILENCE), say);
+        let answer = deliver(stream, silent_work_max(acp_base::ByteSize(total)), send).await.map_err(failed)?;
+        WriteVolumeEnd::read(&answer).map(drop).map_err(|failure| failure.context(to))
+    }
+}
