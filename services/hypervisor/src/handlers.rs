@@ -1,6 +1,7 @@
 //! API methods of `acp.hypervisor`. Most of them forward the request to the owner task.
 
 mod planned;
+mod revert_image;
 
 use acp_wire_api::hypervisor::PredictMove;
 use std::time::{Duration, Instant};
@@ -153,8 +154,9 @@ impl Handlers {
     }
 
     async fn stop_and_revert(self, request: RevertSystemRequest, by: String) -> Result<StartedJob, Failure> {
+        let image = self.plan_image(&request).await?;
         if !request.restart {
-            return self.revert_disks(request, false, by).await;
+            return self.revert_disks((request, image), false, by).await;
         }
         // A revert that will be refused must not stop the guest.
         let disks =
@@ -163,7 +165,7 @@ impl Handlers {
         let uid = disks.uid;
         self.port.persist(uid, RecordChange::StopsToRevert(true)).await?;
         let reverted = match self.clone().stop(&request.name, &by).await {
-            Ok(ran) => self.clone().revert_disks(request, ran, by).await,
+            Ok(ran) => self.clone().revert_disks((request, image), ran, by).await,
             Err(failure) => Err(failure),
         };
         if let Err(failure) = self.port.persist(uid, RecordChange::StopsToRevert(false)).await {
@@ -174,12 +176,21 @@ impl Handlers {
 
     /// Reverts the disks of a system. The system starts again if the snapshot includes memory, or if it `ran` until it
     /// was stopped for the revert, even if the revert failed.
-    async fn revert_disks(self, request: RevertSystemRequest, ran: bool, by: String) -> Result<StartedJob, Failure> {
-        let RevertSystemRequest { name, snapshot, disk, no_memory, .. } = request;
+    async fn revert_disks(
+        self,
+        (request, image): (RevertSystemRequest, Option<revert_image::ImageChange>),
+        ran: bool,
+        by: String,
+    ) -> Result<StartedJob, Failure> {
+        let RevertSystemRequest { name, snapshot, disk, no_memory, .. } = request.clone();
         let part = disk.as_ref().map(|disk| format!("disk {disk} ")).unwrap_or_default();
         let event = format!("{part}reverted to snapshot {snapshot}");
         let deed = snapshots::LayerOperation::Revert { snapshot, disk, no_memory };
-        let reverted = self.change_and_audit(&name, deed, &by, &event).await;
+        let mut reverted = self.change_and_audit(&name, deed, &by, &event).await;
+        if let (Ok(outcome), Some(image)) = (&mut reverted, image) {
+            outcome.notes.push(image.effect.clone());
+            self.change_image(&request, image, &by).await?;
+        }
         if !ran && !reverted.as_ref().is_ok_and(|outcome| outcome.has_memory) {
             return reverted.map(|snapshots::LayerOutcome { notes, .. }| StartedJob { job: None, notes });
         }

@@ -14,6 +14,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind, Object,
     job::{Job, JobState, procedure_request_id},
+    snapshot::SnapshotStatus,
     system::{SystemSpec, SystemState, SystemStatus},
 };
 
@@ -57,6 +58,18 @@ impl System {
         let is_power = |job: &&Job| matches!(job.verb.as_str(), "system-start" | "system-stop" | "system-shutdown");
         let last = jobs.iter().filter(is_power).rfind(|job| job.object_name == self.name.as_str());
         Ok(last.is_some_and(|job| job.verb != "system-start"))
+    }
+
+    /// Gives the spec of a container the image that it had at a snapshot. Returns that image if it is another one.
+    pub(crate) async fn use_image_of(&mut self, snapshot: &Name) -> Result<Option<Name>, Failure> {
+        let found = self.home.objects().get(Kind::Snapshot, &format!("{}/{snapshot}", self.name)).await?;
+        let Some(image) = found.status_as::<SnapshotStatus>().and_then(|status| status.image) else { return Ok(None) };
+        let image = to_name(&self.home.objects().get(Kind::Image, &image.to_string()).await?.name)?;
+        let own = self.spec.disks.0.values_mut().find_map(|disk| disk.image.as_mut());
+        Ok(own.filter(|own| **own != image).map(|own| {
+            own.clone_from(&image);
+            image
+        }))
     }
 
     pub(crate) fn is_on(&self) -> bool {

@@ -3,6 +3,8 @@
 //! **Invariants**: without `--from`, a name never means the backups of another cluster. The order of backups never depends
 //! on a clock.
 
+pub mod restore;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{Failure, Name, Uid, WallTime};

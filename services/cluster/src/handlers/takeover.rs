@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use acp_base::{Failure, Name, WallTime};
+use acp_base::{Change, Failure, Name, WallTime};
 use acp_io_daemon::{Call, boot_now};
 use acp_wire_api::{
     Empty,
@@ -18,17 +18,23 @@ pub(super) async fn take_over(app: Arc<App>, call: Call<TakeOverSystem>) -> Resu
     let no_quorum = lost_quorum::catch_up(&app).await?;
     app.check_shares_follow(&call.caller, &call.request.name).await?;
     // A takeover that would be refused must not replace the voters.
-    let (source, action) = prepare(&app, &call.request).await?;
+    let (source, action, image) = prepare(&app, &call.request).await?;
     if let Some(no_quorum) = no_quorum {
         let powered_off = std::slice::from_ref(&source);
         lost_quorum::take_over(&app, (&source, &call.request.target), powered_off, no_quorum).await?;
     }
     lost_quorum::record_down(&app, &call, &source).await?;
-    app.propose(&call, &action).await.map(|_written| Empty {})
+    app.propose(&call, &action).await?;
+    if let Some(change) = image {
+        let failed = format!("{} has moved, but still has the image of a later time than its disks", call.request.name);
+        app.commit(&call, &change).await.map_err(|failure| failure.context(failed).changed(Change::Partial))?;
+    }
+    Ok(Empty {})
 }
 
-/// Checks the request against this node's state. Returns the system's present node, and the log entry.
-async fn prepare(app: &App, request: &TakeOverSystemRequest) -> Result<(Name, Action), Failure> {
+/// Checks the request against this node's state. Returns the system's present node, the log entry, and the one
+/// that gives a container the image of its backup.
+async fn prepare(app: &App, request: &TakeOverSystemRequest) -> Result<(Name, Action, Option<Action>), Failure> {
     let TakeOverSystemRequest { name, target, backup } = request.clone();
     let snapshot = backup.as_deref().map(fetched_snapshot).transpose()?;
     let found = app.database.get_as(Kind::System, key(Some(name.to_string()), None, None)?, true).await?;
@@ -54,7 +60,7 @@ async fn prepare(app: &App, request: &TakeOverSystemRequest) -> Result<(Name, Ac
             return Err(Failure::invalid(format!("backup: system {name} has data; give the backup to use")));
         }
         // No disk refers to this restore point.
-        return Ok((spec.node, entry(system.uid, "its node has failed; it has no data".to_owned())));
+        return Ok((spec.node, entry(system.uid, "its node has failed; it has no data".to_owned()), None));
     };
     // The pools are asked, because their reports may not have arrived yet.
     let storage = app.maintainer.client.on(Some(&target).filter(|target| **target != app.here())).service("storage");
@@ -77,5 +83,10 @@ async fn prepare(app: &App, request: &TakeOverSystemRequest) -> Result<(Name, Ac
     }
     check_volumes(app, &name, &target).await?;
     let reason = format!("its node has failed; it continues from the backup of {}", WallTime(label.taken_ms));
-    Ok((spec.node, entry(label.restore_point, reason)))
+    let earlier = label.image.filter(|image| Some(*image) != spec.container_image());
+    let image = app.database.look(move |state| Some(state.get(earlier?)?.name.clone())).await?.map(|image| {
+        let patch = serde_json::json!({ "disks": { "root": { "image": image } } });
+        Action::Update { kind: Kind::System, uid: system.uid, patch, runtime: None, if_version: None }
+    });
+    Ok((spec.node, entry(label.restore_point, reason), image))
 }

@@ -176,17 +176,22 @@ impl Handlers {
     }
 
     async fn prepare_revert(self, Call { request, caller, context, .. }: Call<RevertSystem>) -> PreparedJob {
-        let name = &request.name;
+        let (name, mut image) = (&request.name, None);
         if context.is_plan {
             self.check(name, if request.restart { Check::Task(Task::Stop) } else { Check::Work(Work::Revert) }).await?;
             let disks = self.ask_owner(name, |reply| Message::PlanRevert { name: name.clone(), reply }).await?;
             disks.check_disks()?;
             let planned = disks.plan_revert(&request.snapshot, request.disk.as_ref(), request.no_memory).await;
             planned.map_err(|failure| if request.restart { failure } else { crate::service::missing_part(failure) })?;
+            image = self.plan_image(&request).await?.map(|image| image.effect);
         }
-        let effect =
-            format!("system {name} is reverted to snapshot {}; its present state is kept for 7 days", request.snapshot);
-        Ok(PreparedCall::new(Plan::effect(effect), self.revert(request, caller.actor())))
+        let part = request.disk.as_ref().map(|disk| format!("disk {disk} of ")).unwrap_or_default();
+        let effect = format!(
+            "{part}system {name} is reverted to snapshot {}; its present state is kept for 7 days",
+            request.snapshot
+        );
+        let plan = Plan { effects: [effect].into_iter().chain(image).collect(), ..Plan::default() };
+        Ok(PreparedCall::new(plan, self.revert(request, caller.actor())))
     }
 
     async fn prepare_move(self, Call { request, caller, context, .. }: Call<MoveSystem>) -> PreparedJob {

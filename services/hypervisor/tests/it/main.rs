@@ -11,6 +11,7 @@ mod power;
 mod qemu;
 mod reading;
 mod records;
+mod reverts;
 mod stopped;
 
 use std::time::Duration;

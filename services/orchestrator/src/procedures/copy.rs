@@ -74,6 +74,9 @@ pub(crate) async fn prepare_clone(acp: Connection, request: CloneSystemRequest) 
         }
         None => {
             let mut system = System::read(&acp, &origin.uid).await?;
+            if let Some(snapshot) = &snapshot {
+                system.use_image_of(snapshot).await?;
+            }
             let (frozen, taken) = find_disks(&system, snapshot).await?;
             left_out = leave_shares(&mut system.spec, &acp.objects().list(Kind::Share, Vec::new()).await?);
             let mut spec = json!(copy_of(&system.spec, &frozen));

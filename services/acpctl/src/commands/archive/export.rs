@@ -115,9 +115,12 @@ async fn exported_spec(session: &Session, system: &Object, snapshot: Option<&Nam
     let mut spec = guest::spec_of(system)?;
     if let Some(snapshot) = snapshot {
         let taken = session.get(Kind::Snapshot, &format!("{}/{snapshot}", system.name)).await?;
-        let volumes = taken.status_as::<SnapshotStatus>().map(|status| status.volumes).unwrap_or_default();
+        let (volumes, image) = taken.status_as::<SnapshotStatus>().map(|it| (it.volumes, it.image)).unwrap_or_default();
+        if let Some((image, own)) = image.zip(spec.disks.0.values_mut().find(|disk| disk.image.is_some())) {
+            own.image = session.get(Kind::Image, &image.to_string()).await?.name.parse().ok();
+        }
         spec.disks.0.retain(|name, disk| {
-            let is_in_it = disk.place().is_some_and(|(pool, volume)| volumes.contains(&format!("{pool}/{volume}")));
+            let is_in_it = disk.place().is_none_or(|(pool, volume)| volumes.contains(&format!("{pool}/{volume}")));
             if !is_in_it {
                 error::say(&format!("note: disk {name} is left out, because it is not in snapshot {snapshot}"));
             }

@@ -206,9 +206,11 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
                 return Err(failure);
             }
             Ok(plan) if is_container => {
-                let kept =
-                    plan.details::<RestoreBackup>()?.disks.into_iter().filter(|disk| disk.action == DiskAction::Keep);
-                let kept = kept.filter(|disk| disk.disk.as_str() != "root");
+                // The disk `root` is the image.
+                let (image, disks): (Vec<_>, Vec<_>) =
+                    plan.details::<RestoreBackup>()?.disks.into_iter().partition(|disk| disk.disk.as_str() == "root");
+                effects.extend(image.into_iter().map(|image| image.reason));
+                let kept = disks.into_iter().filter(|disk| disk.action == DiskAction::Keep);
                 warnings.extend(
                     kept.map(|disk| format!("disk {} of {path} is not in that backup, and keeps its data", disk.disk)),
                 );

@@ -236,7 +236,7 @@ pub(crate) async fn prepare_revert(acp: Connection, request: RevertStackRequest)
     let before = to_name(BEFORE_RESTORE[usize::from(snapshot.as_str() == BEFORE_RESTORE[0])])?;
     let (mut plan, mut steps) = (chosen.plan()?, Vec::new());
     for (member, disk) in &chosen.parts {
-        let (system, path) = (System::read(&acp, &member.uid).await?, format!("{}/{snapshot}", member.name));
+        let (mut system, path) = (System::read(&acp, &member.uid).await?, format!("{}/{snapshot}", member.name));
         let found = optional(system.home.objects().get(Kind::Snapshot, &path).await)?
             .and_then(|found| found.status_as::<SnapshotStatus>());
         let volumes = found.map(|status| status.volumes).unwrap_or_default();
@@ -250,6 +250,9 @@ pub(crate) async fn prepare_revert(acp: Connection, request: RevertStackRequest)
         if !contained.is_empty() {
             crate::procedures::update::check_reverts(&system).await?;
             plan.effects.push(format!("{} gets the data of {path}", contained.join(", ")));
+            // The image returns only with all disks.
+            let image = if disk.is_some() && volumes.len() > 1 { None } else { system.use_image_of(&snapshot).await? };
+            plan.effects.extend(image.map(|image| format!("container {} gets image {image} again", member.name)));
             steps.push(StackStep::Revert(Revert {
                 system: member.uid,
                 snapshot: snapshot.clone(),
