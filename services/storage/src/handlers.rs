@@ -6,8 +6,8 @@ use acp_io_daemon::Router;
 use acp_wire_api::storage as wire;
 
 use crate::{
-    api::Api, catalogue, firmware, images, mirrors, replicas, restore_points, sending, shares, snapshots, uploads,
-    volumes,
+    api::Api, catalogue, firmware, images, lost_pools, mirrors, replicas, restore_points, sending, shares, snapshots,
+    uploads, volumes,
 };
 
 pub(crate) fn routes(router: &mut Router, api: &Api) {
@@ -42,6 +42,9 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once_fds::<wire::FindMerge, _>(|own, call| snapshots::find_merge(own.for_call(&call.context), call));
     routes.once::<wire::EndMerge, _>(|own, call| snapshots::end_merge(own.for_call(&call.context), call));
     routes.planned::<wire::DeleteSnapshot, _>(|own, call| snapshots::delete(own.for_call(&call.context), call));
+    routes
+        .once::<wire::ListVolumes, _>(|own, call| lost_pools::list_volumes(own.for_call(&call.context), call.request));
+    routes.planned::<wire::ResetPool, _>(|own, call| lost_pools::reset(own.for_call(&call.context), call.request));
     routes.once::<wire::ListLayers, _>(|own, call| restore_points::list(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenLayer, _>(|own, call| restore_points::open(own.for_call(&call.context), call));
     routes.upgrade::<wire::WriteLayer, _, _, _>(|own, call| restore_points::write(own.for_call(&call.context), call));

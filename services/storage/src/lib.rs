@@ -10,6 +10,7 @@ mod handlers;
 mod identity;
 mod images;
 mod jobs;
+mod lost_pools;
 mod metrics;
 pub mod mirrors;
 mod persist;

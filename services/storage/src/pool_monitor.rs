@@ -64,7 +64,10 @@ const WRITTEN_BETWEEN_SCANS: acp_base::ByteSize = acp_base::ByteSize::mib(16 * 1
 
 /// Requests scans from a monitor.
 #[derive(Clone, Debug)]
-pub(crate) struct PoolMonitorHandle(mpsc::Sender<oneshot::Sender<()>>);
+pub(crate) struct PoolMonitorHandle(mpsc::Sender<oneshot::Sender<()>>, mpsc::Sender<ResetReply>);
+
+/// Gets the reason if a pool has not begun again.
+type ResetReply = oneshot::Sender<Result<(), String>>;
 
 impl PoolMonitorHandle {
     /// Scans the pool, and returns when the result is published. Returns immediately if the monitor has stopped.
@@ -73,6 +76,14 @@ impl PoolMonitorHandle {
         if self.0.send(done).await.is_ok() && is_done.await.is_err() {
             tracing::debug!("the monitor of a pool stopped before it had scanned the pool");
         }
+    }
+
+    /// Treats the pool as a new one for one scan, and returns when the result is published.
+    pub(crate) async fn reset(&self) -> Result<(), String> {
+        let (reply, result) = oneshot::channel();
+        // Without a monitor, the reply is dropped.
+        drop(self.1.send(reply).await);
+        result.await.unwrap_or_else(|_dropped| Err("it was changed meanwhile; try again".to_owned()))
     }
 
     /// Requests a scan without waiting for it.
@@ -126,24 +137,24 @@ impl PoolMonitor {
     /// Starts the task of the monitor.
     pub(crate) fn start(self) -> PoolMonitorHandle {
         let (requests, incoming) = mpsc::channel(REQUESTS_MAX);
-        let context = self.context.clone();
-        context.tasks.spawn("pool monitor", self.run(incoming));
-        PoolMonitorHandle(requests)
+        let (context, (resets, incoming_resets)) = (self.context.clone(), mpsc::channel(1));
+        context.tasks.spawn("pool monitor", self.run(incoming, incoming_resets));
+        PoolMonitorHandle(requests, resets)
     }
 
-    async fn run(self, mut incoming: mpsc::Receiver<oneshot::Sender<()>>) {
+    async fn run(self, mut incoming: mpsc::Receiver<oneshot::Sender<()>>, mut resets: mpsc::Receiver<ResetReply>) {
         let _ended = self.ended.clone().drop_guard();
         let (drain, removed) = (self.context.drain.clone(), self.removed.clone());
         tokio::select! {
             () = drain.cancelled() => {}
-            () = self.keep(&mut incoming) => {}
+            () = self.keep(&mut incoming, &mut resets) => {}
             () = removed.cancelled() => self.remove_units().await.unwrap_or_else(|failure| {
                 tracing::warn!(pool = %self.pool.uid, reason = %failure, "cannot stop the worker of a removed pool; it may still run");
             }),
         }
     }
 
-    async fn keep(&self, incoming: &mut mpsc::Receiver<oneshot::Sender<()>>) {
+    async fn keep(&self, incoming: &mut mpsc::Receiver<oneshot::Sender<()>>, resets: &mut mpsc::Receiver<ResetReply>) {
         if let Some(predecessor) = &self.predecessor {
             predecessor.cancelled().await;
         }
@@ -189,9 +200,38 @@ impl PoolMonitor {
             tokio::select! {
                 () = sleep_until(next) => {}
                 Some(request) = incoming.recv(), if is_open => waiting.push(request),
+                // The caller may have given up.
+                Some(reply) = resets.recv() => drop(reply.send(self.reset(&mut is_spawned, helper.as_mut()).await)),
             }
             while let Ok(request) = incoming.try_recv() {
                 waiting.push(request);
+            }
+        }
+    }
+
+    /// Scans the pool as if it had never been prepared. After a failure, an empty directory is refused again.
+    async fn reset(&self, is_spawned: &mut bool, helper: Option<&mut Helper>) -> Result<(), String> {
+        // The worker has a record of its own.
+        self.unit().erase().await.map_err(|failure| format!("its worker cannot be stopped: {failure}"))?;
+        *is_spawned = false;
+        let was_prepared = self.records.is_prepared(self.pool.uid);
+        self.records.forget_pool(self.pool.uid);
+        match self.look(is_spawned, helper).await {
+            Ok(scan) => {
+                self.say(Ok(scan), &mut Vec::new()).await;
+                Ok(())
+            }
+            Err(problem) => {
+                let reason = self.sentence(&problem);
+                if was_prepared {
+                    self.records.set_prepared(self.pool.uid);
+                }
+                *is_spawned = false;
+                self.unit()
+                    .remove()
+                    .await
+                    .map_err(|failure| format!("{reason}; its worker cannot be stopped: {failure}"))?;
+                Err(reason)
             }
         }
     }
@@ -340,6 +380,14 @@ impl PoolMonitor {
         let limit = self.config.scan_limit(self.pool.driver).as_secs();
         match problem {
             ScanError::Unstarted(failure) => format!("its worker cannot be started: {failure}"),
+            ScanError::Refused(failure) if failure.code == Code::DataLoss && self.pool.driver.can_begin_again() => {
+                format!(
+                    "{}; to restore its data on a new disk: acpctl recover pool {} --on {}",
+                    failure.message,
+                    self.name(),
+                    self.context.node()
+                )
+            }
             ScanError::Refused(failure) => failure.message.clone(),
             ScanError::Hung(failure) if failure.code != Code::DeadlineExceeded => {
                 tracing::warn!(pool = %self.name(), reason = %failure, "restarting a worker that has stopped unexpectedly");

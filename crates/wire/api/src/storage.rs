@@ -1,10 +1,12 @@
 //! `acp.storage`: pools, volumes and images.
 
+mod copy;
 mod export;
 mod firmware;
 mod image;
 mod layer;
 pub(crate) mod mirror;
+mod pool;
 
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use acp_wire_model::{
     snapshot::{FrozenVolume, Label},
     system::VolumeOwner,
 };
+pub use copy::{CloneVolumeRequest, CopyVolumeRequest};
 pub use export::{CheckExportReply, ExportReply, ExportVolumeRequest};
 pub use firmware::{
     FIRMWARE_FILE_BYTES_MAX, FirmwareContent, FirmwareFile, OpenFirmwareRequest, ReadFirmwareReply,
@@ -30,6 +33,7 @@ pub use layer::{
     SetBaseRequest, TrimReplicaRequest, WriteLayerRequest,
 };
 pub use mirror::{CheckMirrorReply, CheckMirrorRequest, VerifyMirrorRequest};
+pub use pool::{ListVolumesReply, PoolRequest};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -50,7 +54,8 @@ interface! {
     "acp.storage";
     /// Creates a volume: empty, or as a linked clone of an image or a snapshot. If it already exists, a repeated call
     /// returns it and changes nothing.
-    Once CreateVolume(CreateVolumeRequest) -> VolumeReply, Write, ["hypervisor"], volume pool volume => POST createVolume "/volumes" "volume create";
+    Once CreateVolume(CreateVolumeRequest) -> VolumeReply, Write, ["backup", "hypervisor"], volume pool volume
+        => POST createVolume "/volumes" "volume create";
     /// Clones a volume in its pool: as a full copy, or immediately as a linked clone.
     Once CloneVolume(CloneVolumeRequest) -> StartedJob | Empty, Write, ["hypervisor"], volume pool volume => POST cloneVolume "/volumes/{pool}/{volume}/clone";
     /// Copies or moves an unused volume to another pool or node.
@@ -111,6 +116,11 @@ interface! {
     /// Deletes a snapshot of a system. Data that other snapshots and clones need is kept.
     Once DeleteSnapshot(DeleteSnapshotRequest) -> Empty | Empty, Write, ["hypervisor"], snapshot system snapshot
         => DELETE deleteSnapshot "/systems/{name}/snapshots/{snapshot}" "--yes snapshot delete";
+    /// Scans a pool, and lists its volumes.
+    Once ListVolumes(PoolRequest) -> ListVolumesReply, Internal, ["backup"];
+    /// Lets a failed pool begin empty on this node, after its disk was replaced. Deletes nothing, and does not change a
+    /// pool that works.
+    Once ResetPool(PoolRequest) -> Empty | Empty, Admin, [], pool name;
     /// Lists the frozen layers of a system that have a label, with their restore points.
     Once ListLayers(ListLayersRequest) -> ListLayersReply, Internal, ["backup", "cluster", "hypervisor", "node"];
     /// Opens a frozen layer for reading, and lists the parts of the disk that have changed since another restore point.
@@ -202,43 +212,6 @@ pub struct CreateVolumeRequest {
     /// system returns the volume. Another volume of this name is an error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<Uid>,
-}
-
-/// See [`CloneVolume`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[serde(deny_unknown_fields)]
-pub struct CloneVolumeRequest {
-    /// The pool.
-    pub pool: Name,
-    /// The volume to clone.
-    pub volume: Name,
-    /// The new volume in the same pool.
-    pub target: Name,
-    /// Whether the clone shares data with its source. The source can then no longer be written or deleted.
-    #[serde(default)]
-    pub linked: bool,
-}
-
-/// See [`CopyVolume`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[serde(deny_unknown_fields)]
-pub struct CopyVolumeRequest {
-    /// The pool.
-    pub pool: Name,
-    /// The volume to copy.
-    pub volume: Name,
-    /// The target node; absent: this one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub to: Option<Name>,
-    /// The target pool.
-    pub target_pool: Name,
-    /// The new volume.
-    pub target: Name,
-    /// Whether to delete the original after the copy is complete.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_moved: bool,
 }
 
 /// See [`WriteVolume`].

@@ -79,6 +79,9 @@ pub enum WorkerError {
     /// The directory contained the pool before, but does not contain it now.
     #[error("the directory {0} no longer contains the pool: mount its file system")]
     NotMounted(String),
+    /// The device or dataset that contained the pool is missing.
+    #[error("{0}")]
+    Gone(String),
     /// The directory contains other files.
     #[error("the directory {path} is not empty (it contains {entry:?}): a pool needs an empty directory")]
     NotEmpty {
@@ -295,7 +298,6 @@ impl WorkerError {
             | Self::NoLocks(_)
             | Self::Closed { .. }
             | Self::Missing { .. }
-            | Self::NotMounted(_)
             | Self::NotEmpty { .. }
             | Self::Foreign { .. }
             | Self::Mark { .. }
@@ -303,6 +305,7 @@ impl WorkerError {
             | Self::Hollow(_)
             | Self::InUseElsewhere(_)
             | Self::InUse(_) => Code::FailedPrecondition,
+            Self::NotMounted(_) | Self::Gone(_) => Code::DataLoss,
             Self::Io { source, .. } => io_code(source),
             Self::NoSpace { .. }
             | Self::NoThickSpace { .. }
@@ -338,6 +341,7 @@ impl WorkerError {
                 | Self::Closed { .. }
                 | Self::Missing { .. }
                 | Self::NotMounted(_)
+                | Self::Gone(_)
                 | Self::NotEmpty { .. }
                 | Self::Foreign { .. }
                 | Self::Mark { .. }

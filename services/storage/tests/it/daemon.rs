@@ -2,6 +2,7 @@
 
 mod copies;
 mod interruptions;
+mod restores;
 mod shares;
 
 use std::{

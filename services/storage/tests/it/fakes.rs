@@ -45,6 +45,14 @@ impl Framework {
             *count.lock().entry(request.instance.clone()).or_default() += 1;
             Some(context)
         });
+        let state = run.join("state/storage-worker");
+        units.intercept(move |call| {
+            if let Some(pool) = call.strip_prefix("EraseUnit storage-worker@") {
+                let pool: Uid = pool.parse().expect("an id");
+                drop(std::fs::remove_file(state.join(format!("prepared-{pool}"))));
+            }
+            std::future::ready(Ok(()))
+        });
         Self { run: run.to_owned(), units, spawned }
     }
 

@@ -90,7 +90,7 @@ fn btrfs(pool: &Pool, node: Option<Uid>) -> Result<OwnedFd, WorkerError> {
     let device = match probe(&["--uuid", uuid])? {
         Some(device) => device,
         None if given.is_some() || pool.is_prepared => {
-            return Err(WorkerError::Mount(format!(
+            return Err(WorkerError::Gone(format!(
                 "no device of this node has the pool's file system, UUID={uuid}: attach it"
             )));
         }

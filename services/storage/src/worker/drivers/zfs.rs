@@ -53,7 +53,8 @@ fn create(dataset: &str) -> Result<(), WorkerError> {
 
 fn explain(dataset: &str, errno: Errno) -> WorkerError {
     let zpool = zpool(dataset);
-    WorkerError::Mount(match errno {
+    let error = if errno == Errno::NOENT && is_imported(dataset) { WorkerError::Gone } else { WorkerError::Mount };
+    error(match errno {
         Errno::NODEV => "ZFS is not loaded on this node: install linux-headers-amd64, zfs-dkms and zfsutils-linux, \
                          and run: modprobe zfs"
             .to_owned(),
