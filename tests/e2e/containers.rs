@@ -61,6 +61,7 @@ fn protected(world: &World) -> Result<()> {
     let registry = Registry::start(world)?;
     let run = |arguments: &[&str]| world.node.run(arguments);
     run(&["image", "import", "writer", &format!("docker://{REGISTRY}/box:1"), "--allow-local"])?;
+    run(&["image", "import", "reviser", &format!("docker://{REGISTRY}/box:1"), "--allow-local"])?;
     drop(registry);
     let nas = Repository::create(world, "boxes", &world.scratch("boxes")?)?;
     let disks = ["--disk", "a,size=64MiB,mount=/a", "--disk", "b,size=64MiB,mount=/b"];
@@ -97,7 +98,9 @@ fn protected(world: &World) -> Result<()> {
     world.start_system("scribe")?;
     run(&["--yes", "system", "revert", "scribe", "first"])?;
     ensure!(inside("scribe", state)?.starts_with("first\n33:44"), "the snapshot differs");
+    run(&["system", "set", "scribe", "--image", "reviser"])?;
     run(&["--yes", "backup", "restore", "boxes/scribe", "--start"])?;
+    ensure!(world.show("scribe")?.spec["disks"]["root"]["image"] == "writer", "the image is not that of the backup");
     ensure!(inside("scribe", state)?.starts_with("second\n33:44"), "the backup differs");
     run(&["system", "clone", "scribe", "twin", "--snapshot", "first"])?;
     world.start_system("twin")?;
@@ -106,6 +109,7 @@ fn protected(world: &World) -> Result<()> {
     run(&["--yes", "system", "delete", "--purge", "--force", "twin", "scribe", "copy"])?;
     run(&["--yes", "pool", "delete", "shelf"])?;
     run(&["--yes", "image", "delete", "writer"])?;
+    run(&["--yes", "image", "delete", "reviser"])?;
     run(&["--yes", "repository", "delete", "boxes"]).map(drop)
 }
 

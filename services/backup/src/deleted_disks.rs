@@ -11,9 +11,10 @@ use serde_json::{Map, json};
 
 use crate::{
     api::Api,
-    new_system::{DISKS_LIMIT, backed_up, place},
+    new_system::{DISKS_LIMIT, backed_up},
     parents::Disk,
     repository::Repository,
+    restore::volumes::place,
 };
 
 /// The deleted disks of a system.
@@ -22,7 +23,7 @@ pub(crate) struct DeletedDisks {
     /// Disks that can be created again.
     pub(crate) disks: Vec<(Disk, DiskSpec)>,
     /// The others, with the reason.
-    pub(crate) impossible: Vec<(Name, String)>,
+    pub(crate) skipped: Vec<(Name, String)>,
 }
 
 impl DeletedDisks {
@@ -49,15 +50,23 @@ impl DeletedDisks {
             {
                 disk.image = None;
             }
-            match place(api, system, &name, &mut disk).await {
-                Ok(placed) => found.disks.push((placed, disk)),
-                Err(failure) if matches!(failure.code, Code::AlreadyExists | Code::FailedPrecondition) => {
-                    found.impossible.push((name.clone(), explain(system, &name, &disk, failure)));
+            let chosen: Vec<Disk> = found.disks.iter().map(|(disk, _spec)| disk).chain(present).cloned().collect();
+            match place(api, system, &name, &mut disk, &chosen).await {
+                Ok((placed, None)) => found.disks.push((placed, disk)),
+                Ok((_placed, Some(volume))) => {
+                    found.skipped.push((name.clone(), explain(system, &name, &disk, &volume)))
                 }
+                Err(failure) if failure.code == Code::FailedPrecondition => found.skipped.push((name, failure.message)),
                 Err(failure) => return Err(failure),
             }
         }
         Ok(found)
+    }
+
+    /// Skips the disks that are not selected.
+    pub(crate) fn select(&mut self, is_selected: impl Fn(&Name) -> bool) {
+        let others = self.disks.extract_if(.., |(disk, _spec)| !is_selected(&disk.name));
+        self.skipped.extend(others.map(|(disk, _spec)| (disk.name, "another disk was selected".to_owned())));
     }
 
     /// Adds the disks to the system. Their content is this snapshot.
@@ -84,12 +93,10 @@ impl DeletedDisks {
     }
 }
 
-/// Returns why a disk is not created, and how to get it back if its volume was only detached.
-fn explain(system: &Name, name: &Name, disk: &DiskSpec, failure: Failure) -> String {
-    match (failure.code, disk.place()) {
-        (Code::AlreadyExists, Some((pool, volume))) => format!(
-            "the system no longer has it, but its volume still exists; to attach it: acpctl system set {system} --disk {name},pool={pool},volume={volume}"
-        ),
-        _ => failure.message,
-    }
+/// Explains how to get back a disk whose volume was only detached.
+fn explain(system: &Name, name: &Name, disk: &DiskSpec, volume: &Name) -> String {
+    let pool = disk.pool.as_ref().map(Name::as_str).unwrap_or_default();
+    format!(
+        "the system no longer has it, but its volume still exists; to attach it: acpctl system set {system} --disk {name},pool={pool},volume={volume}"
+    )
 }

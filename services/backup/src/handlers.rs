@@ -150,6 +150,7 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
     }
     let selection = Selection::find(&api, &request).await?;
     let (mut notes, mut order) = (notes(&selection).await, restore::JobDetail::new(&selection, &request, by));
+    let mut placed = Vec::new();
     if let Some(new) = &selection.new {
         let (repository, backup) = (&selection.repository, &selection.backup);
         if !is_admin {
@@ -162,13 +163,14 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
         let draft = new_system::draft(&api, repository, new, backup).await?;
         draft.check(&api, new, is_admin).await?;
         notes.extend(draft.references.notes().chain(draft.left_out));
+        placed = draft.disks;
         order.missing = draft.references.missing;
         order.data = draft.references.data;
     }
     notes.extend(crate::shares::check_restore(&api, &selection).await?);
     let mut plan = Plan { warnings: notes.clone(), ..Plan::default() };
     if call.context.is_plan {
-        plan = plan::describe(&api, &request, &selection, plan).await?;
+        plan = plan::describe(&api, (&request, &order), (&selection, &placed), plan).await?;
     }
     let Selection { repository, failed_node, .. } = selection;
     if let Some(node) = failed_node {
@@ -207,6 +209,7 @@ async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<PreparedCall<
         salvage: false,
         backup: backup.id.clone(),
         disk: None,
+        lost_only: false,
         restart: false,
         start: false,
         new: None,

@@ -32,7 +32,7 @@ use crate::{
     new_system::DISKS_LIMIT,
     parents::Disk,
     repository::Repository,
-    restore::{JobDetail, check_space, read, start_system},
+    restore::{JobDetail, read, space::Demand, start_system},
     selection::NewSystem,
 };
 
@@ -51,15 +51,16 @@ pub(crate) async fn prepare(
     if spec.is_seeded() {
         spec.vm.cloud_init.get_or_insert_default();
     }
+    let mut needed = Vec::new();
     for disk in disks {
         let (stored, _changes) = read(repository, backup, false, &disk.name, None).await?;
-        check_space(api, disk, stored.changed_bytes).await?;
+        needed.push((disk.clone(), stored.changed_bytes));
         if let Some(disk) = spec.disks.0.get_mut(&disk.name) {
             (disk.image, disk.snapshot, disk.restoring) = (None, None, Some(repository.name.clone()));
             disk.size_bytes = disk.size_bytes.max(Some(stored.size_bytes));
         }
     }
-    Ok(())
+    Demand::of_volumes(needed).check(api).await
 }
 
 /// Returns the spec and the state of a system, or `None` if it was deleted. Waits for the cluster service.

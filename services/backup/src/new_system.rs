@@ -28,7 +28,7 @@ use acp_wire_model::{
     share::leave_shares,
     snapshot::FrozenVolume,
     stack::notes_of_copy,
-    system::{DiskSpec, SystemSpec},
+    system::SystemSpec,
 };
 
 use crate::{
@@ -39,7 +39,12 @@ use crate::{
     parents::Disk,
     references::{self, References},
     repository::Repository,
-    restore::{JobDetail, fetch_all, name_snapshot},
+    restore::{
+        JobDetail, fetch_all,
+        image::BackedUpImage,
+        name_snapshot,
+        volumes::{leave_survivor, place},
+    },
     selection::NewSystem,
 };
 
@@ -99,9 +104,9 @@ pub(crate) async fn discard(api: &Api, order: &JobDetail, new: &NewSystem) {
 pub(crate) struct Draft {
     spec: SystemSpec,
     notes: serde_json::Value,
-    disks: Vec<Disk>,
+    pub(crate) disks: Vec<Disk>,
     pub(crate) references: References,
-    /// Sentences about the mounts that a copy does not get.
+    /// Sentences about the mounts that a copy does not get, and about volumes that exist already.
     pub(crate) left_out: Vec<String>,
 }
 
@@ -128,7 +133,8 @@ pub(crate) async fn draft(
     backup: &StoredBackup,
 ) -> Result<Draft, Failure> {
     let (object, mut spec) = backed_up(repository, backup).await?;
-    let stored: Vec<Object> = from_file(OBJECTS_FILE, read(repository, &backup.id, OBJECTS_FILE).await?)?;
+    let mut stored: Vec<Object> = from_file(OBJECTS_FILE, read(repository, &backup.id, OBJECTS_FILE).await?)?;
+    BackedUpImage::rename_in(api, (repository, backup), &mut spec, &mut stored).await?;
     let (mut left_out, mut notes) = (Vec::new(), object.spec[NOTES].clone());
     if new.is_copy {
         left_out.extend(leave_shares(&mut spec, &stored).iter().map(ToString::to_string));
@@ -163,15 +169,15 @@ pub(crate) async fn draft(
                 && ending(volume).starts_with(&ending(&new.name))
                 && ending(volume).is_empty() == ending(&new.name).is_empty()
         });
-        let placed = place(api, &new.name, name, disk).await;
-        disks.push(placed.map_err(|mut failure| {
-            failure.message.push_str(match failure.code {
-                Code::AlreadyExists => ": choose another name for the system with --as",
-                Code::FailedPrecondition => ": choose another pool with --pool",
-                _ => "",
-            });
+        let (placed, survivor) = place(api, &new.name, name, disk, &disks).await.map_err(|mut failure| {
+            if failure.code == Code::FailedPrecondition {
+                failure.message.push_str(": choose another pool with --pool");
+            }
             failure
-        })?);
+        })?;
+        let shares = if new.is_copy { &[][..] } else { &stored };
+        left_out.extend(survivor.map(|survivor| leave_survivor(&placed, disk, &survivor, shares)).transpose()?);
+        disks.push(placed);
     }
     let data = references::data_of(repository, backup, &stored);
     give_up_missing_images(api, &mut spec, &data).await?;
@@ -206,7 +212,8 @@ async fn declare(
     if order.start && !order.salvage && !disks.is_empty() && !spec.is_container() && !spec.floating {
         instant::prepare(api, repository, backup, &disks, &mut spec).await?;
     } else if !disks.is_empty() {
-        fetch_all(api, job, repository, &disks, (new.uid, &new.name), (backup, order.salvage), &[]).await?;
+        let image = BackedUpImage::find(api, repository, backup).await?.and_then(|image| image.uid);
+        fetch_all(api, job, repository, &disks, (new.uid, &new.name, image), (backup, order.salvage), &[]).await?;
         // The same backup may be restored in place later, with a snapshot that has the name of the repository.
         let snapshot = name_snapshot(api, "restored", new.uid, backup, SNAPSHOT_MS).await?;
         for disk in &disks {
@@ -257,32 +264,6 @@ pub(crate) async fn read(repository: &Repository, backup: &str, file: &str) -> R
     let request = ReadFileRequest { backup: backup.to_owned(), file: name };
     let (_empty, files) = repository.worker().call_fds::<ReadFile>(request, Vec::new()).await?;
     files.into_iter().next().ok_or_else(|| Failure::internal("the worker has sent no file"))
-}
-
-/// Selects the volume for a disk of this system, which must not exist yet.
-pub(crate) async fn place(api: &Api, system: &Name, name: &Name, disk: &mut DiskSpec) -> Result<Disk, Failure> {
-    let invalid = |error: &dyn std::fmt::Display| Failure::invalid(format!("disk {name}: {error}"));
-    let pool = disk.pool.clone().ok_or_else(|| Failure::internal(format!("disk {name} has no pool")))?;
-    let missing = || Failure::precondition(format!("disk {name} was in pool {pool}, which is not on this node"));
-    let found = api.find(Kind::Pool, pool.as_str()).await?.ok_or_else(missing)?;
-    let usual: Name = match &disk.volume {
-        Some(volume) => volume.clone(),
-        None => format!("{system}-{name}").parse().map_err(|error| invalid(&error))?,
-    };
-    let (mut volume, mut number) = (usual.clone(), 1);
-    while let Some(existing) = api.find(Kind::Volume, &format!("{pool}/{volume}")).await? {
-        // A deleted system keeps the names of its volumes while it is in the recycle bin.
-        if existing.status().is_some_and(|status| status.data["is_deleted"] == true) {
-            number += 1;
-            volume = format!("{usual}-{number}").parse().map_err(|error| invalid(&error))?;
-            continue;
-        }
-        let text = format!("volume {pool}/{volume} exists already, and is not overwritten");
-        return Err(Failure::new(Code::AlreadyExists, text));
-    }
-    disk.volume = Some(volume.clone());
-    let pool = found.uid.to_string().parse().map_err(|error| invalid(&error))?;
-    Ok(Disk { name: name.clone(), pool, volume })
 }
 
 /// Removes the PCI and USB devices whose mappings this node lacks, so that a backup can be restored on other hardware.

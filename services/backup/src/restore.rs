@@ -1,6 +1,11 @@
 //! The job `backup-restore`: fetches a backup as a snapshot, and reverts the system to it, or creates a system from it. Only
 //! chunks are fetched that differ from the newest state that the pool still has.
 
+pub(crate) mod image;
+pub(crate) mod in_place;
+pub(crate) mod space;
+pub(crate) mod volumes;
+
 use crate::selection::Selection;
 use acp_wire_api::backup::RestoreBackupRequest;
 use acp_wire_model::volume::Extent;
@@ -14,7 +19,7 @@ use acp_io_rpc::{Backoff, UpgradedStream, while_passing};
 use acp_io_sparse_transfer::{deliver, pass_changes};
 use acp_wire_api::{
     backup::worker::{Read, ReadReply, ReadRequest, StoredBackup},
-    hypervisor::{RevertSystem, RevertSystemRequest, StartSystem},
+    hypervisor::StartSystem,
     jobs::{JobRequest, StartedJob, Watch},
     storage::{
         FrozenLayer, ListLayers, ListLayersRequest, NameSnapshot, NameSnapshotRequest, WriteLayer, WriteLayerRequest,
@@ -23,16 +28,14 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
-    object::Facet,
     snapshot::{Consistency, Label},
-    system::{SystemState, SystemStatus},
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use self::{in_place::InPlace, space::Demand};
 use crate::{
     api::Api,
-    deleted_disks::DeletedDisks,
     firmware, instant, new_system,
     parents::{Disk, common, has_layer},
     repository::Repository,
@@ -41,9 +44,6 @@ use crate::{
 };
 
 pub(crate) const VERB: &str = "backup-restore";
-
-/// Time after which the snapshot of a restored backup is deleted.
-const SNAPSHOT_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Number of attempts to fetch a disk.
 const ATTEMPTS_MAX: u32 = 5;
@@ -86,6 +86,9 @@ pub(crate) struct JobDetail {
     pub(crate) backup: String,
     /// The only disk to restore.
     pub(crate) disk: Option<Name>,
+    /// Whether only disks with lost volumes are restored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lost_only: bool,
     pub(crate) restart: bool,
     /// Whether to start the system.
     pub(crate) start: bool,
@@ -108,6 +111,7 @@ impl JobDetail {
             salvage: request.salvage,
             backup: selection.backup.id.clone(),
             disk: request.disk.clone(),
+            lost_only: request.if_empty,
             restart: request.restart || request.start,
             start: request.start,
             new: selection.new.clone(),
@@ -121,16 +125,6 @@ impl JobDetail {
         match &self.new {
             Some(new) => (Kind::System, new.name.to_string()),
             None => (Kind::Backup, format!("{}/{system}", repository.name)),
-        }
-    }
-}
-
-/// Rejects a restore over the disks of a running system.
-pub(crate) fn check_off(system: &acp_wire_model::Object) -> Result<(), Failure> {
-    match system.status_as::<SystemStatus>().map(|status| status.state) {
-        None | Some(SystemState::Stopped | SystemState::Failed) => Ok(()),
-        Some(_on) => {
-            Err(Failure::precondition(format!("system {} is not off: stop it first, or add --restart", system.name)))
         }
     }
 }
@@ -152,11 +146,11 @@ pub(crate) async fn run(api: Api, job: JobHandle, order: JobDetail) {
         () = job.cancelled() => Err(Failure::new(Code::Cancelled, "the restore was cancelled; the system has not changed")),
         result = perform(&api, &job, &order) => result,
     };
-    if let (Err(_), Some(new)) = (&result, &order.new) {
-        new_system::discard(&api, &order, new).await;
-    }
-    if order.is_takeover {
-        takeover::release(&api, order.repository, order.system).await;
+    match (&result, &order.new) {
+        _ if order.is_takeover => takeover::release(&api, order.repository, order.system).await,
+        (Err(_), Some(new)) => new_system::discard(&api, &order, new).await,
+        (Err(_), None) => in_place::discard(&api, &order).await,
+        (Ok(()), _) => {}
     }
     job.finish(result);
 }
@@ -192,7 +186,7 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
     } else if order.is_takeover {
         takeover::fetch(api, job, &repository, order.system, backup).await?;
     } else {
-        restore_in_place(api, job, &repository, order, backup, &stored).await?;
+        InPlace::choose(api, &repository, order, backup).await?.perform(job, &stored).await?;
     }
     if order.start {
         job.step("starting the system", None);
@@ -211,70 +205,21 @@ pub(crate) async fn start_system(api: &Api, system: Uid, by: &str) -> Result<(),
     }
 }
 
-async fn restore_in_place(
-    api: &Api,
-    job: &JobHandle,
-    repository: &Repository,
-    order: &JobDetail,
-    backup: &StoredBackup,
-    stored: &[StoredBackup],
-) -> Result<(), Failure> {
-    let backup = &salvaged(backup, order);
-    let (object, mut disks) = api.disks(order.system).await?;
-    let name: Name = object.name.parse().map_err(|error| Failure::internal(format!("{}: {error}", object.name)))?;
-    let mut deleted = DeletedDisks::find(api, repository, backup, &name, &disks).await?;
-    let is_wanted = |disk: &Name| order.disk.as_ref().is_none_or(|only| only == disk);
-    disks.retain(|disk| {
-        is_wanted(&disk.name)
-            && backup.disks.0.contains_key(&disk.name)
-            && !backup.state.omitted_disks.contains(&disk.name)
-    });
-    deleted.disks.retain(|(disk, _spec)| is_wanted(&disk.name));
-
-    if !disks.is_empty() && !order.restart {
-        check_off(&object)?;
-    }
-    let created = deleted.disks.iter().map(|(disk, _spec)| disk.clone());
-    let all: Vec<Disk> = disks.iter().cloned().chain(created).collect();
-    if all.is_empty() {
-        let reason = deleted.impossible.into_iter().find(|(disk, _reason)| is_wanted(disk));
-        return Err(Failure::precondition(match (reason, &order.disk) {
-            (Some((disk, reason)), _) => format!("disk {disk} is not restored: {reason}"),
-            (None, Some(disk)) => format!("the backup does not contain disk {disk}"),
-            (None, None) => "the backup contains no disks".to_owned(),
-        }));
-    }
-    fetch_all(api, job, repository, &all, (order.system, &backup.state.system_name), (backup, order.salvage), stored)
-        .await?;
-    // Afterwards, the hypervisor completes or undoes the change by itself.
-    job.set_cancellable(false);
-    let snapshot = name_snapshot(api, repository.name.as_str(), order.system, backup, SNAPSHOT_MS).await?;
-    if !deleted.disks.is_empty() {
-        job.step("creating the deleted disks", None);
-        deleted.create(api, order.system, &snapshot, &order.by).await?;
-    }
-    if disks.is_empty() {
-        return Ok(());
-    }
-    job.step("reverting the disks", None);
-    let request =
-        RevertSystemRequest { name, snapshot, disk: order.disk.clone(), no_memory: true, restart: order.restart };
-    match api.service("hypervisor").deadline(END_LIMIT).by(&order.by).call::<RevertSystem>(request).await?.job {
-        Some(job) => follow(api, job).await,
-        None => Ok(()),
-    }
-}
-
-/// Fetches the disks that the pools do not have yet. `owner` is the system to which the layers belong.
+/// Fetches the disks that the pools do not have yet. `owner` is the system to which the layers belong, with the image
+/// that their labels name.
 pub(crate) async fn fetch_all(
     api: &Api,
     job: &JobHandle,
     repository: &Repository,
     disks: &[Disk],
-    owner: (Uid, &Name),
+    owner: (Uid, &Name, Option<Uid>),
     (backup, salvage): (&StoredBackup, bool),
     stored: &[StoredBackup],
 ) -> Result<(), Failure> {
+    // The attempts below wait for a repository that cannot be read now, or report why.
+    if let Ok(demand) = Demand::measure(api, repository, (owner.0, disks), (backup, salvage), stored).await {
+        demand.check(api).await?;
+    }
     let (locked_until, mut lost) = (Instant::now() + LOCKED_LIMIT, Vec::new());
     for disk in disks {
         let mut attempts = 1;
@@ -366,7 +311,7 @@ async fn fetch(
     api: &Api,
     repository: &Repository,
     disk: &Disk,
-    (system, system_name): (Uid, &Name),
+    (system, system_name, image): (Uid, &Name, Option<Uid>),
     (backup, salvage): (&StoredBackup, bool),
     layers: &[FrozenLayer],
     stored: &[StoredBackup],
@@ -375,7 +320,7 @@ async fn fetch(
     let firmware = firmware::of_backup(repository, &backup.id, disk).await?;
     let has_files = new_system::backed_up(repository, backup).await?.1.is_container();
     let (reply, changes) = read(repository, backup, salvage, &disk.name, base).await?;
-    check_space(api, disk, reply.changed_bytes).await?;
+    Demand::of_volumes(vec![(disk.clone(), reply.changed_bytes)]).check(api).await?;
     let label = Label {
         restore_point: backup.state.restore_point,
         snapshot: None,
@@ -389,7 +334,7 @@ async fn fetch(
         schedule: None,
         started_ms: None,
         replica: None,
-        image: None,
+        image,
     };
     let request = WriteLayerRequest {
         pool: disk.pool.clone(),
@@ -406,25 +351,6 @@ async fn fetch(
     WriteVolumeEnd::read(&said).map(|()| reply.lost)
 }
 
-/// Fails if the pool has too little space for a disk. Otherwise, other systems would get less and less space before the
-/// restore fails.
-pub(crate) async fn check_space(api: &Api, disk: &Disk, needed: ByteSize) -> Result<(), Failure> {
-    let Some(pool) = api.find(Kind::Pool, disk.pool.as_str()).await? else { return Ok(()) };
-    let reporter = format!("storage@{}", api.context.node());
-    let stats = pool.slots.iter().find(|slot| slot.facet == Facet::Stats && slot.reporter == reporter);
-    let free = stats.and_then(|slot| slot.data["free_bytes"].as_u64()).map(ByteSize);
-    match free.filter(|free| *free < needed) {
-        None => Ok(()),
-        Some(free) => Err(Failure::new(
-            Code::ResourceExhausted,
-            format!(
-                "disk {} needs {needed}, but pool {} has only {free} left: make room there, or restore to another pool with --as NAME --pool POOL",
-                disk.name, pool.name
-            ),
-        )),
-    }
-}
-
 /// Waits for the job of the hypervisor that starts the system again.
 pub(crate) async fn follow(api: &Api, job: Uid) -> Result<(), Failure> {
     let mut states = api.service("hypervisor").stream::<Watch>(JobRequest { id: job }).await?;
@@ -435,11 +361,4 @@ pub(crate) async fn follow(api: &Api, job: Uid) -> Result<(), Failure> {
         }
     }
     Err(Failure::unavailable("the hypervisor has ended; the disks are restored, and the system may have to be started"))
-}
-
-/// Returns a backup with a restore point of its own if it is salvaged. Its layers must never be taken for the real state.
-fn salvaged(backup: &StoredBackup, order: &JobDetail) -> StoredBackup {
-    let mut backup = backup.clone();
-    backup.state.restore_point = Uid::from_u128(backup.state.restore_point.as_u128() ^ u128::from(order.salvage));
-    backup
 }

@@ -63,8 +63,10 @@ impl Selection {
             identity: (request.r#as.is_none() && holder.is_none()).then_some(identity),
             is_isolated: request.isolated,
         });
-        if request.if_empty {
-            return Err(Failure::invalid("if_empty: this applies to shares"));
+        if request.if_empty && new.is_some() {
+            return Err(Failure::invalid(
+                "if_empty: this applies to shares, and to the lost disks of a system that exists",
+            ));
         }
         if request.isolated && request.r#as.is_none() {
             return Err(Failure::invalid("isolated: only a copy can be isolated; add a name for it with `as`"));

@@ -14,7 +14,12 @@ use acp_wire_api::{
 };
 use acp_wire_model::{Kind, resource::Resource as _, system::SystemSpec};
 
-use crate::{api::Api, parents::Disk, repository::Repository, restore::fetch_all};
+use crate::{
+    api::Api,
+    parents::Disk,
+    repository::Repository,
+    restore::{fetch_all, image::BackedUpImage},
+};
 
 /// Time after which the snapshot is deleted. By then, the disks of the system have their own layers above it.
 const SNAPSHOT_MS: u64 = 24 * 3_600_000;
@@ -102,13 +107,23 @@ pub(crate) async fn fetch(
     backup: &StoredBackup,
 ) -> Result<(), Failure> {
     let (name, disks) = check(api, system, backup).await?;
-    // The layers have a restore point of their own, because a replica on this node may contain that of the backup.
-    let restore_point = Uid::from_u128(!backup.state.restore_point.as_u128());
-    let backup = &StoredBackup { state: BackedUpState { restore_point, ..backup.state.clone() }, ..backup.clone() };
-    fetch_all(api, job, repository, &disks, (system, &name), (backup, false), &[]).await?;
+    // The layers name the image, and the takeover gives it to the container.
+    let image = match BackedUpImage::find(api, repository, backup).await?.filter(BackedUpImage::is_available) {
+        Some(image) => Some(image.provide(api, repository).await?),
+        None => None,
+    };
+    let backup = &with_own_restore_point(backup);
+    let restore_point = backup.state.restore_point;
+    fetch_all(api, job, repository, &disks, (system, &name, image), (backup, false), &[]).await?;
     let (snapshot, until_ms) = (fetched_snapshot(&backup.id)?, Some(wall_now().0 + SNAPSHOT_MS));
     let request = NameSnapshotRequest { system, restore_point, snapshot, until_ms };
     api.service("storage").call::<NameSnapshot>(request).await.map(drop)
+}
+
+/// Returns a backup as it is fetched. A replica on this node may contain the restore point of the backup itself.
+pub(crate) fn with_own_restore_point(backup: &StoredBackup) -> StoredBackup {
+    let restore_point = Uid::from_u128(!backup.state.restore_point.as_u128());
+    StoredBackup { state: BackedUpState { restore_point, ..backup.state.clone() }, ..backup.clone() }
 }
 
 /// Releases the fetched layers. Only those of a complete snapshot stay.

@@ -56,7 +56,7 @@ fn survives(world: &World) -> Result<()> {
     explained?;
     world.wait_greeting("lost", 1)?;
     let mut inside = world.terminal("lost")?;
-    inside.write(b"\recho after | dd of=/dev/vdb seek=10 conv=notrunc,fsync 2>&-; echo wrote-$((1+1))\r")?;
+    inside.write(b"\rfor at in 10 2048; do echo after | dd of=/dev/vdb seek=$at conv=notrunc,fsync 2>&-; done; echo wrote-$((1+1))\r")?;
     inside.wait_for_text("wrote-2", BOOT_LIMIT)?;
     wait_for("the disks to be complete", BOOT_LIMIT, || {
         let spec = world.show("lost").map_err(|error| format!("{error:#}"))?.spec.to_string();

@@ -182,7 +182,7 @@ pub struct RestoreBackupRequest {
     /// Whether damaged parts of disks are restored as zeros. The result of the job lists them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub salvage: bool,
-    /// Whether a share must be empty on this node. Otherwise, its files are replaced.
+    /// Whether no data is replaced: a share must be empty on this node, and a system gets only the disks whose volumes are lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub if_empty: bool,
 }

@@ -1,5 +1,7 @@
 //! Fake storage, hypervisor and worker. The layers and backups exist only as entries in lists.
 
+pub(crate) mod restores;
+
 use std::{fs, os::unix::net::UnixStream, path::Path, sync::Arc};
 
 use acp_base::{ByteSize, Failure, Mutex, Uid};
@@ -8,7 +10,6 @@ use acp_wire_api::{
     Empty, Interface, Method,
     backup::worker::{self, BackupReply, BackupRequest, ListReply, OpenReply, StoredBackup},
     hypervisor::{self, RecordReplica, RevertSystem, TakeRestorePoint},
-    jobs::StartedJob,
     storage::{
         self, FrozenLayer, ListLayers, ListLayersReply, NameSnapshot, NameSnapshotReply, OpenLayer, OpenLayerReply,
         ReadFirmware, ReadFirmwareReply, SetBase,
@@ -18,6 +19,7 @@ use acp_wire_model::{job::JobError, repository::BackupKind, resource::Named, sha
 
 #[derive(Debug, Default)]
 struct State {
+    restores: restores::Restores,
     layers: Vec<FrozenLayer>,
     backups: Vec<StoredBackup>,
     /// Parent of the disk in each call.
@@ -116,8 +118,10 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         ReadFirmware::NAME,
         storage::OpenShare::NAME,
     ];
-    let context = Context::for_test("storage", run, played(storage::interface(), &methods));
+    let context =
+        Context::for_test("storage", run, played(storage::interface(), &[&methods[..], restores::STORAGE].concat()));
     let mut router = Router::new();
+    restores::play_storage(&mut router, state);
     router.once::<ReadFirmware, _, _>(|_call| std::future::ready(Ok(ReadFirmwareReply::default())));
     let own = Arc::clone(state);
     router.once::<ListLayers, _, _>(move |_call| {
@@ -128,7 +132,7 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         let request = call.request;
         let label = Label { restore_point: request.restore_point, ..Label::for_test("base") };
         let pool = request.pool.as_str().parse().expect("specs refer to pools by their ids");
-        let layer = FrozenLayer { depth: None, pool, volume: request.volume, size_bytes: ByteSize(1 << 20), label };
+        let layer = FrozenLayer { depth: Some(1), pool, volume: request.volume, size_bytes: ByteSize(1 << 20), label };
         let mut state = own.lock();
         let is_known = |since| state.layers.iter().any(|layer| layer.label.restore_point == since);
         assert!(state.is_held && request.since.is_none_or(is_known), "{:?}", request.since);
@@ -143,10 +147,13 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         let mut state = own.lock();
         state.base = call.request.restore_point;
         state.layers.retain(|layer| Some(layer.label.restore_point) == call.request.restore_point);
+        state.layers.iter_mut().for_each(|layer| layer.label.base_for = [call.request.base_for].into());
         std::future::ready(Ok(Empty {}))
     });
     router.once_fds::<storage::OpenShare, _, _>(|_call| std::future::ready(Ok((OpenedShare::default(), Vec::new()))));
-    router.once::<NameSnapshot, _, _>(|call| {
+    let own = Arc::clone(state);
+    router.once::<NameSnapshot, _, _>(move |call| {
+        own.lock().restores.named = Some(call.request.restore_point);
         std::future::ready(Ok(NameSnapshotReply { snapshot: call.request.snapshot }))
     });
     context.serve(router).expect("a free socket");
@@ -158,7 +165,7 @@ fn start_hypervisor(run: &Path, state: &Arc<Mutex<State>>) -> Context {
     let context = Context::for_test("hypervisor", run, played(hypervisor::interface(), &methods));
     let mut router = Router::new();
     router.once::<RecordReplica, _, _>(|_call| std::future::ready(Ok(Empty {})));
-    router.once::<RevertSystem, _, _>(|_call| std::future::ready(Ok(StartedJob::default())));
+    restores::play_hypervisor(&mut router, state);
     let own = Arc::clone(state);
     router.stream::<TakeRestorePoint, _, _>(move |_call, sink| {
         let hold = Hold(Arc::clone(&own));
@@ -181,10 +188,15 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         worker::Forget::NAME,
         worker::RestoreTree::NAME,
     ];
-    let mut context = Context::for_test("backup-worker", run, played(worker::interface(), &methods));
+    let mut context = Context::for_test(
+        "backup-worker",
+        run,
+        played(worker::interface(), &[&methods[..], restores::WORKER].concat()),
+    );
     context.instance = Some("nas".to_owned());
     fs::create_dir_all(run.join("backup-worker")).expect("a directory for sockets");
     let mut router = Router::new();
+    restores::play_worker(&mut router, state);
     router.once::<worker::Open, _, _>(|_call| {
         std::future::ready(Ok(OpenReply { id: "1".to_owned(), free_bytes: Some(ByteSize(7)), ..OpenReply::default() }))
     });
@@ -216,6 +228,7 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
             if std::mem::take(&mut own.lock().is_endless) {
                 return std::future::pending().await;
             }
+            own.lock().restores.keep_files(&call.request, &call.fds);
             Ok(back_up(&mut own.lock(), call.request))
         }
     });

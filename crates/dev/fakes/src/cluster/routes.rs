@@ -42,6 +42,9 @@ impl ClusterStandIn {
             let written = own.write::<Update>(uid, Action::Update { kind, uid, patch, runtime, if_version });
             ready(Ok(PreparedCall::new(Plan::default(), written)))
         });
+        routes.once::<acp_wire_api::cluster::Plan, _>(|_own, _call| {
+            ready(Ok(acp_wire_api::cluster::PlanReply { plans: Vec::new() }))
+        });
         routes.once::<AssignSystem, _>(|own, call| {
             let AssignSystemRequest { uid, to, version, reason } = call.request;
             own.write::<AssignSystem>(
