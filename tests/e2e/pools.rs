@@ -1,6 +1,7 @@
 //! Special pools: full ones, devices, and directories that several nodes share.
 
 mod disk_moves;
+mod lost_disk;
 
 use std::{
     fs,

@@ -20,7 +20,9 @@ use acp_wire_api::{
 use acp_wire_model::job::JobState;
 
 use crate::{
-    procedures::{Procedure, backup_test, balance, batch, copy, import, launch, rebuild, recover, stack, update},
+    procedures::{
+        Procedure, backup_test, balance, batch, copy, import, launch, rebuild, recover, recover_pool, stack, update,
+    },
     service::Service,
     templates, uploads,
 };
@@ -43,6 +45,7 @@ pub(crate) fn router(service: &Service) -> Router {
     });
     stacks(&mut router, service);
     procedure::<TestBackup, _>(&mut router, service, backup_test::prepare);
+    procedure::<acp_wire_api::orchestrator::RecoverPool, _>(&mut router, service, recover_pool::prepare);
     procedure::<Balance, _>(&mut router, service, balance::prepare);
     procedure::<acp_wire_api::orchestrator::RecoverSite, _>(
         &mut router,

@@ -13,6 +13,7 @@ pub(crate) mod prune;
 pub(crate) mod rebuild;
 pub(crate) mod recover;
 pub(crate) mod recover_mirrors;
+pub(crate) mod recover_pool;
 pub(crate) mod recover_site;
 pub(crate) mod schedule_run;
 pub(crate) mod selftest;

@@ -19,6 +19,7 @@ use crate::{
         launch::{Fetch, FirstStart, NewSystem},
         rebuild::Rebuild,
         recover::{self, Recovery},
+        recover_pool::steps::PoolStep,
         recover_site,
         schedule_run::ScheduleRun,
         selftest::SelftestStep,
@@ -60,6 +61,7 @@ pub(crate) enum Step {
     DeleteCopy(BackupTest),
     Migrate(Migration),
     Recover(Recovery),
+    RecoverPool(PoolStep),
     PromoteMirror(Option<acp_wire_api::cluster::PromoteMirrorRequest>),
     RestoreRest(recover_site::Rest),
     RemoveLostNodes(Vec<Name>),
@@ -101,6 +103,7 @@ impl fmt::Display for Step {
             Self::PassTrial(_) => "open to clients",
             Self::FinishUpdate(_) | Self::FinishRecovery(_) | Self::Summarize(_) => "finish",
             Self::Recover(recovery) => return write!(f, "recover {}", recovery.row.name),
+            Self::RecoverPool(step) => return step.fmt(f),
             Self::RestoreRest(rest) => return write!(f, "recover {}", rest.source.path()),
             Self::PromoteMirror(_) => "take over mirror",
             Self::RemoveLostNodes(_) => "remove old nodes",
@@ -159,6 +162,7 @@ impl Step {
             Self::Recover(recovery) => recovery.run(calls).await,
             Self::PromoteMirror(request) => crate::procedures::recover_mirrors::promote(calls, request.as_ref()).await,
             Self::FinishRecovery(next) => recover::finish(calls, next),
+            Self::RecoverPool(step) => step.run(calls).await,
             Self::RestoreRest(rest) => rest.run(calls).await,
             Self::RemoveLostNodes(nodes) => recover_site::remove_nodes(calls, nodes).await,
             Self::RunSchedule(run) => run.run(calls).await,
@@ -208,6 +212,7 @@ impl Step {
             | Self::WaitForGuest(_)
             | Self::DeleteUpload(_)
             | Self::Recover(_)
+            | Self::RecoverPool(_)
             | Self::PromoteMirror(_)
             | Self::RestoreRest(_)
             | Self::RemoveLostNodes(_)

@@ -14,6 +14,7 @@ use acp_wire_api::{
     hub::{ExportKit, NodeRequest, Park, RoleRequest, RotateKey, SetRole},
     hypervisor::{MoveSystem, ShutdownSystem},
     network::{SetLink, SetLinkRequest},
+    orchestrator::{RecoverPool, pool::RecoverPoolRequest},
     remedy::{Request, abandon_job, cancel_job, restart_system, resume_job, view},
     storage::DeleteVolume,
 };
@@ -31,6 +32,7 @@ pub(crate) fn candidates(kind: Kind, name: &str, node: &Name) -> Vec<Remedy> {
         (Kind::Service, ..) => {
             vec![start_service(node, name), restart_service(node, name), service_log(node, name), roles()]
         }
+        (Kind::Pool, Ok(pool), _) => vec![recover_pool(&pool, node)],
         (Kind::Schedule, ..) => vec![protect(name, None)],
         (Kind::Pipeline, ..) => vec![start_pipeline(name)],
         (Kind::Ingress, ..) => vec![roles()],
@@ -258,6 +260,14 @@ pub(crate) fn recover_node(node: &Name) -> Remedy {
     request.with_command(format!("recover node {node}")).remedy("Recover", Risk::Destructive)
 }
 
+/// Lets a pool begin empty, and restores its data from backups. Later changes are lost.
+fn recover_pool(pool: &Name, node: &Name) -> Remedy {
+    let request = RecoverPoolRequest { name: pool.clone(), on: Some(node.clone()), no_start: false };
+    Request::of::<RecoverPool>(&request)
+        .with_command(format!("recover pool {pool} --on {node}"))
+        .remedy("Recover", Risk::Destructive)
+}
+
 pub(crate) fn undrain(node: &Name) -> Remedy {
     let request = Request::of::<UndrainNode>(&UndrainNodeRequest { node: node.clone() });
     request.with_command(format!("node undrain {node}")).remedy("Undrain", Risk::Safe)
@@ -372,6 +382,7 @@ pub fn examples() -> Vec<Remedy> {
         volumes(&node, "bulk"),
         systems(&node),
         park(&node),
+        recover_pool(&node, &node),
         undrain(&node),
         resume_upgrade(),
         skip_upgrade(&node),

@@ -63,6 +63,7 @@ pub const DELEGABLE_METHODS: &[&str] = &[
     storage::DeleteVolume::NAME,
     storage::ImportImage::NAME,
     storage::ReadCatalogue::NAME,
+    storage::ResetPool::NAME,
     storage::UploadImage::NAME,
     storage::WriteVolume::NAME,
     vmm::AttachProgram::NAME,

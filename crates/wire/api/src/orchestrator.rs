@@ -1,6 +1,7 @@
 //! `acp.orchestrator`: procedures that consist of several changes.
 
 pub mod import;
+pub mod pool;
 pub mod stack;
 pub mod template;
 
@@ -95,6 +96,9 @@ interface! {
     /// Continues the systems of a lost node on other nodes, each from its newest replica or backup. Later changes are lost. The
     /// caller confirms that the node is off; otherwise its systems run twice. A recovery is never undone; repeat it after a failure.
     Once RecoverNode(RecoverNodeRequest) -> StartedJob | RecoveryPlan, Admin, [], node name => POST recoverNode "/nodes/{node}/recover";
+    /// Lets a failed pool begin empty after its disk was replaced, and restores its disks, shares and images from their newest
+    /// backups. Later changes are lost. The systems keep their identities. A recovery is never undone; repeat it after a failure.
+    Once RecoverPool(pool::RecoverPoolRequest) -> StartedJob | RecoveryPlan, Admin, [], pool name => POST recoverPool "/pools/{name}/recover";
     /// Brings back the images, shares and systems of a lost site whose configuration was restored, and removes its old nodes.
     Once RecoverSite(RecoverSiteRequest) -> StartedJob | RecoveryPlan, Admin, [], cluster => POST recoverSite "/site/recover";
     /// Runs a schedule for backups or replicas now, on all nodes. It fails if any part fails.

@@ -388,6 +388,23 @@ fn part(what: &str, name: &str) -> Result<Name, String> {
 pub enum RecoverVerb {
     /// Bring back a lost site on this empty host: its configuration, users, images, shares and systems
     Site(SiteArgs),
+    /// Let a failed pool begin empty on its new disk, and restore its disks and shares from their newest backups
+    Pool {
+        /// The pool
+        name: Name,
+        /// Node that has lost the data [default: the one on which the pool has failed]
+        #[arg(long, value_name = "NODE")]
+        on: Option<Name>,
+        /// Leave the systems off [default: start those that ran]
+        #[arg(long)]
+        no_start: bool,
+        /// Show what is restored from which time, and change nothing
+        #[arg(long)]
+        plan: bool,
+        /// Whether to wait.
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Continue the systems of a lost node on other nodes, each from its mirror, or its newest replica or backup
     Node {
         /// The node, which must be powered off

@@ -12,7 +12,7 @@ use acp_wire_api::{
     Empty, agent,
     cluster::{RecoverSiteRequest, RecoveryPlan},
     hub::{CreateToken, CreateTokenRequest, RestoreSite, RestoreSiteRequest},
-    orchestrator::RecoverSite,
+    orchestrator::{RecoverPool, RecoverSite, pool::RecoverPoolRequest},
 };
 use acp_wire_api::{
     cluster::{RecoverNodeRequest, RecoveredSystem},
@@ -23,7 +23,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::procedure;
-use crate::{args::RecoverVerb, error::say, output::now_ms, session::Session};
+use crate::{
+    args::{RecoverVerb, Wait},
+    error::say,
+    output::now_ms,
+    session::Session,
+};
 
 /// Time for which other hosts can join, and the interval in which they are counted.
 const JOIN_LIMIT: Duration = Duration::from_secs(24 * 3600);
@@ -34,6 +39,9 @@ const INCOMPLETE: u8 = 1;
 pub(super) async fn run(session: &mut Session, verb: RecoverVerb) -> Result<u8, Failure> {
     let (name, systems, on, no_start, is_plan, wait) = match verb {
         RecoverVerb::Site(arguments) => return site(session, arguments).await,
+        RecoverVerb::Pool { name, on, no_start, plan, wait } => {
+            return pool(session, RecoverPoolRequest { name, on, no_start }, plan, wait).await;
+        }
         RecoverVerb::Node { name, systems, on, no_start, plan, wait } => (name, systems, on, no_start, plan, wait),
     };
     let (request, acp) = (RecoverNodeRequest { name: name.clone(), systems, on, no_start }, session.patient());
@@ -53,6 +61,24 @@ pub(super) async fn run(session: &mut Session, verb: RecoverVerb) -> Result<u8, 
          snapshots that the copies lack"
     ))?;
     procedure::run::<RecoverNode>(session, &acp, request, wait).await
+}
+
+async fn pool(session: &mut Session, request: RecoverPoolRequest, is_plan: bool, wait: Wait) -> Result<u8, Failure> {
+    let (name, acp) = (request.name.clone(), session.patient());
+    let plan = acp.service(ORCHESTRATOR)?.plan::<RecoverPool>(request.clone()).await?;
+    let (found, effects) = (plan.details::<RecoverPool>()?, plan.effects.join("\n"));
+    if is_plan || effects.is_empty() {
+        plan.warnings.iter().for_each(|warning| say(&format!("note: {warning}")));
+        let text = if effects.is_empty() { format!("pool {name} works, and lacks no disk") } else { effects };
+        session.out.done(&text, &found)?;
+        return Ok(if found.systems.iter().all(|row| row.problem.is_empty()) { crate::DONE } else { INCOMPLETE });
+    }
+    say(&effects);
+    plan.warnings.iter().for_each(|warning| say(&format!("note: {warning}")));
+    session.confirm(&format!(
+        "confirm that the data of pool {name} is lost, with its snapshots and all changes since these backups"
+    ))?;
+    procedure::run::<RecoverPool>(session, &acp, request, wait).await
 }
 
 /// Has the hub restore the configuration, and the orchestrator the data. Both continue where an earlier attempt has ended.

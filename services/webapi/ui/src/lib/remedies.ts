@@ -112,6 +112,7 @@ export function linkOf(remedy: Remedy): Target | undefined {
   if (remedy.type === "view") return targetOf(remedy);
   const pages: Record<string, Target> = {
     recoverNode: { to: remedy.path?.replace(/^\/v1|\/recover$/g, "") ?? "" },
+    recoverPool: pageOf("pool", remedy.path?.split("/").at(-2) ?? ""),
     createRepository: { to: "/objects/repository", search: { open: "new" } },
     rotateKey: { to: "/access" },
   };

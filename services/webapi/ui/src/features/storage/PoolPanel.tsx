@@ -25,6 +25,7 @@ import { isOff } from "../../lib/states";
 import { ObjectActions } from "../objects";
 import { DeleteDialog } from "../trash";
 import { Upload, type Uploaded } from "./ImportImage";
+import { RecoverPool } from "./RecoverPool";
 
 const newVolume = (pool: string, node: string): Question =>
   ask({
@@ -108,7 +109,9 @@ export function PoolPanel({
   node: string | undefined;
   close: () => void;
 }) {
-  const mayWrite = may(useConnection().identity?.scope, "write");
+  const scope = useConnection().identity?.scope;
+  const mayWrite = may(scope, "write");
+  const failed = may(scope, "admin") ? pool.places.filter((one) => one.state === "failed") : [];
   const place =
     pool.places.find((one) => one.node === node) ??
     [...counted(pool)].sort((a, b) => usageOf(b).used - usageOf(a).used)[0];
@@ -116,6 +119,9 @@ export function PoolPanel({
     <Panel title={place && pool.places.length > 1 ? `${pool.name} on ${place.node}` : pool.name} close={close}>
       <Tags resource={pool} />
       {place && <Filling pool={pool} place={place} />}
+      {failed.map((one) => (
+        <RecoverPool key={one.node} name={pool.name} node={one.node} />
+      ))}
       <div className="row wrap">
         {place?.state === "ready" && <FormButton question={newVolume(pool.name, place.node)} look="s" />}
         {mayWrite && place?.state === "ready" && <UploadVolume pool={pool.name} node={place.node} />}

@@ -1,0 +1,317 @@
+//! Plans the recovery of a pool whose disk was replaced: it begins empty, and gets its data from the backups.
+//!
+//! **Invariants**: only lost data is restored, so the job can be repeated. No system is stopped before the pool works again.
+
+pub(crate) mod steps;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use acp_base::{Failure, Name, WallTime, listed};
+use acp_client::Connection;
+use acp_wire_api::{
+    cluster::{RecoveredSystem, RecoveryPlan, RecoverySource},
+    orchestrator::{RecoverPool, pool::RecoverPoolRequest},
+    plan::Plan,
+    storage::{PoolRequest, ResetPool},
+};
+use acp_wire_model::{
+    Kind, Object,
+    image::ImageSpec,
+    notes::Notes,
+    object::Facet,
+    pool::{PoolSpec, PoolState, PoolStatus},
+    replica::ReplicaStatus,
+    repository::{BackupKind, NO_BACKUP},
+    share::ShareSpec,
+    system::{PowerIntent, SystemSpec, SystemState, SystemStatus},
+};
+
+use self::steps::{PoolStep, PoolUser};
+use super::{
+    Procedure,
+    copies::{Copies, Source},
+};
+use crate::{
+    calls::{STORAGE, optional, spec_of, to_name},
+    steps::Step,
+};
+
+/// Maximum number of names in a message.
+const NAMES_MAX: usize = 10;
+
+pub(crate) async fn prepare(acp: Connection, request: RecoverPoolRequest) -> Result<Procedure, Failure> {
+    let pool = acp.objects().get(Kind::Pool, request.name.as_str()).await?;
+    let (name, offline) = (to_name(&pool.name)?, acp.nodes().offline().await);
+    let statuses = pool.slots.iter().filter(|slot| slot.facet == Facet::Status).filter_map(|slot| {
+        let status: PoolStatus = serde_json::from_value(slot.data.clone()).ok()?;
+        Some((slot.node()?.parse().ok().filter(|node| !offline.contains(node))?, status.state == PoolState::Failed))
+    });
+    let is_shared = pool.spec_as::<PoolSpec>().is_ok_and(|spec| spec.shared);
+    let nodes = select_nodes(&name, is_shared, statuses.collect(), request.on.as_ref())?;
+    let mut survey = Survey::new(Copies::new(&acp, None).await?, name.clone(), is_shared).await?;
+    for (node, _has_failed) in nodes.iter().filter(|(_node, has_failed)| **has_failed) {
+        let reset = acp.on(Some(node)).service(STORAGE)?.plan::<ResetPool>(PoolRequest { name: name.clone() }).await?;
+        survey.plan.effects.extend(reset.effects);
+        survey.resets.push(PoolStep::Reset { pool: name.clone(), node: node.clone() });
+        for share in survey.shares.keys().cloned().collect::<Vec<_>>() {
+            survey.add_share(node, &share).await?;
+        }
+    }
+    for system in acp.systems().list().await? {
+        let spec = spec_of(&system)?;
+        if let Some(has_failed) = nodes.get(&spec.node) {
+            survey.add_system(&system, spec, *has_failed).await?;
+        }
+    }
+    let on = request.on.map(|node| format!(" --on {node}")).unwrap_or_default();
+    Ok(survey.finish(request.no_start, format!("to continue with the lost disks: acpctl recover pool {name}{on}")))
+}
+
+/// Selects the nodes to work on. `failed` and the result say for each node whether the pool has failed there.
+fn select_nodes(
+    pool: &Name,
+    is_shared: bool,
+    mut failed: BTreeMap<Name, bool>,
+    on: Option<&Name>,
+) -> Result<BTreeMap<Name, bool>, Failure> {
+    let (broken, working): (Vec<Name>, Vec<Name>) = failed.keys().cloned().partition(|node| failed[node]);
+    let chosen = match (on, broken.as_slice()) {
+        (Some(node), _) if !failed.contains_key(node) => {
+            return Err(Failure::precondition(format!("pool {pool} is not on {node}, or that node is offline")));
+        }
+        (_, [_, ..]) if is_shared && !working.is_empty() => {
+            return Err(Failure::precondition(format!(
+                "the shared pool {pool} works on {}, so its data is not lost; see: acpctl pool show {pool}",
+                listed(&working, NAMES_MAX)
+            )));
+        }
+        _ if is_shared => None,
+        (None, []) => None,
+        (Some(node), _) | (None, [node]) => Some(node),
+        (None, several) => {
+            let several = listed(several, NAMES_MAX);
+            return Err(Failure::invalid(format!("pool {pool} has failed on {several}: choose one with --on NODE")));
+        }
+    };
+    failed.retain(|node, _has_failed| chosen.is_none_or(|chosen| chosen == node));
+    Ok(failed)
+}
+
+/// A system that has lost data.
+struct AffectedSystem {
+    user: PoolUser,
+    spec: SystemSpec,
+    row: RecoveredSystem,
+    /// Its lost disks.
+    disks: Vec<Name>,
+    backup: Option<Source>,
+}
+
+/// Collects what the pool has lost, and the backups of it.
+struct Survey<'a> {
+    copies: Copies<'a>,
+    pool: Name,
+    is_shared: bool,
+    /// The shares in the pool.
+    shares: BTreeMap<Name, (Object, ShareSpec)>,
+    replicas: Vec<ReplicaStatus>,
+    plan: Plan,
+    resets: Vec<PoolStep>,
+    /// Backups of shares and images, by their paths and nodes.
+    data: BTreeMap<(String, Name), Source>,
+    systems: Vec<AffectedSystem>,
+}
+
+impl<'a> Survey<'a> {
+    async fn new(copies: Copies<'a>, pool: Name, is_shared: bool) -> Result<Self, Failure> {
+        let objects = copies.acp.objects();
+        let shares = objects.list(Kind::Share, Vec::new()).await?.into_iter().filter_map(|share| {
+            let spec = share.spec_as::<ShareSpec>().ok().filter(|spec| spec.pool == pool && spec.path.is_none())?;
+            Some((share.name.parse().ok()?, (share, spec)))
+        });
+        let shares = shares.collect();
+        let replicas = objects.list(Kind::Replica, Vec::new()).await?.iter().filter_map(Object::status_as).collect();
+        let (plan, resets, data, systems) = Default::default();
+        Ok(Self { copies, pool, is_shared, shares, replicas, plan, resets, data, systems })
+    }
+
+    /// Adds the files of a share on a node. Returns whether they are lost, although the share should have had a backup.
+    async fn add_share(&mut self, node: &Name, name: &Name) -> Result<bool, Failure> {
+        let is_here = |spec: &ShareSpec| spec.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
+        let found = self.shares.get(name).filter(|(_share, spec)| spec.volume.is_none() && is_here(spec));
+        let (Some((share, _spec)), path) = (found, BackupKind::Share.path(name)) else { return Ok(false) };
+        if self.data.keys().any(|(known, there)| *known == path && (self.is_shared || there == node)) {
+            return Ok(false);
+        }
+        if let Some(source) = self.copies.of_share(node, share, node).await? {
+            self.data.insert((path, node.clone()), source);
+            return Ok(false);
+        }
+        let warning = format!("share {name} has no backup, and is empty on {node}");
+        self.plan.warnings.extend((!self.plan.warnings.contains(&warning)).then_some(warning));
+        Ok(!Notes::of(&share.spec).tags.0.keys().any(|tag| tag.as_str() == NO_BACKUP))
+    }
+
+    async fn add_images(&mut self, spec: &SystemSpec) -> Result<(), Failure> {
+        for name in spec.images_to_start() {
+            let image = self.copies.acp.objects().get(Kind::Image, name.as_str()).await?;
+            if image.spec_as::<ImageSpec>().is_ok_and(|image| image.pool == self.pool)
+                && let Some(source) = self.copies.of(&spec.node, BackupKind::Image, &name).await?.into_iter().next()
+            {
+                self.data.insert((source.path(), spec.node.clone()), source);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the disks of a system whose volumes the pool lacks, or will lack after its reset.
+    async fn lost_disks(&self, spec: &SystemSpec, has_failed: bool) -> Result<Vec<Name>, Failure> {
+        let (mut lost, home) = (Vec::new(), self.copies.acp.on(Some(&spec.node)));
+        for (name, (pool, volume)) in spec.disks.0.iter().filter_map(|(name, disk)| Some((name, disk.place()?))) {
+            let path = format!("{pool}/{volume}");
+            if *pool == self.pool && (has_failed || optional(home.objects().get(Kind::Volume, &path).await)?.is_none())
+            {
+                lost.push(name.clone());
+            }
+        }
+        Ok(lost)
+    }
+
+    async fn add_system(&mut self, system: &Object, spec: SystemSpec, has_failed: bool) -> Result<(), Failure> {
+        let (name, status) = (to_name(&system.name)?, system.status_as::<SystemStatus>());
+        if status.as_ref().is_some_and(|status| status.state == SystemState::Deleting) {
+            return Ok(());
+        }
+        let disks = self.lost_disks(&spec, has_failed).await?;
+        let shares: Vec<Name> =
+            spec.shares.0.keys().filter(|share| self.shares.contains_key(*share)).cloned().collect();
+        if has_failed || !disks.is_empty() {
+            self.add_images(&spec).await?;
+        }
+        if disks.is_empty() && (!has_failed || shares.is_empty()) {
+            return Ok(());
+        }
+        let (backup, mut problem) = match disks.is_empty() {
+            true => (None, String::new()),
+            false => self.choose_backup(system, &spec.node).await?,
+        };
+        for share in &shares {
+            if self.add_share(&spec.node, share).await? && problem.is_empty() {
+                problem = format!(
+                    "it stays off, because share {share} has no backup; when its files are back: acpctl start {name}"
+                );
+            }
+        }
+        // An earlier recovery has stopped it.
+        let has_run = !has_failed && backup.as_ref().is_some_and(|backup| backup.was_running);
+        let start = problem.is_empty() && (has_run || status.is_some_and(|status| status.intent == PowerIntent::On));
+        let source = backup.as_ref().map(|backup| RecoverySource {
+            repository: Some(backup.repository.clone()),
+            taken_ms: backup.taken_ms,
+            restore_point: None,
+        });
+        let target = (disks.is_empty() || backup.is_some()).then(|| spec.node.clone());
+        let row = RecoveredSystem { name: name.clone(), source, target, start, problem };
+        let user = PoolUser { system: system.uid, name, node: spec.node.clone(), shares };
+        self.systems.push(AffectedSystem { user, spec, row, disks, backup });
+        Ok(())
+    }
+
+    /// Returns the newest backup of a system, or the reason why none is restored.
+    async fn choose_backup(&self, system: &Object, node: &Name) -> Result<(Option<Source>, String), Failure> {
+        let name = to_name(&system.name)?;
+        let backup = self.copies.of(node, BackupKind::System, &name).await?.into_iter().next();
+        let own = self.replicas.iter().filter(|replica| replica.system_uid == system.uid);
+        let replica = own.filter_map(|replica| Some((replica.taken_ms?, &replica.node))).max();
+        // The next transfer would replace the replica by the older data.
+        let newer =
+            replica.filter(|(taken_ms, _node)| backup.as_ref().is_none_or(|backup| backup.taken_ms < *taken_ms));
+        let problem = match (newer, &backup) {
+            (None, Some(_backup)) => return Ok((backup, String::new())),
+            (None, None) => format!("it has no backup; to give it up: acpctl system delete {name}"),
+            (Some((_taken_ms, holder)), _) => {
+                let older = backup
+                    .iter()
+                    .map(|one| format!("; for the older backup: acpctl backup restore {}/{name}", one.repository));
+                format!(
+                    "its newest copy is the replica on {holder}; to continue from it, power off {node}, and then: acpctl \
+                     recover node {node} --systems {name}{}",
+                    older.collect::<String>()
+                )
+            }
+        };
+        Ok((None, problem))
+    }
+
+    fn finish(self, no_start: bool, advice: String) -> Procedure {
+        let Self { pool, mut plan, resets: mut steps, data, mut systems, .. } = self;
+        steps.extend(systems.iter().map(|one| PoolStep::Stop(one.user.clone())));
+        for ((path, node), source) in data {
+            plan.effects.push(format!("{path} gets the data of {} on {node}", WallTime(source.taken_ms)));
+            steps.push(PoolStep::RestoreData { node, source });
+        }
+        for AffectedSystem { user, row, disks, backup, .. } in &mut systems {
+            row.start &= !no_start;
+            let restored = backup.as_ref().map(|backup| {
+                format!(", and gets the data of {} for disk {}", WallTime(backup.taken_ms), listed(disks, NAMES_MAX))
+            });
+            let start = if row.start { "; then it is started" } else { "" };
+            plan.effects.push(format!("system {} is shut down{}{start}", row.name, restored.unwrap_or_default()));
+            plan.warnings.extend((!row.problem.is_empty()).then(|| format!("system {}: {}", row.name, row.problem)));
+            steps.push(PoolStep::RestoreDisks {
+                user: user.clone(),
+                backup: backup.clone(),
+                problem: row.problem.clone(),
+            });
+        }
+        steps.extend(start_order(&systems).into_iter().map(PoolStep::Start));
+        let mut steps: Vec<Step> = steps.into_iter().map(Step::RecoverPool).collect();
+        steps.extend((!steps.is_empty()).then_some(Step::FinishRecovery(advice)));
+        let objects = systems.iter().map(|one| one.user.system).collect();
+        let details = RecoveryPlan { systems: systems.into_iter().map(|one| one.row).collect() };
+        let plan =
+            plan.with_details::<RecoverPool>(&details).without_checking("the new disk, and the data in the backups");
+        Procedure { verb: "pool-recover", object: (Kind::Pool, pool.to_string()), objects, steps, undone: None, plan }
+    }
+}
+
+/// Lists the systems to start, each after its dependencies.
+fn start_order(systems: &[AffectedSystem]) -> Vec<PoolUser> {
+    let (mut open, mut order) = (Vec::from_iter(systems.iter().filter(|one| one.row.start)), Vec::new());
+    while !open.is_empty() {
+        let waiting: BTreeSet<&Name> = open.iter().map(|one| &one.row.name).collect();
+        let is_free =
+            |one: &&AffectedSystem| one.spec.container.depends_on.0.keys().all(|other| !waiting.contains(other));
+        let next = open.iter().position(is_free).unwrap_or_default();
+        order.push(open.remove(next).user.clone());
+    }
+    order
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_is_meant_gives_up_its_data() {
+        let name = |text: &str| -> Name { text.parse().expect("a name") };
+        let select = |is_shared, failed: [bool; 2], on: Option<&str>| {
+            let states = [name("n1"), name("n2")].into_iter().zip(failed).collect();
+            let nodes = select_nodes(&name("bulk"), is_shared, states, on.map(name).as_ref()).ok()?;
+            Some(
+                nodes
+                    .into_iter()
+                    .filter(|(_node, has_failed)| *has_failed)
+                    .map(|(node, _)| node.to_string())
+                    .collect::<String>(),
+            )
+        };
+        assert_eq!(select(false, [false, true], None).as_deref(), Some("n2"));
+        assert_eq!(select(false, [false, true], Some("n1")).as_deref(), Some(""));
+        assert_eq!(select(false, [true, true], None), None);
+        assert_eq!(select(false, [true, true], Some("n1")).as_deref(), Some("n1"));
+        assert_eq!(select(false, [true, true], Some("n9")), None);
+        assert_eq!(select(true, [false, true], Some("n2")), None, "n1 still has the data");
+        assert_eq!(select(true, [true, true], Some("n2")).as_deref(), Some("n1n2"));
+    }
+}
