@@ -22,6 +22,7 @@ mod packages;
 mod peers;
 mod persist;
 mod placing;
+mod project_mounts;
 mod proposer;
 mod purger;
 mod replica;

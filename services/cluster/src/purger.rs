@@ -84,6 +84,9 @@ pub(crate) async fn run(leader: Upgrader, drain: CancellationToken) {
                 if let Err(failure) = crate::usage::round(&leader).await {
                     tracing::debug!(%failure, "cannot record the usage of projects yet");
                 }
+                if let Err(failure) = crate::project_mounts::round(&leader).await {
+                    tracing::debug!(%failure, "cannot include the mounts of stacks in backups yet");
+                }
             }
         }
     };

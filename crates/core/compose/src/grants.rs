@@ -7,7 +7,9 @@ use acp_wire_model::{
     Kind,
     notes::NOTES,
     repository::NO_BACKUP,
-    share::{PUBLIC_PATHS, can_be_granted},
+    share::{PUBLIC_PATHS, ShareSpec, can_be_granted},
+    stack::{PROJECT_FILES_TAG, is_in_project},
+    system::{SharedSpec, SystemSpec},
 };
 use serde_json::{Value, json};
 
@@ -53,15 +55,12 @@ impl Translator<'_> {
             }
         }
         // A directory comes before the paths below it.
-        for (path, (key, is_read_only)) in wanted {
+        for (&path, &(key, is_read_only)) in &wanted {
             if self.grant_of(path, is_read_only).is_some() {
                 continue;
             }
             self.need_grant(if is_read_only { format!("{path} (read-only)") } else { path.clone() });
             let mut spec = json!({ "path": path, "nodes": [self.node], "read_only": is_read_only });
-            if is_read_only {
-                spec[NOTES]["tags"][NO_BACKUP] = json!("");
-            }
             let inside = Path::new(path).strip_prefix(&self.source.directory).ok().and_then(Path::to_str);
             let name = self.named(
                 &format!("{}-{}", self.short(self.name), inside.filter(|rest| !rest.is_empty()).unwrap_or(path)),
@@ -71,8 +70,33 @@ impl Translator<'_> {
             let is_taken = self.existing(Kind::Share, &name).is_some_and(|old| old.spec["path"] != path.as_str())
                 || mounts.iter().any(|mount| mount.volume() == Some(&name));
             let name = if is_taken { self.named(&format!("{}{path}", self.short(self.name)), PART_MAX) } else { name };
+            let is_of_project =
+                |other: &&String| Path::new(other).starts_with(path) && is_in_project(other, &self.source.directory);
+            if is_read_only && wanted.keys().any(is_of_project) {
+                spec[NOTES]["tags"][PROJECT_FILES_TAG] = json!("");
+            } else if is_read_only {
+                // It is the data of somebody else, and often huge, like a library of films.
+                spec[NOTES]["tags"][NO_BACKUP] = json!("");
+                self.result.report.notes.push(format!(
+                    "{path} is only read and is outside the project, so backups leave it out; to include it: acpctl share set \
+                     {name} --unset tag.{NO_BACKUP}"
+                ));
+            }
             self.declare(key, Kind::Share, &name, spec);
         }
+    }
+
+    /// Returns the share that a recovery has given a system in place of this one, because the path had other files.
+    fn stand_in(&self, mount: &Mount<'_>, share: &Name) -> Option<Name> {
+        let old: SystemSpec = self.existing(Kind::System, &mount.system)?.spec_as().ok()?;
+        let is_it = |(name, used): &(Name, SharedSpec)| {
+            name.as_str().starts_with(&format!("{}-", self.short(share)))
+                && used.mounts().iter().any(|old| old.mount == mount.target)
+                && self
+                    .existing(Kind::Share, name)
+                    .is_some_and(|old| old.spec_as::<ShareSpec>().is_ok_and(|old| old.path.is_none()))
+        };
+        old.shares.0.into_iter().find(is_it).map(|(name, _used)| name)
     }
 
     pub(crate) fn mount_path(&mut self, mount: &Mount<'_>, path: &str, spec: &mut Value) {
@@ -83,6 +107,11 @@ impl Translator<'_> {
         } else if let Some((share, rest)) = self.grant_of(path, mount.is_read_only).filter(|_| is_possible(path)) {
             if self.existing(Kind::Share, &share).is_some_and(|share| !self.is_own(share)) {
                 self.result.report.notes.push(format!("{} mounts {path}, which share {share} grants", mount.system));
+            }
+            if let Some(stand_in) = self.stand_in(mount, &share) {
+                mount.key.changed(format!(
+                    "since a recovery, the service has its files in share {stand_in}; it gets those in {path} of the node instead"
+                ));
             }
             let below = Path::new(&rest).join(mount.subpath.as_deref().unwrap_or_default());
             mount.add_share(spec, &share, below.display().to_string().trim_end_matches('/'));

@@ -116,6 +116,7 @@ pub fn translate(name: &Name, project: &Project, source: &StackSource, cluster: 
         host: Some(node.clone()),
         config: Some(project.document.to_string().into()),
         source: source.keep.then(|| serde_json::json!(source).to_string().into()),
+        restores_source: false,
         accepted: Vec::new(),
         copies: old.copies || source.copy,
         ..old.clone()

@@ -120,6 +120,32 @@ mod tests {
     }
 
     #[test]
+    fn read_only_mounts_of_the_project_are_backed_up_and_others_are_named() {
+        let bind = |source: &str| json!({ "type": "bind", "source": source, "target": source, "read_only": true });
+        let left_out = |paths: &[&str]| {
+            let volumes = Vec::from_iter(paths.iter().copied().map(bind));
+            let all = shop(&json!({ "web": { "image": "nginx", "volumes": volumes } }), &json!({}), None);
+            let tagged = all.objects.values().filter(|spec| spec["notes"]["tags"]["no-backup"].is_string());
+            (Vec::from_iter(tagged.map(|spec| spec["path"].clone())), all.report.notes.join("\n"))
+        };
+        let (paths, notes) = left_out(&["/srv/shop/sql", "/srv/shop-films"]);
+        assert_eq!(paths, ["/srv/shop-films"]);
+        assert!(notes.contains("/srv/shop-films is only read") && !notes.contains("sql"), "{notes}");
+        assert_eq!(left_out(&["/srv", "/srv/shop/sql"]), (Vec::new(), String::new()), "one share grants both");
+    }
+
+    #[test]
+    fn files_that_a_recovery_has_put_into_another_share_are_not_dropped_silently() {
+        let volumes = [json!({ "type": "bind", "source": "/srv/shop/uploads", "target": "/up" })];
+        let services = json!({ "web": { "image": "nginx", "volumes": volumes } });
+        let mut first = shop(&services, &json!({}), None);
+        first.objects.insert((Kind::Share, stack_name("shop-uploads-n2")), json!({}));
+        first.objects.entry((Kind::System, stack_name("shop-web"))).or_default()["shares"] =
+            json!({ "shop-uploads-n2": { "mount": "/up" } });
+        assert_eq!(not_same(&shop(&services, &json!({}), Some(&first))), ["Changed services.web.volumes.0"]);
+    }
+
+    #[test]
     fn an_interrupted_copy_is_repeated_and_a_finished_one_is_not() {
         let services = json!({ "db": { "image": "postgres", "volumes": [{ "type": "volume", "source": "data", "target": "/data" }] } });
         let data = json!({ "docker_volumes": { "shop_data": 20_u64 << 30 } });

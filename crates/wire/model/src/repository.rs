@@ -26,6 +26,12 @@ pub const CONFIGURATION: &str = "config";
 /// Tag of a share, an image or a system that needs no backup.
 pub const NO_BACKUP: &str = "no-backup";
 
+/// Tag of a share whose path a recovery could not fill. Its guests do not start while the path is missing.
+pub const MUST_EXIST: &str = "must-exist";
+
+/// Tag of a share whose path a recovery has filled. Its value has the IDs of the node and of the backup.
+pub const RESTORED: &str = "restored";
+
 /// Time by which a backup or a replica may be ahead of a clock before its time counts as wrong.
 pub const CLOCK_TOLERANCE_MS: u64 = 300_000;
 

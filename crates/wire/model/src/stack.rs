@@ -14,6 +14,14 @@ use crate::{
 /// Tag of the objects of a stack. Its value is the name of the stack.
 pub const STACK_TAG: &str = "stack";
 
+/// Tag of a read-only share with files of its stack's project. A tag `no-backup` beside it is the choice of a user.
+pub const PROJECT_FILES_TAG: &str = "project-files";
+
+/// Returns whether a path is in the directory of a compose project.
+pub fn is_in_project(path: impl AsRef<std::path::Path>, directory: &str) -> bool {
+    !directory.is_empty() && path.as_ref().starts_with(directory)
+}
+
 /// Returns the notes of a system for its copy, which is no part of a stack.
 pub fn notes_of_copy(system: &crate::Object) -> serde_json::Value {
     let mut notes = system.spec[crate::notes::NOTES].clone();
@@ -35,9 +43,12 @@ pub struct StackSpec {
     /// Its files as Docker Compose has resolved them, in JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<Secret>,
-    /// Its files and variables as they were sent, in JSON. Only the web interface asks for them to be stored.
+    /// Its files and variables as they were sent, in JSON. They are stored for the web interface, and for root on a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<Secret>,
+    /// Whether the files in `source` were on a node, so that a recovery writes them to the new one. Only admins can set this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restores_source: bool,
     /// The image that the file names for each of its systems.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
@@ -58,7 +69,8 @@ pub struct StackSpec {
 impl Resource for StackSpec {
     const KIND: Kind = Kind::Stack;
     const OWNER: &'static str = "orchestrator";
-    const OPEN_FIELDS: &'static str = "directory host config source images accepted volumes copied copies";
+    const OPEN_FIELDS: &'static str =
+        "directory host config source restores_source images accepted volumes copied copies";
     type Status = NoStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] =

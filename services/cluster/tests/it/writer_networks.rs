@@ -28,6 +28,7 @@ async fn a_writer_cannot_capture_the_traffic_of_a_node_or_leave_the_isolation() 
         (Kind::Network, "six", json!({ "address": "10.78.1.1/24", "address6": "2001:db8::1/64" }), "address6: "),
         (Kind::Network, "wire", json!({ "uplink": "eth0" }), "uplink: "),
         (Kind::Network, "dmz", json!({ "trunk": "wire", "vlan": 4 }), "trunk: "),
+        (Kind::Stack, "shop", json!({ "source": "{}", "restores_source": true }), "restores_source: "),
         (Kind::System, "monitor", system(json!({ "management": true })), "nics.lan: management: "),
         (Kind::System, "router", system(json!({ "trusted": true })), "nics.lan: trusted: "),
         (Kind::System, "proxy", system(json!({ "forwards": { "a": "443:443" } })), "forwarding port 443 "),

@@ -86,6 +86,12 @@ impl WriterLimits {
             (Some(Spec::Network(old)), None) => check_private(old),
             (Some(Spec::System(old)), Some(Spec::System(new))) => check_system(Some(old), new),
             (None, Some(Spec::System(new))) => check_system(None, new),
+            (old, Some(Spec::Stack(new))) if new.restores_source => match old {
+                Some(Spec::Stack(old)) if old.restores_source && old.source == new.source => Ok(()),
+                _ => Err(denied(
+                    "restores_source: this needs the scope admin, because a recovery writes the files to a node; leave it out".to_owned(),
+                )),
+            },
             _ => Ok(()),
         }
     }

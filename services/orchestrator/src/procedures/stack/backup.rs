@@ -94,12 +94,13 @@ impl Transfer {
     }
 }
 
-/// Returns the backups of some containers and of the directories, and sentences about the mounts that they leave out.
+/// Returns the backups of some containers and of the directories, and sentences about the mounts that they leave out. A restore
+/// leaves out the directories that are only read, because their changes are the user's own work.
 fn parts<'a>(
     chosen: &'a Selection,
     systems: impl Iterator<Item = (&'a Object, Option<Name>)>,
     repository: &Name,
-    keep_ms: Option<u64>,
+    (is_restore, keep_ms): (bool, Option<u64>),
 ) -> Result<(Vec<Transfer>, Vec<String>), Failure> {
     let transfer = |object: &Object, kind, user: &Object, disk| {
         let of = CreateBackupRequest {
@@ -113,6 +114,14 @@ fn parts<'a>(
     };
     let mut all = systems.map(|(member, disk)| transfer(member, None, member, disk)).collect::<Result<Vec<_>, _>>()?;
     let mut directories = chosen.directories()?;
+    for (member, _disk) in chosen.parts.iter().filter(|(_member, disk)| disk.is_none() && !is_restore) {
+        let mounted = spec_of(member)?.shares.0;
+        for share in chosen.stack.shares.iter().filter(|share| mounted.keys().any(|name| name.as_str() == share.name)) {
+            if directories.iter().all(|(known, _user)| known.uid != share.uid) {
+                directories.push((share, member));
+            }
+        }
+    }
     directories
         .retain(|(share, _writer)| share.spec[NOTES]["tags"][NO_BACKUP].is_null() && share.spec["volume"].is_null());
     for (share, writer) in &directories {
@@ -124,10 +133,8 @@ fn parts<'a>(
             && chosen.systems().all(|member| disk_with(member, share).is_none())
     };
     let warning = |share: &Object| {
-        format!(
-            "share {} is left out: it is only read, has the tag {NO_BACKUP}, or is a disk outside the stack",
-            share.name
-        )
+        let read = if is_restore { "is only read, " } else { "" };
+        format!("share {} is left out: it {read}has the tag {NO_BACKUP}, or is a disk outside the stack", share.name)
     };
     Ok((all, chosen.stack.shares.iter().filter(is_left_out).map(warning).collect()))
 }
@@ -135,7 +142,7 @@ fn parts<'a>(
 pub(crate) async fn prepare_backup(acp: Connection, request: BackUpStackRequest) -> Result<Procedure, Failure> {
     let chosen = Selection::read(&acp, &request.name, request.system.as_ref()).await?;
     let (mut all, mut warnings) =
-        parts(&chosen, chosen.systems().map(|member| (member, None)), &request.repository, request.keep_ms)?;
+        parts(&chosen, chosen.systems().map(|member| (member, None)), &request.repository, (false, request.keep_ms))?;
     for transfer in &all {
         acp.on(Some(&transfer.node)).service(BACKUP)?.plan::<CreateBackup>(transfer.of.clone()).await?;
     }
@@ -165,7 +172,7 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
     let chosen = Selection::read(&acp, &name, only.as_ref()).await?;
     let (stack, shares, mut effects) = (&chosen.stack, chosen.directories()?, Vec::new());
     let (mut all, mut warnings) =
-        parts(&chosen, chosen.parts.iter().map(|(member, disk)| (member, disk.clone())), &repository, None)?;
+        parts(&chosen, chosen.parts.iter().map(|(member, disk)| (member, disk.clone())), &repository, (true, None))?;
     if !restart && !chosen.users.active(&acp, None).await?.groups.is_empty() {
         return Err(Failure::precondition(format!(
             "stack {name} runs; add --restart, or first: acpctl stack stop {name}"
