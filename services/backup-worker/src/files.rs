@@ -4,6 +4,7 @@
 //! Each message is a line of JSON, followed by the bytes that it announces.
 
 pub(crate) mod helper;
+pub(crate) mod single;
 
 use std::{
     io::{self, BufRead as _, BufReader, Read as _, Write as _},

@@ -4,7 +4,7 @@ use crate::{
     backup::Input,
     bucket::Bucket,
     check::{check, explain, reading},
-    files::Helper,
+    files::{Helper, single},
     report::extend_locks,
     tree,
 };
@@ -105,6 +105,11 @@ impl Worker {
                 own.run(move |access| {
                     reading(access, &call.request.backup, || open_entry(access, &call.request)?.list())
                 }),
+            )
+        });
+        routes.once::<api::IsSingleFile, _>(|own, call| {
+            answer(
+                own.run(move |access| reading(access, &call.request.backup, || single::check(access, &call.request))),
             )
         });
         routes.upgrade::<api::ReadTree, _, _, _>(|own, call| answer(own.read_tree(call.request)));

@@ -17,7 +17,7 @@ pub(crate) fn to_file(name: &str, value: &impl Serialize) -> Result<OwnedFd, Fai
 }
 
 /// Writes bytes to a file in memory.
-fn in_memory(name: &str, bytes: &[u8]) -> io::Result<OwnedFd> {
+pub(crate) fn in_memory(name: &str, bytes: &[u8]) -> io::Result<OwnedFd> {
     let mut file = File::from(memfd_create(name, MemfdFlags::CLOEXEC)?);
     file.write_all(bytes)?;
     file.rewind()?;

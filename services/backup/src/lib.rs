@@ -34,6 +34,7 @@ mod schedule_status;
 mod schedules;
 mod selection;
 mod service;
+mod single_file;
 mod takeover;
 
 use std::os::unix::fs::DirBuilderExt as _;
@@ -104,5 +105,8 @@ pub fn start(config: Config, context: &Context) -> Result<(), Fatal> {
     let mut router = Router::new();
     acp_io_jobs::routes(&mut router, jobs);
     handlers::routes(&mut router, &api);
+    router
+        .with(&api)
+        .once::<acp_wire_api::backup::RestoreFile, _>(|api, call| single_file::restore_text(api, call.request));
     context.serve(router).map(drop)
 }

@@ -160,16 +160,27 @@ pub(crate) async fn check_restore(api: &Api, selection: &Selection) -> Result<Ve
     Ok(notes)
 }
 
+/// The work of a helper.
+#[derive(Clone, Copy, PartialEq)]
+enum Task {
+    Store,
+    Replace,
+    /// Restores a share without files. A read-only one in a pool could get them in no other way.
+    Fill,
+    /// Restores a share whose path is a file.
+    FillFile,
+}
+
 /// Starts the helper for a share. Returns the connection to it, and a value that ends it.
 async fn start_helper<'a>(
     api: &'a Api,
     share: &Name,
-    is_read_only: bool,
+    task: Task,
 ) -> Result<(OwnedFd, AtEnd<impl FnMut() + use<'a>>), Failure> {
     let request = ShareRequest { share: share.clone() };
     let (opened, mut fds) = api.service("storage").call_fds::<OpenShare>(request, Vec::new()).await?;
-    let (near, far) = socket_pair()?;
-    if opened.read_only && !is_read_only {
+    let ((near, far), is_read_only) = (socket_pair()?, task == Task::Store);
+    if opened.read_only && !is_read_only && (task == Task::Replace || opened.host_path.is_some()) {
         return Err(Failure::precondition(format!(
             "share {share} is read-only; to restore its files to a new one, add --as NAME"
         )));
@@ -178,7 +189,8 @@ async fn start_helper<'a>(
     let names = directory.into_iter().chain(["worker"]).map(str::to_owned).collect();
     let host_paths = opened.host_path.map(|path| HostPath { read_only: is_read_only, ..path }).into_iter().collect();
     fds.push(far);
-    let unit = Unit::new(api.client(), "backup-files", acp_io_daemon::new_uid().simple());
+    let template = if task == Task::FillFile { "backup-single" } else { "backup-files" };
+    let unit = Unit::new(api.client(), template, acp_io_daemon::new_uid().simple());
     unit.spawn_fds(SpawnUnitRequest { fds: names, host_paths, ..SpawnUnitRequest::default() }, fds).await?;
     let end = AtEnd(move || {
         let unit = unit.clone();
@@ -228,7 +240,7 @@ pub(crate) async fn keep_present_files(
 async fn store_files(to: &Destination<'_>, is_before_restore: bool) -> Result<(), Failure> {
     let share = find(to.api, &to.order.system.to_string()).await?;
     let (name, identity) = (to_name(&share.name)?, identity(to.api, &share).await?);
-    let (helper, _end) = start_helper(to.api, &name, true).await?;
+    let (helper, _end) = start_helper(to.api, &name, Task::Store).await?;
     let parent = to.stored(identity).last().map(|backup| backup.id.clone());
     let state = BackedUpState { is_before_restore, ..to.state(BackupKind::Share, (share.uid, identity), name) };
     conclude(
@@ -286,7 +298,12 @@ async fn replace(
     check_unused(api, share)
         .await
         .map_err(|failure| if if_empty { Failure::new(Code::AlreadyExists, failure.message) } else { failure })?;
-    let (helper, _end) = start_helper(api, name, false).await?;
+    let task = match crate::single_file::is_backup_of_file(repository, share, backup).await? {
+        true => Task::FillFile,
+        false if if_empty => Task::Fill,
+        false => Task::Replace,
+    };
+    let (helper, _end) = start_helper(api, name, task).await?;
     let request = RestoreTreeRequest { backup: backup.to_owned(), if_empty };
     repository.worker().deadline(BACKUP_LIMIT).call_fds::<RestoreTree>(request, vec![helper]).await?;
     // Storage then reports that this node has files, so that new systems with the share are placed here.

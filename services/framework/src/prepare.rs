@@ -91,7 +91,12 @@ pub(crate) fn prepare(
         joins: unit.parameters.joins.map(|(pid, _first)| pid),
         binds: template.binds.iter().map(bound).collect::<Result<_, _>>()?,
         program_cgroups: unit.group.program_folders(),
-        host_binds: unit.parameters.host_paths.iter().map(|path| host_bind(site, path)).collect::<Result<_, _>>()?,
+        host_binds: unit
+            .parameters
+            .host_paths
+            .iter()
+            .map(|path| host_bind(site, path, template.creates_host_files))
+            .collect::<Result<_, _>>()?,
         devices: unit.parameters.devices.iter().filter(|_| template.monitors_program).map(PathBuf::from).collect(),
         mount: number(&template.mount).or(read_only),
         mount_read_only: read_only.is_some(),
@@ -116,6 +121,7 @@ pub(crate) fn prepare(
 fn host_bind(
     site: &UnitEnvironment,
     HostPath { grant, path, subpath, read_only }: &HostPath,
+    is_file: bool,
 ) -> Result<HostBind, StartError> {
     let is_related =
         |own: &PathBuf| own.canonicalize().is_ok_and(|own| own.starts_with(path) || Path::new(path).starts_with(own));
@@ -132,7 +138,7 @@ fn host_bind(
         )));
     }
     let record = grant.map(|share| site.paths.state.join("grants").join(share.to_string()));
-    Ok(HostBind { path: path.into(), subpath: subpath.into(), record, read_only: *read_only })
+    Ok(HostBind { path: path.into(), subpath: subpath.into(), record, read_only: *read_only, is_file })
 }
 
 fn vfio_groups(unit: &Unit) -> impl Iterator<Item = &String> {

@@ -94,6 +94,9 @@ pub struct Template {
     /// With `namespaces`: whether the creator of a unit may request paths of the host that an admin can grant.
     #[serde(default)]
     pub accepts_host_paths: bool,
+    /// Whether such a path is created as a file instead of a directory, if it is missing at its first use.
+    #[serde(default)]
+    pub creates_host_files: bool,
     /// Whether there is one unit of this template, which starts with the framework. All others are created on request,
     /// one for each instance.
     #[serde(default)]

@@ -15,7 +15,8 @@ use acp_io_supervised_process::{
 };
 use rustix::{
     fs::{
-        AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxAttributes, StatxFlags, mkdirat, open, openat2, statx,
+        AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxAttributes, StatxFlags, mkdirat, mknodat, open,
+        openat2, statx,
     },
     io::Errno,
     mount::{MountFlags, MoveMountFlags, OpenTreeFlags, mount, move_mount, open_tree},
@@ -33,7 +34,7 @@ pub(crate) fn detach(bind: &HostBind, first: u32) -> io::Result<OwnedFd> {
     let detached = || {
         let place = match &bind.record {
             Some(record) => {
-                open_below(&open_granted(&bind.path, record)?, &bind.subpath, ResolveFlags::BENEATH, !bind.read_only)?
+                open_below(&open_granted(bind, record)?, &bind.subpath, ResolveFlags::BENEATH, !bind.read_only)?
             }
             None => open(&bind.path, PLACE, Mode::empty())?,
         };
@@ -78,7 +79,8 @@ fn copy(place: &OwnedFd) -> io::Result<OwnedFd> {
 }
 
 /// Opens a granted path, unless the file system on which it was at its first use is not mounted.
-fn open_granted(path: &Path, record: &Path) -> io::Result<OwnedFd> {
+fn open_granted(bind: &HostBind, record: &Path) -> io::Result<OwnedFd> {
+    let path = bind.path.as_path();
     let is_mount_point = |place: &Path| {
         let found = statx(CWD, place, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
         found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
@@ -90,17 +92,26 @@ fn open_granted(path: &Path, record: &Path) -> io::Result<OwnedFd> {
             missing.display()
         )));
     }
-    let opened = open_below(
-        &open("/", PLACE, Mode::empty())?,
-        path.strip_prefix("/").unwrap_or(path),
-        ResolveFlags::NO_SYMLINKS,
-        known.is_none(),
-    )?;
+    let (root, relative) = (open("/", PLACE, Mode::empty())?, path.strip_prefix("/").unwrap_or(path));
+    if known.is_none() && bind.is_file {
+        create_file(&root, relative)?;
+    }
+    let opened = open_below(&root, relative, ResolveFlags::NO_SYMLINKS, known.is_none())?;
     let mount_point = path.ancestors().find(|place| is_mount_point(place)).unwrap_or(Path::new("/"));
     fs::create_dir_all(record.parent().unwrap_or(record))?;
     match std::os::unix::fs::symlink(mount_point, record) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         Ok(()) | Err(_) => Ok(opened),
+    }
+}
+
+/// Creates an empty file with its directories, unless something has its name.
+fn create_file(top: &OwnedFd, path: &Path) -> io::Result<()> {
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
+    let directory = open_below(top, parent, ResolveFlags::NO_SYMLINKS, true)?;
+    match mknodat(directory, name, FileType::RegularFile, Mode::from_raw_mode(0o600), 0) {
+        Ok(()) | Err(Errno::EXIST) => Ok(()),
+        Err(errno) => Err(errno.into()),
     }
 }
 
@@ -126,9 +137,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_missing_file_is_created_as_a_file_and_an_existing_one_stays() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| directory.path().canonicalize().expect("it exists").join(name);
+        let file = HostBind { path: path("shop/.env"), is_file: true, ..HostBind::default() };
+        assert!(has_type(&open_granted(&file, &path("first")).expect("it is created"), FileType::RegularFile));
+        fs::write(&file.path, "A=1").expect("written");
+        open_granted(&file, &path("second")).expect("it exists");
+        assert_eq!(fs::read_to_string(&file.path).expect("read"), "A=1");
+    }
+
+    #[test]
     fn links_lead_nowhere_and_a_granted_path_is_created_only_once() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().canonicalize().expect("it exists").join(name);
+        let open_granted =
+            |path: &Path, record: &Path| open_granted(&HostBind { path: path.into(), ..HostBind::default() }, record);
         let granted = open_granted(&path("a/b"), &path("record")).expect("it is created");
         symlink("/etc", path("a/b/out")).and_then(|()| symlink("..", path("a/b/up"))).expect("links");
         for subpath in ["out", "out/new", "up"] {

@@ -52,6 +52,8 @@ pub struct HostBind {
     pub record: Option<PathBuf>,
     /// Whether it is read-only.
     pub read_only: bool,
+    /// Whether its first use creates a file instead of a directory.
+    pub is_file: bool,
 }
 
 /// Program and credentials that a shim uses.
@@ -159,10 +161,13 @@ impl Launch {
         for Bind { name, path, read_only } in &self.binds {
             text.push(if *read_only { "read_only_bind" } else { "bind" }, format!("{name}={}", path.display()));
         }
-        for HostBind { path, subpath, record, read_only } in &self.host_binds {
+        for HostBind { path, subpath, record, read_only, is_file } in &self.host_binds {
             text.push(if *read_only { "read_only_host_bind" } else { "host_bind" }, path.display());
             text.push("host_subpath", subpath.display());
             record.iter().for_each(|record| text.push("host_record", record.display()));
+            if *is_file {
+                text.push("host_is_file", is_file);
+            }
         }
         self.program_cgroups.iter().for_each(|cgroup| text.push("program_cgroup", cgroup.display()));
         self.devices.iter().for_each(|device| text.push("device", device.display()));
@@ -235,6 +240,7 @@ impl Launch {
             }
             "host_subpath" => self.host_binds.last_mut()?.subpath = value.into(),
             "host_record" => self.host_binds.last_mut()?.record = Some(value.into()),
+            "host_is_file" => self.host_binds.last_mut()?.is_file = value.parse().ok()?,
             "program_cgroup" => self.program_cgroups.push(value.into()),
             "device" => self.devices.push(value.into()),
             "open_files_max" => self.open_files_max = Some(value.parse().ok()?),
@@ -296,6 +302,7 @@ mod tests {
                 subpath: "a".into(),
                 record: Some("/r".into()),
                 read_only: true,
+                is_file: true,
             }],
             locked_bytes_max: Some(1 << 30),
             oom_score: Some(0),

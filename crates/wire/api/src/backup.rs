@@ -1,10 +1,12 @@
 //! `acp.backup`: repositories, the backups in them, and replicas.
 
+mod file;
 mod repository;
 pub mod worker;
 
 use acp_base::{ByteSize, Failure, Name, Uid};
 use acp_wire_model::{repository::BackupKind, resource::Secret};
+pub use file::RestoreFileRequest;
 pub use repository::{
     CoverageReply, CoverageRow, InspectReply, InspectRequest, Kit, KitConfiguration, ListSeriesReply,
     ListSeriesRequest, RewindReply, RewindRequest, RunScheduleRequest, SeriesSummary, SetUpBackupsReply,
@@ -48,6 +50,8 @@ interface! {
     /// not change until you take it over.
     Once FetchBackup(FetchBackupRequest) -> StartedJob | crate::Empty, Admin, [], backup repository system
         => POST fetchBackup "/backups/{repository}/{system}/fetch";
+    /// Writes a text to the file that a share grants on this node. Fails with `AlreadyExists` if the file has other content.
+    Once RestoreFile(RestoreFileRequest) -> crate::Empty, Internal, ["orchestrator", "node"];
     /// Deletes a backup.
     Once DeleteBackup(DeleteBackupRequest) -> crate::Empty | crate::Empty, Write, [], backup repository system
         => POST deleteBackup "/backups/{repository}/{system}/delete" "--yes backup delete";

@@ -41,11 +41,11 @@ const STAGING: &str = ".acp-restoring-";
 /// Directory of a file system that belongs to no guest.
 const LOST_AND_FOUND: &str = "lost+found";
 /// Owner of files whose real owner has no ID in this namespace.
-const NOBODY: u32 = 65_534;
+pub(super) const NOBODY: u32 = 65_534;
 /// Maximum number of unreadable files that a backup names.
 const UNREADABLE_MAX: usize = 10;
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+pub(super) type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// Does the tasks of the worker until it disconnects.
 pub fn main() -> ExitCode {
@@ -265,6 +265,9 @@ fn names(directory: &Path) -> io::Result<Vec<OsString>> {
 fn restore(repository: Repository<OpenStatus>, root: &Path, request: &RestoreTreeRequest) -> Outcome<Message> {
     let share =
         Entry::open(repository.to_indexed()?, &TreeRequest { backup: request.backup.clone(), path: String::new() })?;
+    if let Some(result) = super::single::restore(&share, root)? {
+        return Ok(result);
+    }
     let (Entry { repository, node }, is_content) = (&share, |name: &OsString| !is_internal(&name.to_string_lossy()));
     let staging = root.join(format!("{STAGING}{:.8}-{}", request.backup, u8::from(request.if_empty)));
     let (new, old) = (staging.join("new"), staging.join("old"));

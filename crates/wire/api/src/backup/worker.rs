@@ -52,6 +52,8 @@ interface! {
     Once RestoreTree(RestoreTreeRequest) -> Empty, Internal, ["backup"];
     /// Lists a directory in the backup of a share.
     Once ListTree(TreeRequest) -> ListFilesReply, Internal, ["backup"];
+    /// Tells whether a backup is that of a share whose path is a file. The request has that path.
+    Once IsSingleFile(TreeRequest) -> SingleFileReply, Internal, ["backup"];
     /// Sends a file in the backup of a share, or a directory as a tar archive, like [`super::ReadFiles`].
     Upgrade ReadTree(TreeRequest) -> ReadFilesReply, Internal, ["backup"];
     /// Reads up to 100 random files of a backup.
@@ -347,6 +349,13 @@ pub struct TreeRequest {
     pub backup: String,
     /// Absolute path in the share.
     pub path: String,
+}
+
+/// See [`IsSingleFile`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct SingleFileReply {
+    /// Whether the path of the share was a file.
+    pub is_file: bool,
 }
 
 /// See [`ReadSample`].
