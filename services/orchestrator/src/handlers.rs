@@ -114,7 +114,11 @@ fn stacks(router: &mut Router, service: &Service) {
             .flat_map(|context| &mut context.upload)
             .for_each(|upload| uploads::confine(&call.caller, upload));
         let uploads = service.uploads.clone();
-        prepare_job(service, call, move |acp, request| stack::up::prepare(acp, uploads, request))
+        let is_on_node = call
+            .caller
+            .principal()
+            .is_some_and(|principal| principal.scope == Some(Scope::Admin) && principal.from.is_none());
+        prepare_job(service, call, move |acp, request| stack::up::prepare(acp, uploads, request, is_on_node))
     });
     routes.once::<acp_wire_api::orchestrator::ListTemplates, _>(|service, call| {
         templates::list(service.uploads.context, call.request)

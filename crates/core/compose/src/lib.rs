@@ -10,6 +10,8 @@ mod mounts;
 mod names;
 mod networks;
 mod program;
+pub mod project_files;
+pub mod recovery;
 mod rights;
 mod services;
 pub mod templates;

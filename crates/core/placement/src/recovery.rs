@@ -35,6 +35,13 @@ pub fn recover(
     let is_wanted = |system: &&System| !system.spec.floating && copies.contains_key(&system.name);
     let mut systems: Vec<System> =
         lost.keys().flat_map(|node| view.systems_on(node)).filter(is_wanted).cloned().collect();
+    // The recovery brings a share that only lost nodes have to the new node of its systems.
+    for name in systems.iter().flat_map(|system| system.spec.shares.0.keys()) {
+        if let Some(mut share) = view.thing(&(Kind::Share, name.clone())).cloned() {
+            share.nodes.take_if(|nodes| nodes.iter().all(|node| lost.contains_key(node)));
+            view.set_thing(Kind::Share, name.clone(), share);
+        }
+    }
     // A replica is ready at once, so it does not wait for a backup with the same start order.
     let has_replica = |system: &System| copies[&system.name].iter().any(|copy| copy.source.repository.is_none());
     systems.sort_by_key(|system| (system.spec.start_order(), system.spec.has_volumes() && !has_replica(system)));
@@ -121,7 +128,7 @@ mod tests {
     use acp_wire_model::system::{DiskSpec, SystemSpec};
 
     use super::*;
-    use crate::{Host, Node};
+    use crate::{Host, Node, Prerequisite};
 
     fn name(text: &str) -> Name {
         text.parse().expect("a name")
@@ -129,6 +136,11 @@ mod tests {
 
     /// Recovers a system of n1 with 1 GiB. Copies are given by their time and their node. n2 has 8 GiB, and n3 too little.
     fn recovered(has_data: bool, copies: &[(u64, &str)], only: Option<&str>) -> String {
+        recovered_with_share(has_data, copies, only, &[])
+    }
+
+    /// Does the same for a system with a share that is on these nodes, if there are any.
+    fn recovered_with_share(has_data: bool, copies: &[(u64, &str)], only: Option<&str>, share: &[&str]) -> String {
         let mut view = View::default();
         for (node, mib) in [("n1", 8192), ("n2", 8192), ("n3", 1100)] {
             let host =
@@ -151,6 +163,11 @@ mod tests {
         view.put(System { name: name("other"), spec: Arc::new(SystemSpec::on(name("n3"))), is_on: true });
         let disk = DiskSpec { pool: Some(name("default")), volume: Some(name("db")), ..DiskSpec::default() };
         spec.disks.0.extend(has_data.then(|| (name("root"), disk)));
+        if !share.is_empty() {
+            let nodes = Some(share.iter().copied().map(name).collect());
+            view.set_thing(Kind::Share, name("uploads"), Prerequisite { nodes, ..Prerequisite::default() });
+            spec.shares.0.insert(name("uploads"), Default::default());
+        }
         view.put(System { name: name("db"), spec: Arc::new(spec), is_on: true });
         let copy = |(taken_ms, node): &(u64, &str)| SystemCopy {
             source: RecoverySource { repository: None, restore_point: None, taken_ms: *taken_ms },
@@ -168,6 +185,12 @@ mod tests {
         assert_eq!(recovered(true, &[(1, "n3"), (2, "n2")], None), "n2 2 true");
         assert_eq!(recovered(true, &[(2, "n3"), (1, "n2")], None), "n3 2 false");
         assert_eq!(recovered(true, &[(2, "n3"), (1, "n2")], Some("n2")), "n2 1 true");
+    }
+
+    #[test]
+    fn a_share_that_only_the_lost_node_had_follows_its_system() {
+        assert_eq!(recovered_with_share(true, &[(1, "n2")], None, &["n1"]), "n2 1 true");
+        assert!(recovered_with_share(true, &[(1, "n2")], None, &["n1", "n3"]).contains("n2 has no share uploads"));
     }
 
     #[test]

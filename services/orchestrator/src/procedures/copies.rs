@@ -13,6 +13,7 @@ use acp_wire_model::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::recover::shares::{Share, was_restored_from};
 use crate::calls::{StepCalls, result_of, to_name};
 
 const BACKUP: &str = "backup";
@@ -102,7 +103,7 @@ impl<'a> Copies<'a> {
             .of(node, BackupKind::Share, &to_name(&share.name)?)
             .await?
             .into_iter()
-            .find(|source| own.contains(&source.identity)))
+            .find(|source| own.contains(&source.identity) || was_restored_from(share, &source.id)))
     }
 }
 
@@ -124,31 +125,42 @@ impl Source {
         target: &Name,
         lost: &Name,
     ) -> Result<Option<Name>, Failure> {
-        let restore = async |r#as: Option<Name>| {
-            let (repository, is_system) = (&self.repository, self.kind == BackupKind::System);
-            let name = r#as.as_ref().unwrap_or(&self.name);
-            let object =
-                if is_system { name.to_string() } else { format!("{repository}/{} (restore)", self.kind.path(name)) };
-            let (at, kind, if_empty) = (Some(self.id.clone()), Some(self.kind), self.kind == BackupKind::Share);
-            let request = RestoreBackupRequest {
-                at,
-                kind,
-                r#as,
-                if_empty,
-                ..RestoreBackupRequest::new(repository.clone(), self.name.clone())
-            };
-            run_job::<RestoreBackup>(calls, &calls.acp.on(Some(target)), &object, request).await
-        };
-        if self.kind == BackupKind::System && crate::calls::System::find(&calls.acp, &self.name).await?.is_some() {
-            return Ok(None);
-        }
-        match restore(None).await {
-            Err(failure) if failure.code == Code::AlreadyExists && self.kind == BackupKind::Share => {
-                let other = to_name(&format!("{}-{}", self.name, lost.as_str().trim_end_matches("-lost")))?;
-                restore(Some(other.clone())).await.map(|()| Some(other))
+        match self.kind {
+            BackupKind::System if crate::calls::System::find(&calls.acp, &self.name).await?.is_some() => Ok(None),
+            BackupKind::Share => {
+                match Share::read(&calls.acp, &self.name).await?.restore(calls, self, lost, target).await {
+                    Err(failure) if failure.code == Code::AlreadyExists => {
+                        let other = to_name(&format!("{}-{}", self.name, lost.as_str().trim_end_matches("-lost")))?;
+                        self.fetch(calls, target, Some(other.clone()), true).await.map(|()| Some(other))
+                    }
+                    restored => restored.map(|()| None),
+                }
             }
-            restored => restored.map(|()| None),
+            _ => self.fetch(calls, target, None, false).await.map(|()| None),
         }
+    }
+
+    /// Runs its restore on a node.
+    pub(super) async fn fetch(
+        &self,
+        calls: &StepCalls<'_>,
+        target: &Name,
+        r#as: Option<Name>,
+        if_empty: bool,
+    ) -> Result<(), Failure> {
+        let (repository, name) = (&self.repository, r#as.as_ref().unwrap_or(&self.name));
+        let object = match self.kind {
+            BackupKind::System => name.to_string(),
+            kind => format!("{repository}/{} (restore)", kind.path(name)),
+        };
+        let request = RestoreBackupRequest {
+            at: Some(self.id.clone()),
+            kind: Some(self.kind),
+            r#as,
+            if_empty,
+            ..RestoreBackupRequest::new(repository.clone(), self.name.clone())
+        };
+        run_job::<RestoreBackup>(calls, &calls.acp.on(Some(target)), &object, request).await
     }
 }
 

@@ -2,20 +2,25 @@
 //!
 //! **Invariants**: a recovery is never undone. A system that fails does not stop the others; the last step names it.
 
+pub(super) mod shares;
+mod stacks;
+mod start;
+
+use self::shares::{Share, tag};
 use crate::calls::spec_of;
 use acp_base::WallTime;
 use acp_wire_api::cluster::RecoveryPlan;
 use acp_wire_model::{
     image::is_downloadable,
-    notes::NOTES,
     object::Slot,
     repository::{BackupKind, NO_BACKUP},
     system::SystemSpec,
 };
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Code, Failure, Name, Retry, Uid};
 use acp_client::{Connection, conditions};
+use acp_core_compose::recovery::{awaited, follow_dependencies};
 use acp_io_daemon::wall_now;
 use acp_io_rpc::Backoff;
 use acp_wire_api::{
@@ -25,13 +30,13 @@ use acp_wire_api::{
         FindCopies, FindCopiesRequest, GetStatus, PromoteReplica, PromoteReplicaRequest, RecoverNodeRequest,
         RecoveredSystem, TakeOverSystem, TakeOverSystemRequest,
     },
-    hypervisor::StartSystem,
     orchestrator::RecoverNode,
     plan::Plan,
 };
 use acp_wire_model::{
     Kind, Object,
     share::mounts_disk_of,
+    stack::STACK_TAG,
     system::{PowerIntent, SystemStatus},
 };
 use serde::{Deserialize, Serialize};
@@ -115,34 +120,54 @@ pub(super) async fn add_steps(
     plan: &mut Plan,
     steps: &mut Vec<Step>,
 ) -> Result<Vec<Uid>, Failure> {
-    let (mut objects, mut front, shares) =
-        (Vec::new(), steps.len(), copies.acp.objects().list(Kind::Share, Vec::new()).await?);
-    for row in &mut found.systems {
+    let (shares, mut specs, mut all) = (Share::all(copies.acp).await?, BTreeMap::new(), Vec::new());
+    for (at, row) in found.systems.iter_mut().enumerate() {
         let Some(system) = systems.iter().find(|system| system.name == row.name.as_str()) else { continue };
         row.start &=
             !no_start && system.status_as::<SystemStatus>().is_none_or(|status| status.intent == PowerIntent::On);
         let spec = spec_of(system)?;
-        let (backups, data) = sources(copies, row, &spec).await.unwrap_or_else(|failure| {
+        let found = sources(copies, row, &spec, &shares).await.unwrap_or_else(|failure| {
             (row.target, row.start, row.problem) = (None, false, failure.message);
-            Default::default()
+            Sources::default()
         });
-        if row.target.is_some() {
-            plan.effects.push(format!("system {} {}", row.name, describe(row)));
-            plan.effects.extend(data.iter().map(|one| format!("{} is restored for it", one.path())));
-        }
+        all.push((at, system, spec.node.clone(), found));
+        specs.insert(row.name.clone(), spec);
+    }
+    follow_dependencies(&mut found.systems, &specs);
+    let mut stacks = stacks::plan(copies.acp, &found.systems, systems, plan).await?;
+    let share_objects: Vec<Object> = shares.into_iter().map(|share| share.object).collect();
+    let (mut objects, mut front, mut waiting) = (Vec::new(), steps.len(), Vec::new());
+    for (at, system, lost, Sources { backups, data, around, effects }) in all {
+        let row = found.systems[at].clone();
+        plan.effects.extend(row.target.is_some().then(|| format!("system {} {}", row.name, describe(&row))));
+        plan.effects.extend(effects);
         objects.push(system.uid);
-        let recovery = Recovery { system: system.uid, lost: spec.node, row: row.clone(), backups, data };
+        let after = awaited(&specs[&row.name], &found.systems);
+        let (stack, is_waiting) = (stacks.remove(&row.name), row.start && !after.is_empty());
+        let recovery = Recovery { system: system.uid, lost, row, backups, data, around, after, stack: None };
+        let without_start =
+            Recovery { row: RecoveredSystem { start: false, ..recovery.row.clone() }, ..recovery.clone() };
         // Its disks have to be there before another container starts with one of them.
-        if row.target.is_some() && systems.iter().any(|user| mounts_disk_of(user, system, &shares)) {
-            steps.insert(
-                front,
-                Step::Recover(Recovery { row: RecoveredSystem { start: false, ..row.clone() }, ..recovery.clone() }),
-            );
+        if recovery.row.target.is_some() && systems.iter().any(|user| mounts_disk_of(user, system, &share_objects)) {
+            steps.insert(front, Step::Recover(without_start.clone()));
             front += 1;
         }
-        steps.push(Step::Recover(recovery));
+        // The other systems are not kept waiting for a health check or a job.
+        waiting.extend(is_waiting.then(|| recovery.clone()));
+        steps.push(Step::Recover(Recovery { stack, ..if is_waiting { without_start } else { recovery } }));
     }
+    steps.extend(start::in_order(waiting).map(Step::Recover));
     Ok(objects)
+}
+
+/// The backups for one system.
+#[derive(Default)]
+struct Sources {
+    backups: Vec<Source>,
+    data: Vec<Source>,
+    around: Vec<Source>,
+    /// Sentences of the plan about its images and shares.
+    effects: Vec<String>,
 }
 
 /// Returns the backups of a system, the best one first, and those of its images and shares. Its new node checks the first one.
@@ -150,16 +175,19 @@ async fn sources(
     copies: &Copies<'_>,
     row: &mut RecoveredSystem,
     spec: &SystemSpec,
-) -> Result<(Vec<Source>, Vec<Source>), Failure> {
+    shares: &[Share],
+) -> Result<Sources, Failure> {
     let Some(target) = row.target.clone() else { return Ok(Default::default()) };
     let (mut backups, mut data) = (Vec::new(), Vec::new());
+    let is_used = |share: &&Share| spec.shares.0.keys().any(|name| name.as_str() == share.object.name);
     if let Some(source) = row.source.as_mut().filter(|source| source.repository.is_some()) {
         backups = copies.of(&target, BackupKind::System, &row.name).await?;
         backups.truncate(ATTEMPTS_MAX);
         let none = || Failure::not_found(format!("{target} finds no intact backup of it; see: acpctl backup coverage"));
         let Source { repository, id, taken_ms, .. } = backups.first().ok_or_else(none)?.clone();
         (source.repository, source.taken_ms) = (Some(repository.clone()), taken_ms);
-        if spec.has_volumes() {
+        // The node would refuse it until the job has brought its shares.
+        if spec.has_volumes() && shares.iter().filter(is_used).all(|share| share.is_on(&target)) {
             let request = FetchBackupRequest { repository, system: row.name.clone(), backup: id };
             copies.acp.on(Some(&target)).service(BACKUP)?.plan::<FetchBackup>(request).await?;
         }
@@ -179,27 +207,44 @@ async fn sources(
             data.extend(source);
         }
     }
-    for name in spec.shares.0.keys() {
-        let share = copies.acp.objects().get(Kind::Share, name.as_str()).await?;
-        if share.spec["volume"].is_string()
-            || copies.acp.objects().get(Kind::Pool, share.spec["pool"].as_str().unwrap_or_default()).await?.spec["shared"]
-                == true
-        {
-            continue;
+    let effects = data.iter().map(|one| format!("{} is restored for it", one.path())).collect();
+    let mut found = Sources { backups, data, around: Vec::new(), effects };
+    let mut sorted: Vec<&Share> = shares.iter().collect();
+    // A directory comes before the paths below it.
+    sorted.sort_by_key(|share| &share.spec.path);
+    for share in sorted {
+        if is_used(&share) && share.has_own_files(copies.acp).await? {
+            found.add_share(row, share, copies.of_share(&target, &share.object, &spec.node).await?);
         }
-        match copies.of_share(&target, &share, &spec.node).await? {
-            Some(source) => data.push(source),
-            None if share.spec[NOTES]["tags"][NO_BACKUP].is_null() => {
+        if share.is_on(&spec.node) && shares.iter().filter(is_used).any(|inner| inner.is_inside(share)) {
+            found.around.extend(copies.of_share(&target, &share.object, &spec.node).await?);
+        }
+    }
+    Ok(found)
+}
+
+impl Sources {
+    fn add_share(&mut self, row: &mut RecoveredSystem, share: &Share, source: Option<Source>) {
+        let (name, path) = (&share.object.name, share.spec.path.as_ref());
+        match source {
+            Some(source) => {
+                let place = path.map(|path| format!(" at {path}")).unwrap_or_default();
+                self.effects.push(format!("{} is restored for it{place}", source.path()));
+                self.data.push(source);
+            }
+            None if tag(&share.object, NO_BACKUP).is_none() => {
                 row.start = false;
                 row.problem = format!(
                     "it stays off, because share {name} has no backup; when its files are back: acpctl start {}",
                     row.name
                 );
             }
-            None => {}
+            None => self.effects.push(match path {
+                Some(path) => format!("share {name} has no backup, so it only starts if its new node has {path}"),
+                None => format!("share {name} has the tag {NO_BACKUP}, so its files do not return"),
+            }),
         }
     }
-    Ok((backups, data))
 }
 
 fn describe(row: &RecoveredSystem) -> String {
@@ -218,6 +263,15 @@ pub(crate) struct Recovery {
     backups: Vec<Source>,
     /// Backups of its images and shares.
     data: Vec<Source>,
+    /// Backups of the directories that contain its shares. They are only restored while they are empty, so they come first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    around: Vec<Source>,
+    /// Its dependencies that this recovery starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    after: Vec<Name>,
+    /// Its stack, if it is the last container of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stack: Option<stacks::StackRecovery>,
 }
 
 impl Recovery {
@@ -241,7 +295,7 @@ impl Recovery {
         let remarks = calls.run.output(&self.system.to_string());
         let text = format!("{}{}", describe(&self.row), remarks.as_str().unwrap_or_default());
         record(calls, self.row.name.as_str(), if problem.is_empty() { Ok(text) } else { Err(problem) });
-        Ok(())
+        if let Some(stack) = &self.stack { stack.run(calls).await } else { Ok(()) }
     }
 
     /// Adds a remark to the result of this system.
@@ -253,6 +307,12 @@ impl Recovery {
 
     /// Restores the images and shares of the system. If the target has other files in a share, the system gets a new share.
     async fn restore_data(&self, calls: &StepCalls<'_>, target: &Name) -> Result<(), Failure> {
+        for source in &self.around {
+            match Share::read(&calls.acp, &source.name).await?.restore(calls, source, &self.lost, target).await {
+                Err(failure) if failure.code == Code::AlreadyExists => {}
+                restored => restored?,
+            }
+        }
         for source in &self.data {
             let system = calls.acp.objects().get_consistent(Kind::System, &self.system.to_string()).await?;
             let attached = &system.spec["shares"][source.name.as_str()];
@@ -269,6 +329,11 @@ impl Recovery {
             }
             source.gap().inspect(|gap| self.remark(calls, gap));
         }
+        let system = calls.acp.objects().get_consistent(Kind::System, &self.system.to_string()).await?;
+        for name in spec_of(&system)?.shares.0.keys() {
+            let has_files = self.data.iter().any(|source| source.kind == BackupKind::Share && source.name == *name);
+            Share::read(&calls.acp, name).await?.bring(calls, &self.lost, target, has_files).await?;
+        }
         Ok(())
     }
 
@@ -284,19 +349,25 @@ impl Recovery {
             self.take_over(calls, to_name(&system.name)?, target, spec_of(&system)?.has_volumes()).await?;
             system = read().await?;
         }
-        calls.applied(self.system, system.version).await?;
-        if self.row.start {
-            let system = calls.system(self.system).await?;
-            let started = calls.act::<StartSystem>(&system, system.name.clone().into()).await;
-            started.map_err(|failure| Failure {
-                message: format!(
-                    "it is on {target}, but has not started: {}; to try again: acpctl start {}",
-                    failure.message, system.name
-                ),
-                ..failure
-            })?;
+        for name in spec_of(&system)?.shares.0.keys() {
+            let share = Share::read(&calls.acp, name).await?;
+            if share.has_own_files(&calls.acp).await? {
+                share.leave(calls, &self.lost).await?;
+            }
         }
-        Ok(())
+        calls.applied(self.system, system.version).await?;
+        if !self.row.start {
+            return Ok(());
+        }
+        let command = tag(&system, STACK_TAG)
+            .map_or_else(|| format!("start {}", system.name), |stack| format!("stack start {stack}"));
+        self.start(calls).await.map_err(|failure| Failure {
+            message: format!(
+                "it is on {target}, but has not started: {}; to try again: acpctl {command}",
+                failure.message
+            ),
+            ..failure
+        })
     }
 
     async fn take_over(
@@ -362,8 +433,13 @@ pub(crate) fn finish(calls: &StepCalls<'_>, next: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let (done, all) = (recovered.len(), recovered.len() + failed.len());
-    let has_data = recovered.iter().chain(&failed).any(|line| line.starts_with("share/") || line.starts_with("image/"));
-    let noun = if has_data { "systems, shares and images" } else { "systems" };
+    let has = |prefix: &str| recovered.iter().chain(&failed).any(|line| line.starts_with(prefix));
+    let noun = match (has("share/") || has("image/"), has("stack/")) {
+        (true, true) => "systems, stacks, shares and images",
+        (true, false) => "systems, shares and images",
+        (false, true) => "systems and stacks",
+        (false, false) => "systems",
+    };
     let text = format!("{done} of {all} {noun} are back; the others are not:\n  {}\n{next}", failed.join("\n  "));
     Err(Failure { retry: Retry::Never, ..Failure::precondition(text) })
 }

@@ -127,6 +127,10 @@ async fn rest(
     for share in acp.objects().list(Kind::Share, Vec::new()).await? {
         let mut seen = Vec::new();
         let users = || systems.iter().filter(|system| !system.spec["shares"][&share.name].is_null());
+        // An earlier recovery has replaced the files that its other nodes had.
+        if recover::shares::was_moved_with_stack(&share) && users().count() > 0 {
+            continue;
+        }
         // In a pool that is not shared, each node has files of its own.
         for node in lost.iter().filter(|node| users().all(|system| system.spec["node"] != node.name.as_str())) {
             let successor = hosts

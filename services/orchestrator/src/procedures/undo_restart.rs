@@ -38,7 +38,7 @@ pub(crate) async fn prepare(
         let name = stack.name.parse().map_err(|error| Failure::invalid(format!("{error}")))?;
         let request =
             UpStackRequest { name, source, is_default_name: false, is_new: false, if_version: None, timeout_ms: None };
-        return super::stack::up::prepare(acp, uploads, request).await;
+        return super::stack::up::prepare(acp, uploads, request, false).await;
     }
     let mut plan = acp.service(CLUSTER)?.of_controller().plan::<Undo>(UndoRequest { index }).await?;
     if plan.changes.iter().any(|change| (change.kind, change.name.as_str()) != (Kind::System, &system.name)) {
@@ -74,7 +74,10 @@ async fn earlier_source(acp: &Connection, stack: &Object, mut index: u64) -> Res
             index = past.version.saturating_sub(1);
         } else if step == 0 {
             return Err(refuse("was changed again since then"));
-        } else if let Ok(source) = serde_json::from_str(past.spec["source"].as_str().unwrap_or_default()) {
+        } else if let Ok(source) = serde_json::from_str::<StackSource>(past.spec["source"].as_str().unwrap_or_default())
+            // The files that are only stored for a recovery lack the variables and the options.
+            && source.keep
+        {
             // Its volumes exist, and keep their data.
             return Ok(StackSource { copy: false, ..source });
         } else {

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Code, Failure, Name, Retry, Uid};
 use acp_client::Connection;
-use acp_core_compose::{Cluster, NewImage, Translation, stack_name, translate};
+use acp_core_compose::{Cluster, NewImage, Translation, project_files, stack_name, translate};
 use acp_io_daemon::new_uid;
 use acp_wire_api::{
     cluster::{ObjectPlan, PlanAction, PlanStep},
@@ -292,13 +292,25 @@ fn check_version(
     Ok(())
 }
 
-pub(crate) async fn prepare(acp: Connection, uploads: Uploads, request: UpStackRequest) -> Result<Procedure, Failure> {
+/// Plans `up`. `is_on_node` says that an admin calls from a node, so that the files of the project can be lost with a node.
+pub(crate) async fn prepare(
+    acp: Connection,
+    uploads: Uploads,
+    request: UpStackRequest,
+    is_on_node: bool,
+) -> Result<Procedure, Failure> {
     let UpStackRequest { name, source, is_default_name, timeout_ms, .. } = &request;
     // The name that Docker Compose chooses lacks the project.
     let has_project = acp.objects().project_of(name.as_str()).await?.is_full(name.as_str());
     let check =
         CheckStackRequest { name: (!is_default_name || has_project).then(|| name.clone()), source: source.clone() };
-    let checked = examine(&acp, &uploads, &check).await?;
+    let mut checked = examine(&acp, &uploads, &check).await?;
+    let too_large = if is_on_node && !source.keep {
+        project_files::store(&mut checked.translation.stack, source, SPEC_BYTES_MAX)
+    } else {
+        Vec::new()
+    };
+    let warnings = too_large.iter().map(|path| format!("{path} is too large for the stack to keep a copy")).collect();
     check_version(
         &request,
         optional(acp.objects().get_consistent(Kind::Stack, name.as_str()).await)?.map(|old| old.version),
@@ -307,7 +319,7 @@ pub(crate) async fn prepare(acp: Connection, uploads: Uploads, request: UpStackR
     if report.name.as_ref().is_some_and(|chosen| chosen != name) {
         return Err(Failure::invalid("is_default_name: Docker Compose has chosen another name"));
     }
-    let plan = Plan { effects: report.changes.clone(), ..Plan::default() }.with_details::<UpStack>(report);
+    let plan = Plan { effects: report.changes.clone(), warnings, ..Plan::default() }.with_details::<UpStack>(report);
     let plan = plan.with_obstacles(obstacles(&checked, &request)).check(|all| {
         Failure::precondition(format!(
             "stack {name} cannot be brought up, and nothing was changed:\n  {}",

@@ -24,7 +24,7 @@ import { Notes } from "../alarms";
 import { ContainerLog } from "../systems";
 import ApplicationDialog from "./ApplicationDialog";
 import { NewApplicationButton } from "./buttons";
-import { applicationOf } from "./compose";
+import { applicationOf, DIRECTORY } from "./compose";
 import { RollBackButton } from "./RollBack";
 
 interface Application {
@@ -182,7 +182,7 @@ function Details({ stack, containers, style }: Application) {
       </div>
       {!applicationOf(spec.source) && (
         <p className="s2 small wrapped">
-          {spec.source
+          {spec.source && spec.directory === DIRECTORY
             ? "Only an admin can read and edit its compose file."
             : `It was deployed from the directory ${spec.directory} of a client. Edit its compose file there.`}
         </p>

@@ -59,4 +59,5 @@ test("a stored source grants nothing to whoever edits it", () => {
   const stored = JSON.stringify({ ...sourceOf({ text: "a" }), grant: true, accept: true });
   expect(sourceOf(applicationOf(stored)!, false)).toMatchObject({ grant: undefined, accept: undefined, copy: false });
   expect(applicationOf("{")).toBeUndefined();
+  expect(applicationOf(JSON.stringify({ files: { "/srv/shop/compose.yaml": { text: "a" } } }))).toBeUndefined();
 });

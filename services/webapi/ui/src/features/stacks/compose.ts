@@ -128,6 +128,8 @@ export function sourceOf(value: Application, isNew = true): StackSource {
 export function applicationOf(stored: string | null | undefined): Application | undefined {
   try {
     const { files: { [FILE]: main, ...others } = {}, variables, profiles }: StackSource = JSON.parse(stored ?? "");
+    // A project of `acpctl stack up` is edited in its directory.
+    if (!main) return undefined;
     const files = Object.entries(others).flatMap(([path, { text }]) => (text ? [[path, String(text)]] : []));
     // Any member of the project can have written this, so it must never bring `grant` or `accept` with it.
     return {
