@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{Connection, without_identity};
 use acp_core_cdb::{Spec, WriterLimits};
+use acp_core_system::lost_settings::lost_settings;
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
@@ -106,7 +107,7 @@ pub(crate) struct Draft {
     notes: serde_json::Value,
     pub(crate) disks: Vec<Disk>,
     pub(crate) references: References,
-    /// Sentences about the mounts that a copy does not get, and about volumes that exist already.
+    /// Sentences about the mounts and settings that it does not get, and about volumes that exist already.
     pub(crate) left_out: Vec<String>,
 }
 
@@ -181,6 +182,12 @@ pub(crate) async fn draft(
     }
     let data = references::data_of(repository, backup, &stored);
     give_up_missing_images(api, &mut spec, &data).await?;
+    if let Ok(original) = object.spec_as::<SystemSpec>()
+        && !new.is_isolated
+    {
+        let lost = lost_settings(&original, &spec, new.is_copy);
+        left_out.extend(lost.iter().map(|loss| format!("system {}: {loss}", new.name)));
+    }
     let references = References::compare(api, &spec, stored, &data).await?;
     Ok(Draft { spec, notes, disks, references, left_out })
 }
