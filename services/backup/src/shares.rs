@@ -18,12 +18,13 @@ use acp_wire_model::{
     object::Slot,
     repository::{BackupKind, share_identity},
     share::{HostPath, ShareSpec, ShareStatus},
+    stack::PROJECT_FILES_TAG,
     system::{SystemSpec, SystemState, SystemStatus},
 };
 use serde::Deserialize as _;
 
 use crate::{
-    api::{Api, to_name},
+    api::{Api, has_tag, to_name},
     bandwidth::AtEnd,
     create::{JobDetail, conclude},
     destination::{BACKUP_LIMIT, Destination},
@@ -139,7 +140,7 @@ pub(crate) async fn check_restore(api: &Api, selection: &Selection) -> Result<Ve
         let Some(share) = api.find(Kind::Share, name.as_str()).await? else { continue };
         let Ok(ShareSpec { volume, path, read_only, .. }) = share.spec_as() else { continue };
         if let Some(node) = failed_node
-            && !(path.is_some() && read_only)
+            && !(path.is_some() && read_only && !has_tag(&share, PROJECT_FILES_TAG))
             && !is_shared(api, &share).await?
         {
             return Err(Failure::precondition(format!(

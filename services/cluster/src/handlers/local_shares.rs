@@ -9,6 +9,8 @@ use acp_io_daemon::Caller;
 use acp_wire_model::{
     Kind,
     entry::{Action, NodeVerdict},
+    notes::Notes,
+    stack::PROJECT_FILES_TAG,
     system::SystemSpec,
 };
 
@@ -84,11 +86,15 @@ impl App {
     }
 }
 
-/// Returns whether other nodes lack the files of a share. An admin who grants a read-only path provides it on its nodes.
+/// Returns whether other nodes lack the files of a share. An admin who grants a read-only path provides it on its nodes,
+/// unless it is a part of a compose project.
 fn stays_on_node(state: &State, share: &Name) -> bool {
     let spec = |kind, name: &Name| state.find(kind, name.as_str()).map(|record| &record.spec);
+    let tags =
+        state.find(Kind::Share, share.as_str()).map(|record| Notes::of(&record.value).tags.0).unwrap_or_default();
+    let is_of_project = tags.keys().any(|tag| tag.as_str() == PROJECT_FILES_TAG);
     match spec(Kind::Share, share) {
-        Some(Spec::Share(share)) if share.path.is_some() => !share.read_only,
+        Some(Spec::Share(share)) if share.path.is_some() => !share.read_only || is_of_project,
         Some(Spec::Share(share)) => matches!(spec(Kind::Pool, &share.pool), Some(Spec::Pool(pool)) if !pool.shared),
         _ => false,
     }
