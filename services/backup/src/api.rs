@@ -194,6 +194,10 @@ impl Api {
             let cluster = self.service("cluster").call::<GetStatus>(Empty {}).await?.cluster;
             return Ok(BTreeMap::from([(cluster, (cluster, to_name(CONFIGURATION)?))]));
         };
+        if kind == Kind::Volume {
+            let volumes = crate::volumes::detached(self).await?.into_iter();
+            return Ok(volumes.map(|volume| (volume.uid, (volume.uid, volume.name))).collect());
+        }
         let objects = self.list(kind).await?.into_iter();
         Ok(objects.filter_map(|object| Some((identity_of(&object), (object.uid, object.name.parse().ok()?)))).collect())
     }

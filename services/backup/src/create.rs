@@ -54,7 +54,7 @@ pub(crate) struct JobDetail {
     pub(crate) repository: Uid,
     #[serde(default)]
     pub(crate) kind: BackupKind,
-    /// Id of the system, the share, the image or the cluster.
+    /// Id of the system, the share, the volume, the image or the cluster.
     pub(crate) system: Uid,
     /// The schedule that has requested it.
     pub(crate) schedule: Option<Name>,
@@ -130,6 +130,7 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
         BackupKind::System => back_up_system(api, job, order, &repository).await,
         BackupKind::Image => images::store(&to().await?, order.system).await,
         BackupKind::Share => shares::store(&to().await?).await,
+        BackupKind::Volume => crate::volumes::store(&to().await?).await,
         BackupKind::Cluster => kit::store_configuration(&to().await?).await,
     }
 }

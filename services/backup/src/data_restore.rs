@@ -1,4 +1,4 @@
-//! The job `backup-restore-data`: restores a share or an image on this node.
+//! The job `backup-restore-data`: restores a share, a volume or an image on this node.
 
 use acp_base::{Failure, Name, Uid, WallTime};
 use acp_io_daemon::PreparedCall;
@@ -18,7 +18,7 @@ use crate::{
     images,
     repository::Repository,
     selection::{backups, find},
-    shares,
+    shares, volumes,
 };
 
 pub(crate) const VERB: &str = "backup-restore-data";
@@ -28,7 +28,7 @@ pub(crate) const VERB: &str = "backup-restore-data";
 pub(crate) struct JobDetail {
     pub(crate) repository: Uid,
     pub(crate) backup: StoredBackup,
-    /// The share or the image to restore. It is created if it does not exist.
+    /// The share, the volume or the image to restore. It is created if it does not exist.
     pub(crate) name: Name,
     pub(crate) pool: Option<Name>,
     pub(crate) if_empty: bool,
@@ -48,6 +48,9 @@ pub(crate) async fn select(
     let newest = find(&all, at, &request.system)?.clone();
     if kind == BackupKind::Image {
         return Ok(all.into_iter().rfind(|one| one.damage.is_none()).unwrap_or(newest));
+    }
+    if kind == BackupKind::Volume {
+        return Ok(newest);
     }
     // Nodes without files have backups too.
     let has_files =
@@ -114,7 +117,7 @@ pub(crate) async fn prepare(
     if kind == Kind::Share && !is_admin {
         shares::check_writer(&api, &name).await?;
     }
-    let present = api.find(kind, name.as_str()).await?;
+    let present = if kind == Kind::Volume { None } else { api.find(kind, name.as_str()).await? };
     let if_empty = request.if_empty || present.is_none() || request.r#as.is_some();
     if present.is_some() && request.pool.is_some() && kind == Kind::Share {
         return Err(Failure::invalid("pool: only a new share can be in another pool; add --as NAME"));
@@ -127,6 +130,9 @@ pub(crate) async fn prepare(
             format!(
                 "the files of share {name} on {here} are kept as a backup for a week, and replaced by those of {taken}"
             )
+        }
+        Kind::Volume => {
+            volumes::plan_restore(&api, (&repository, &backup), (&name, request.pool.clone()), is_admin).await?
         }
         Kind::Image if images::is_here(&api, &name).await? => format!("{here} already has image {name}"),
         _ => format!("{kind} {name} is restored on {here}"),
@@ -190,6 +196,9 @@ pub(crate) async fn perform(api: &Api, repository: &Repository, order: &JobDetai
     let JobDetail { backup, name, pool, .. } = order;
     if backup.state.kind == BackupKind::Image {
         return images::restore(api, repository, backup, name, pool.clone()).await;
+    }
+    if backup.state.kind == BackupKind::Volume {
+        return volumes::restore(api, repository, backup, name, pool.clone()).await;
     }
     if api.find(Kind::Share, name.as_str()).await?.is_none() {
         // A copy has the pool and the size of the original.

@@ -107,7 +107,7 @@ async fn in_share(
         (BackupKind::Share, _) => {
             return Err(Failure::invalid("snapshot, filesystem, passphrase: these apply to systems"));
         }
-        (BackupKind::Cluster | BackupKind::Image, _) => {
+        (BackupKind::Cluster | BackupKind::Image | BackupKind::Volume, _) => {
             return Err(Failure::invalid("only backups of systems and shares contain files"));
         }
     };

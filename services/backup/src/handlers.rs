@@ -94,6 +94,7 @@ async fn create_backup(api: Api, call: Call<CreateBackup>) -> Result<PreparedCal
         BackupKind::Image if request.keep_ms.is_some() => {
             return Err(Failure::invalid("keep_ms: the backup of an image is kept while anything needs it"));
         }
+        BackupKind::Volume => (crate::volumes::named(&api, &request.system).await?, Vec::new()),
         BackupKind::Cluster | BackupKind::Image | BackupKind::Share => {
             if kind == BackupKind::Share {
                 crate::shares::check_own_backups(&api, &request.system).await?;

@@ -33,11 +33,11 @@ use crate::{
 };
 
 /// Names of the disk with the content, and of the file with the object.
-const CONTENT: &str = "content";
+pub(crate) const CONTENT: &str = "content";
 const OBJECT_FILE: &str = "image.json";
 /// Maximum time without progress of a transfer, and for the checks of the storage service after it.
 const SILENCE: Duration = Duration::from_secs(300);
-const CHECK_LIMIT: Duration = Duration::from_secs(3_600);
+pub(crate) const CHECK_LIMIT: Duration = Duration::from_secs(3_600);
 
 /// The file of an image, with its size.
 struct ImageFile(File, u64);
@@ -133,7 +133,7 @@ pub(crate) async fn restore(
 }
 
 /// Converts the changes of an empty disk to the pieces of a file.
-async fn send_pieces(
+pub(crate) async fn send_pieces(
     mut from: UpgradedStream,
     mut to: impl AsyncWrite + Unpin,
     size: u64,

@@ -230,7 +230,7 @@ async fn listings<'a>(
         .iter()
         .filter_map(|one| Some((one.uid, one.spec["node"].as_str()?.to_owned())))
         .collect();
-    for kind in [BackupKind::System, BackupKind::Share, BackupKind::Image, BackupKind::Cluster] {
+    for kind in [BackupKind::System, BackupKind::Share, BackupKind::Volume, BackupKind::Image, BackupKind::Cluster] {
         let (objects, all) = (api.identities(kind).await?, all.iter().rev().filter(|series| series.kind == kind));
         // A share has a series for each node, and one object for all of them.
         let key = |series: &Series| {

@@ -3,7 +3,7 @@
 use crate::{
     api::{has_tag, identity_of, is_on, to_name},
     repository::Repository,
-    shares, testing,
+    shares, testing, volumes,
 };
 use acp_base::Uid;
 use acp_core_system::series::Series;
@@ -39,6 +39,10 @@ const PERIOD: Duration = Duration::from_secs(30);
 
 /// Pause before a failed backup is attempted again. A repository may be unreachable for a while.
 pub(crate) const RETRY_MS: u64 = 40 * 60_000;
+
+/// Time for which a volume must be detached before it is backed up, unless the interval is shorter. Usually, somebody is about to
+/// attach a new volume, and its backup would delay that.
+const SETTLE_MS: u64 = 10 * 60_000;
 
 /// Runs until the daemon shuts down.
 pub(crate) async fn run(api: Api) {
@@ -109,12 +113,26 @@ pub(crate) struct Item {
     pub(crate) identity: Uid,
     /// Its object, if it is a system.
     system: Option<Object>,
+    /// Time of its creation; for a volume, the time since which it is detached.
+    since_ms: u64,
+}
+
+/// Returns when an object was created, which its ID contains. The IDs of volumes do not.
+fn created_ms(uid: Uid) -> u64 {
+    u64::try_from(uid.as_u128() >> 80).unwrap_or_default()
 }
 
 impl Item {
     fn new(kind: BackupKind, object: &Object, identity: Uid) -> Result<Self, Failure> {
         let system = (kind == BackupKind::System).then(|| object.clone());
-        Ok(Self { kind, name: to_name(&object.name)?, uid: object.uid, identity, system })
+        Ok(Self {
+            kind,
+            name: to_name(&object.name)?,
+            uid: object.uid,
+            identity,
+            system,
+            since_ms: created_ms(object.uid),
+        })
     }
 
     pub(crate) fn start(&self, api: &Api, repository: &Repository, schedule: &Name) -> Result<StartedJob, Failure> {
@@ -145,21 +163,20 @@ pub(crate) async fn items(
 ) -> Result<Vec<Item>, Failure> {
     let (here, users, is_all) = (api.context.node(), api.users(repository).await?, spec.systems == "*");
     let projects: Vec<String> = api.list(Kind::Project).await?.into_iter().map(|project| project.name).collect();
-    let is_own = |object: &Object| {
-        let project =
-            acp_wire_model::project::suffix(&object.name).filter(|suffix| projects.iter().any(|one| one == suffix));
+    let is_own = |name: &str| {
+        let project = acp_wire_model::project::suffix(name).filter(|suffix| projects.iter().any(|one| one == suffix));
         spec.project.as_ref().is_none_or(|own| own.as_str() == project.unwrap_or(acp_wire_model::project::DEFAULT))
     };
     let mut selected = api.list_everywhere(Kind::System, conditions(Kind::System, &spec.filter())?).await?;
     selected.retain(|system| !has_tag(system, NO_BACKUP));
-    let (volumes, directories): (Vec<_>, Vec<_>) =
+    let (disks, directories): (Vec<_>, Vec<_>) =
         api.list(Kind::Share).await?.into_iter().partition(|share| share.spec["volume"].is_string());
-    if !volumes.is_empty() && !is_all {
+    if !disks.is_empty() && !is_all {
         // The volumes that the selected systems mount are in the backups of other containers.
         let mut holders = api.list(Kind::System).await?;
         holders.retain(|holder| {
             selected.iter().all(|one| one.uid != holder.uid)
-                && selected.iter().any(|user| mounts_disk_of(user, holder, &volumes))
+                && selected.iter().any(|user| mounts_disk_of(user, holder, &disks))
         });
         selected.extend(holders.into_iter().filter(|holder| !has_tag(holder, NO_BACKUP)));
     }
@@ -177,7 +194,7 @@ pub(crate) async fn items(
         // Files stay on a node when their system leaves it.
         let has_files = users.iter().any(is_here) || !own(series, identity).is_empty();
         let is_stored_here = if is_shared { is_first(share) } else { has_files || users.is_empty() };
-        if ((is_all && is_own(share)) || !users.is_empty()) && is_stored_here {
+        if ((is_all && is_own(&share.name)) || !users.is_empty()) && is_stored_here {
             items.push(Item::new(BackupKind::Share, share, identity)?);
         }
     }
@@ -185,15 +202,35 @@ pub(crate) async fn items(
         .list(Kind::Image)
         .await?
         .iter()
-        .filter(|image| is_all && is_own(image) && is_first(image) && !has_tag(image, NO_BACKUP))
+        .filter(|image| is_all && is_own(&image.name) && is_first(image) && !has_tag(image, NO_BACKUP))
     {
         if !image.spec["source"].as_str().is_some_and(is_downloadable) {
             items.push(Item::new(BackupKind::Image, image, image.uid)?);
         }
     }
+    if is_all {
+        let pools = api.list(Kind::Pool).await?;
+        for volumes::Detached { uid, name, status } in volumes::scheduled(api).await? {
+            // All nodes of a shared pool see its volumes.
+            let is_stored_here =
+                status.node.is_some() || pools.iter().any(|pool| pool.name == status.pool.as_str() && is_first(pool));
+            if let Some(since_ms) =
+                status.detached_since_ms().filter(|_| is_stored_here && is_own(status.volume.as_str()))
+            {
+                items.push(Item { kind: BackupKind::Volume, name, uid, identity: uid, system: None, since_ms });
+            }
+        }
+    }
     if users.first() == Some(&here) && spec.project.is_none() {
         let (cluster, name) = (api.owner(repository).await?.cluster, to_name(CONFIGURATION)?);
-        items.push(Item { kind: BackupKind::Cluster, name, uid: cluster, identity: cluster, system: None });
+        items.push(Item {
+            kind: BackupKind::Cluster,
+            name,
+            uid: cluster,
+            identity: cluster,
+            system: None,
+            since_ms: created_ms(cluster),
+        });
     }
     Ok(items)
 }
@@ -263,6 +300,10 @@ fn is_backup_due(
                     previous.state.generation != generation || Some(previous.state.sequence) < last_new
                 })
         }
+        (BackupKind::Volume, _) => {
+            let settle_ms = SETTLE_MS.min(u64::from(schedule.spec.every_s.get()) * 1_000);
+            is_due && newest.is_none_or(|taken| taken.0 <= item.since_ms) && now.0.abs_diff(item.since_ms) >= settle_ms
+        }
         (_, Some(system)) => {
             // A disk can be added while a backup freezes the others.
             let complete = newest.filter(|_newest| previous.is_some_and(|backup| has_all_disks(backup, system)));
@@ -279,11 +320,9 @@ fn backup_to_test<'a>(
     item: &Item,
     own: &'a [StoredBackup],
 ) -> Option<&'a StoredBackup> {
-    let created_ms = |uid: Uid| u64::try_from(uid.as_u128() >> 80).unwrap_or_default();
     let tested_ms = own.iter().filter_map(|backup| Some(backup.test.as_ref()?.tested_ms)).max();
-    let due_ms = tested_ms
-        .unwrap_or(created_ms(schedule.uid).max(created_ms(item.uid)))
-        .saturating_add(schedule.spec.test_every_ms()?);
+    let due_ms =
+        tested_ms.unwrap_or(created_ms(schedule.uid).max(item.since_ms)).saturating_add(schedule.spec.test_every_ms()?);
     own.last().filter(|_| due_ms <= wall_now().0)
 }
 

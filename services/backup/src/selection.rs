@@ -144,7 +144,7 @@ pub(crate) async fn list_series(
     let all = join_nodes(api.series(&repository, repository.list(None).await?).await?);
     let others: std::collections::BTreeSet<Uid> = all.iter().filter_map(|series| series.from).collect();
     let (from, mut found) = (from.map(|text| find_cluster(&others, &text)).transpose()?, Vec::<SeriesSummary>::new());
-    for kind in [BackupKind::Image, BackupKind::Share, BackupKind::System] {
+    for kind in [BackupKind::Image, BackupKind::Share, BackupKind::System, BackupKind::Volume] {
         let objects = api.identities(kind).await?;
         for series in all.iter().rev().filter(|series| series.kind == kind && series.from == from) {
             let present = objects.get(&series.system).filter(|_| from.is_none());

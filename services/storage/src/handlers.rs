@@ -46,6 +46,9 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
         .once::<wire::ListVolumes, _>(|own, call| lost_pools::list_volumes(own.for_call(&call.context), call.request));
     routes.planned::<wire::ResetPool, _>(|own, call| lost_pools::reset(own.for_call(&call.context), call.request));
     routes.once::<wire::ListLayers, _>(|own, call| restore_points::list(own.for_call(&call.context), call));
+    routes.once_fds::<wire::OpenUnusedVolume, _>(|own, call| {
+        restore_points::open_unused(own.for_call(&call.context), call)
+    });
     routes.once_fds::<wire::OpenLayer, _>(|own, call| restore_points::open(own.for_call(&call.context), call));
     routes.upgrade::<wire::WriteLayer, _, _, _>(|own, call| restore_points::write(own.for_call(&call.context), call));
     routes.once::<wire::SetBase, _>(|own, call| restore_points::set_base(own.for_call(&call.context), call));

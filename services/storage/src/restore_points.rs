@@ -11,7 +11,7 @@ use acp_wire_api::{
     Empty,
     storage::{
         FrozenLayer, ListLayers, ListLayersReply, NameSnapshot, NameSnapshotReply, NameSnapshotRequest, OPEN_LAYER_MAX,
-        OpenLayer, OpenLayerReply, SetBase, SetBaseRequest, WriteLayer, WriteVolumeEnd,
+        OpenLayer, OpenLayerReply, OpenUnusedVolume, SetBase, SetBaseRequest, WriteLayer, WriteVolumeEnd,
     },
     worker::{self as worker_api, FileInfo, FileRef},
 };
@@ -107,6 +107,19 @@ pub(crate) async fn open(api: Api, call: Call<OpenLayer>) -> Result<(OpenLayerRe
     };
     let worker = api.worker(&request.pool).deadline(OPEN_LAYER_MAX);
     api.await_reply(&request.pool, worker.call_fds::<worker_api::OpenLayer>(order, Vec::new())).await
+}
+
+/// Opens a volume that no system has for reading.
+pub(crate) async fn open_unused(
+    api: Api,
+    call: Call<OpenUnusedVolume>,
+) -> Result<(OpenLayerReply, Vec<OwnedFd>), Failure> {
+    let (pool, volume) = (call.request.pool, call.request.volume);
+    api.ready_pool(&pool).await?;
+    crate::volumes::check_unused(&api, &pool, &volume).await?;
+    let (worker, order) =
+        (api.worker(&pool).deadline(OPEN_LAYER_MAX), worker_api::FileRequest { file: volume_file(&volume) });
+    api.await_reply(&pool, worker.call_fds::<worker_api::OpenUnused>(order, Vec::new())).await
 }
 
 /// Creates a frozen layer from changes.

@@ -231,6 +231,7 @@ impl Worker {
         routes.once::<api::Keep, _>(|own, call| answer(own.keep(call.request)));
         routes.once_fds::<api::FindMerge, _>(|own, call| answer(own.find_merge(call.request.file)));
         routes.once::<api::EndMerge, _>(|own, call| answer(own.end_merge(call.request)));
+        routes.once_fds::<api::OpenUnused, _>(|own, call| answer(own.open_unused(call.request)));
         routes.once_fds::<api::OpenLayer, _>(|own, call| answer(own.open_layer(call.request)));
         routes.upgrade::<api::WriteLayer, _, _, _>(|own, call| answer(own.write_layer(call.request)));
         routes.stream::<api::ExportLayers, _>(|own, call, sink| own.export_layers(call.request, sink));

@@ -12,6 +12,7 @@ use acp_wire_model::{
     notes::NOTES,
     object::Facet,
     repository::{BackupTestResult, KIT_EXPORTED, NO_BACKUP},
+    volume::VolumeStatus,
 };
 
 /// Systems, schedules and backups of the whole cluster.
@@ -27,7 +28,7 @@ pub(crate) struct Backups {
     pub(crate) replicas: BTreeMap<String, Newest>,
     /// All repositories.
     pub(crate) repositories: BTreeMap<Uid, Repository>,
-    /// All systems, shares, images and volumes.
+    /// All systems, shares, images and detached volumes.
     pub(crate) data: BTreeMap<Uid, Data>,
 }
 
@@ -51,7 +52,7 @@ pub(crate) struct Data {
     pub(crate) needs_backup: bool,
     /// Whether it is an image with a URL.
     pub(crate) is_downloadable: bool,
-    /// The shares, volumes and images that a system needs to start.
+    /// The shares and images that a system needs to start.
     pub(crate) needs: Vec<(Kind, String)>,
     /// Time since which the data has not changed; absent: it can change now.
     pub(crate) unchanged_ms: Option<u64>,
@@ -61,9 +62,6 @@ impl Data {
     fn of(object: &Object) -> Self {
         let spec = &object.spec;
         let disks = || spec["disks"].as_object().into_iter().flat_map(|disks| disks.values());
-        let volumes = disks().filter_map(|disk| {
-            Some((Kind::Volume, format!("{}/{}", disk["pool"].as_str()?, disk["volume"].as_str()?)))
-        });
         let images = disks()
             .map(|disk| &disk["image"])
             .filter(|_| spec["type"] == "container")
@@ -78,12 +76,21 @@ impl Data {
         Self {
             kind: object.kind,
             name: object.name.clone(),
-            needs_backup: spec[NOTES]["tags"][NO_BACKUP].is_null()
-                && status.is_none_or(|status| status["is_deleted"] != true),
+            needs_backup: spec[NOTES]["tags"][NO_BACKUP].is_null(),
             is_downloadable: spec["source"].as_str().is_some_and(is_downloadable),
-            needs: volumes.chain(images).chain(shares).collect(),
+            needs: images.chain(shares).collect(),
             unchanged_ms: status.and_then(|status| status["unchanged_since_ms"].as_u64()),
         }
+    }
+
+    /// Returns `None` unless the volume is detached. The backups of its system contain any other one.
+    fn of_volume(object: &Object) -> Option<Self> {
+        let status: VolumeStatus = object.status_as()?;
+        Some(Self {
+            unchanged_ms: Some(status.detached_since_ms()?),
+            name: status.volume.to_string(),
+            ..Self::of(object)
+        })
     }
 }
 
@@ -139,10 +146,11 @@ impl Backups {
         let tags = &object.spec[NOTES]["tags"];
         // The volume of a share is in the backups of a container.
         let is_disk = object.kind == Kind::Share && has_volume(&object.spec);
-        if matches!(object.kind, Kind::System | Kind::Share | Kind::Image | Kind::Volume) && !is_disk {
+        if matches!(object.kind, Kind::System | Kind::Share | Kind::Image) && !is_disk {
             self.data.insert(object.uid, Data::of(object));
         }
         match object.kind {
+            Kind::Volume => self.data.extend(Data::of_volume(object).map(|data| (object.uid, data))),
             Kind::System if object.spec["disks"].as_object().is_some_and(|disks| disks.values().any(has_volume)) => {
                 let can_replicate = object.spec["floating"] != true && object.spec["type"] != "container";
                 self.systems.insert(object.uid, System { can_replicate, home: text(&object.spec["node"]) });

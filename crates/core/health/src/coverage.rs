@@ -38,8 +38,7 @@ pub(crate) enum Problem {
 #[derive(Clone, Debug)]
 pub(crate) struct Entry<'a> {
     pub(crate) uid: Uid,
-    /// Absent: it is a volume.
-    pub(crate) kind: Option<BackupKind>,
+    pub(crate) kind: BackupKind,
     pub(crate) name: &'a str,
     pub(crate) schedule: Option<&'a Schedule>,
     pub(crate) newest: Option<&'a Newest>,
@@ -54,11 +53,12 @@ const fn backup_kind(kind: Kind) -> Option<BackupKind> {
         System => Some(BackupKind::System),
         Share => Some(BackupKind::Share),
         Image => Some(BackupKind::Image),
+        Volume => Some(BackupKind::Volume),
         Node | Firewall | Network | Pool | Mapping | Registry | Pipeline | Zone | Issuer | Certificate | Ingress
         | Primary | Alarm | Mute | Rule | Element | Upgrade | Window | Repository | Schedule | Provider | User
         | Grant | Manifest | Project | Proposal | Stack | TemplateList => Some(BackupKind::Cluster),
-        // A volume is in the backups of its system. The others are copies or reports.
-        Volume | Snapshot | Service | Job | Source | Device | Backup | Replica => None,
+        // These are copies or reports.
+        Snapshot | Service | Job | Source | Device | Backup | Replica => None,
     }
 }
 
@@ -71,7 +71,6 @@ impl Backups {
             systems.flat_map(|system| &system.needs).map(|(kind, name)| (*kind, name.as_str())).collect();
         let is_stored = |(uid, data): &(&Uid, &Data)| match data.kind {
             Kind::System => schedule.systems.contains(uid),
-            Kind::Volume => false,
             kind => needed.contains(&(kind, &data.name)) || (schedule.filter == "*" && !data.is_downloadable),
         };
         self.data
@@ -94,30 +93,18 @@ impl Backups {
                 wanted.entry(uid).or_default().entry(&schedule.repository).or_insert((*id, schedule));
             }
         }
-        let attached: BTreeSet<&String> = self
-            .data
-            .values()
-            .flat_map(|data| &data.needs)
-            .filter(|need| need.0 == Kind::Volume)
-            .map(|need| &need.1)
-            .collect();
-        let objects = self
-            .data
-            .iter()
-            .filter(|(_uid, data)| data.kind != Kind::Volume || (data.needs_backup && !attached.contains(&data.name)));
+        let objects = self.data.iter().filter_map(|(uid, data)| Some((*uid, backup_kind(data.kind)?, Some(data))));
         let mut entries = Vec::new();
-        for (uid, data) in objects.map(|(uid, data)| (*uid, Some(data))).chain([(CONFIGURATION, None)]) {
-            let (kind, name) = data.map_or((Some(BackupKind::Cluster), repository::CONFIGURATION), |data| {
-                (backup_kind(data.kind), &data.name)
-            });
+        for (uid, kind, data) in objects.chain([(CONFIGURATION, BackupKind::Cluster, None)]) {
+            let (name, unchanged_ms) =
+                data.map_or((repository::CONFIGURATION, None), |data| (data.name.as_str(), data.unchanged_ms));
+            // The ID of a volume contains no time.
+            let since_ms = unchanged_ms.filter(|_| kind == BackupKind::Volume).unwrap_or_else(|| created_ms(uid));
             let entry = Entry { uid, kind, name, schedule: None, newest: None, problem: None, reason: String::new() };
             let Some(schedules) = wanted.get(&uid) else {
                 let (problem, reason) = match data {
                     Some(data) if !data.needs_backup => (None, "it has the tag no-backup"),
                     Some(data) if data.is_downloadable => (None, "it can be downloaded again"),
-                    Some(data) if data.kind == Kind::Volume => {
-                        (Some(Problem::Unprotected), "it is in no backup, because no system has it")
-                    }
                     Some(_) | None => (Some(Problem::Unprotected), "no schedule backs it up"),
                 };
                 entries.push(Entry { problem, reason: reason.to_owned(), ..entry });
@@ -130,12 +117,7 @@ impl Backups {
                     ..entry.clone()
                 };
                 // The first backup is expected from the time at which both exist.
-                let found = entry.judge(
-                    now,
-                    schedule,
-                    created_ms(uid).max(created_ms(*id)),
-                    data.and_then(|data| data.unchanged_ms),
-                );
+                let found = entry.judge(now, schedule, since_ms.max(created_ms(*id)), unchanged_ms);
                 entries.push(found.map_or_else(
                     || entry.clone(),
                     |(problem, reason)| Entry { problem: Some(problem), reason, ..entry.clone() },
@@ -157,9 +139,8 @@ impl Entry<'_> {
     ) -> Option<(Problem, String)> {
         let (none, repository) = (Newest::default(), &schedule.repository);
         let Newest { taken_ms, reason, failures, unreadable, test, damaged, .. } = self.newest.unwrap_or(&none);
-        let has_changed = taken_ms.is_none_or(|taken| {
-            self.kind != Some(BackupKind::Image) && unchanged_ms.is_none_or(|since| since >= taken)
-        });
+        let has_changed = taken_ms
+            .is_none_or(|taken| self.kind != BackupKind::Image && unchanged_ms.is_none_or(|since| since >= taken));
         let due_ms = taken_ms.unwrap_or(since_ms).saturating_add(schedule.every_ms.saturating_mul(2));
         let attempt = if reason.is_empty() { String::new() } else { format!("; the last attempt failed: {reason}") };
         let is_untested =
@@ -207,7 +188,7 @@ impl Measurements {
                 _ if !reason.is_empty() => format!("the last attempt failed: {reason}"),
                 _ => if taken_ms.is_none() { "its first backup is due" } else { "" }.to_owned(),
             };
-            let name = entry.kind.map_or_else(|| format!("volume/{}", entry.name), |kind| kind.path(entry.name));
+            let name = entry.kind.path(entry.name);
             let repository = entry.schedule.map(|schedule| schedule.repository.clone()).unwrap_or_default();
             CoverageRow { name, repository, taken_ms, verified_ms, tested_ms: test.map(|test| test.tested_ms), reason }
         };

@@ -24,7 +24,7 @@ pub struct ScheduledCopy<'a> {
 impl Measurements {
     /// Lists the scheduled backups of systems.
     pub fn scheduled_backups(&self, now: WallTime) -> Vec<ScheduledCopy<'_>> {
-        let entries = self.backups.entries(now).into_iter().filter(|entry| entry.kind == Some(BackupKind::System));
+        let entries = self.backups.entries(now).into_iter().filter(|entry| entry.kind == BackupKind::System);
         entries
             .filter_map(|entry| {
                 let (schedule, taken_ms) = (entry.schedule?, entry.newest.and_then(|newest| newest.taken_ms));

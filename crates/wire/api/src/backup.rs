@@ -36,7 +36,7 @@ interface! {
     /// Backups of the systems on this node. Repositories are declared objects; the backups of a system in a repository are
     /// a reported object of kind `backup`.
     "acp.backup";
-    /// Backs up a system now, or share/NAME, image/NAME or cluster/config. The backup is kept until you delete it, or for the given time.
+    /// Backs up a system now, or share/NAME, volume/NAME, image/NAME or cluster/config. The backup is kept until you delete it, or for the given time.
     Once CreateBackup(CreateBackupRequest) -> StartedJob | crate::Empty, Operate, [], backup repository system
         => POST createBackup "/backups/{repository}/{system}/create" "backup create";
     /// Lists the complete backups of a system, in the order in which they were made.

@@ -62,7 +62,7 @@ interface! {
     Once CopyVolume(CopyVolumeRequest) -> StartedJob | Empty, Write, [], volume pool volume => POST copyVolume "/volumes/{pool}/{volume}/copy";
     /// Uploads a new volume in parts without holes, in the format of `acp-io-sparse-transfer`. The last message is a
     /// `WriteVolumeEnd` in JSON.
-    Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["storage", "node"], volume pool volume;
+    Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["backup", "storage", "node"], volume pool volume;
     /// Downloads an unused volume in the same format.
     Upgrade ReadVolume(VolumeRequest) -> ReadReply, Write, [], volume pool volume;
     /// Checks that the archive of a system would contain all data that the system writes.
@@ -127,6 +127,8 @@ interface! {
     /// The reply contains a socket that is connected to an NBD server with the disk as its default export. While the
     /// socket is open, no file that the layer depends on is merged.
     Once OpenLayer(OpenLayerRequest) -> OpenLayerReply, Internal, ["backup", "hypervisor"];
+    /// Does the same for all data of a volume that no system has. While the socket is open, nothing can write to the volume.
+    Once OpenUnusedVolume(VolumeRequest) -> OpenLayerReply, Internal, ["backup"];
     /// Creates a frozen layer from the changes since another restore point, which follow in the format of
     /// `acp-io-sparse-transfer`. The layer appears when all changes are on disk. The last message is the same as for
     /// `WriteVolume`. Another node can only write replicas of its own systems.

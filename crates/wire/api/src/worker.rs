@@ -77,6 +77,8 @@ interface! {
     /// Opens a frozen layer for reading, and lists the parts that have changed since another restore point. The reply
     /// contains a socket that is connected to an NBD server with the disk.
     Once OpenLayer(OpenLayerRequest) -> OpenLayerReply, Internal, ["storage"];
+    /// Does the same for all data of a volume that is not in use, and refuses writers while the socket is open.
+    Once OpenUnused(FileRequest) -> OpenLayerReply, Internal, ["storage"];
     /// Creates a frozen layer from the changes that follow. The last message is the result.
     Upgrade WriteLayer(WriteLayerRequest) -> Empty, Internal, ["storage"];
     /// Opens all files that a volume and its snapshots need. The only reply contains their file descriptors. No layer

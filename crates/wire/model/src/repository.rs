@@ -232,6 +232,8 @@ pub enum BackupKind {
     /// The settings and the disks of a system.
     #[default]
     System,
+    /// The content of a volume that no system has.
+    Volume,
 }
 
 impl BackupKind {
@@ -242,12 +244,15 @@ impl BackupKind {
             Self::Image => "image",
             Self::Share => "share",
             Self::System => "system",
+            Self::Volume => "volume",
         }
     }
 
     /// Returns the kind with this name.
     pub fn named(name: &str) -> Option<Self> {
-        [Self::Cluster, Self::Image, Self::Share, Self::System].into_iter().find(|kind| kind.name() == name)
+        [Self::Cluster, Self::Image, Self::Share, Self::System, Self::Volume]
+            .into_iter()
+            .find(|kind| kind.name() == name)
     }
 
     /// Returns the kind of the object whose data it is.
@@ -257,6 +262,7 @@ impl BackupKind {
             Self::Image => Some(Kind::Image),
             Self::Share => Some(Kind::Share),
             Self::System => Some(Kind::System),
+            Self::Volume => Some(Kind::Volume),
         }
     }
 

@@ -43,6 +43,15 @@ pub struct VolumeStatus {
     pub reason: String,
 }
 
+impl VolumeStatus {
+    /// Returns the time since which no system has the volume, or 0 if that is unknown. Returns `None` while a system has it, and
+    /// in the recycle bin.
+    pub fn detached_since_ms(&self) -> Option<u64> {
+        let since_ms = if self.system.is_some() { self.unused_ms? } else { self.created_ms.unwrap_or_default() };
+        (!self.is_deleted).then_some(since_ms)
+    }
+}
+
 /// Part of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 pub struct Extent {

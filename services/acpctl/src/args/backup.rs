@@ -360,9 +360,13 @@ impl FromStr for BackupName {
             return Err(format!("backups are named REPOSITORY/SYSTEM, like nas/{text}"));
         };
         let (kind, system) = match system.split_once('/') {
-            Some((kind, name)) => {
-                (Some(BackupKind::named(kind).ok_or("write it like nas/web, nas/share/media or nas/image/app")?), name)
-            }
+            Some((kind, name)) => (
+                Some(
+                    BackupKind::named(kind)
+                        .ok_or("write it like nas/web, nas/share/media, nas/volume/spare or nas/image/app")?,
+                ),
+                name,
+            ),
             None => (None, system),
         };
         Ok(Self {

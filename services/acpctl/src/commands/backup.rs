@@ -109,8 +109,11 @@ async fn all_in(session: &Session, repository: &Name, from: Option<&str>) -> Res
         kind: Some(one.kind).filter(|kind| *kind != BackupKind::System),
         system: one.name,
     };
-    let names: Vec<BackupName> =
-        all.into_iter().filter(|one| !(one.kind == BackupKind::Image && one.exists)).map(name).collect();
+    let names: Vec<BackupName> = all
+        .into_iter()
+        .filter(|one| !(matches!(one.kind, BackupKind::Image | BackupKind::Volume) && one.exists))
+        .map(name)
+        .collect();
     if names.is_empty() {
         Err(Failure::not_found(format!("repository {repository} has no backups to restore")))
     } else {
@@ -118,7 +121,7 @@ async fn all_in(session: &Session, repository: &Name, from: Option<&str>) -> Res
     }
 }
 
-/// Restores a share or an image on the node of the call.
+/// Restores a share, a volume or an image on the node of the call.
 async fn restore_data(
     session: &mut Session,
     request: RestoreBackupRequest,

@@ -116,6 +116,7 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         SetBase::NAME,
         NameSnapshot::NAME,
         ReadFirmware::NAME,
+        storage::OpenUnusedVolume::NAME,
         storage::OpenShare::NAME,
     ];
     let context =
@@ -141,6 +142,15 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         state.servers.push(server);
         let socket = socket.into();
         std::future::ready(Ok((OpenLayerReply { size_bytes: ByteSize(1 << 20), extents: Vec::new() }, vec![socket])))
+    });
+    let own = Arc::clone(state);
+    router.once_fds::<storage::OpenUnusedVolume, _, _>(move |_call| {
+        let (socket, server) = UnixStream::pair().expect("sockets");
+        own.lock().servers.push(server);
+        std::future::ready(Ok((
+            OpenLayerReply { size_bytes: ByteSize(1 << 20), extents: Vec::new() },
+            vec![socket.into()],
+        )))
     });
     let own = Arc::clone(state);
     router.once::<SetBase, _, _>(move |call| {
@@ -237,7 +247,7 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
 }
 
 fn back_up(state: &mut State, request: BackupRequest) -> BackupReply {
-    assert!(state.is_held || request.disks.is_empty(), "the layers can change");
+    assert!(state.is_held || request.state.kind != BackupKind::System, "the layers can change");
     state.parents.extend(request.disks.iter().map(|disk| disk.parent.clone()));
     if let Some(error) = state.error.take() {
         let error = Some(JobError::from(&error));

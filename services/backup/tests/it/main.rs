@@ -2,6 +2,7 @@
 
 mod fakes;
 mod restores;
+mod schedules;
 mod shares;
 
 use std::sync::{

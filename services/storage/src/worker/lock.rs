@@ -75,6 +75,11 @@ pub(super) async fn join_writers(file: &File) -> Result<bool, WorkerError> {
     Ok(!stays_locked(file, [WRITE_REFUSED; 2]).await? && try_lock(file, WRITE_USED, Kind::Shared)?)
 }
 
+/// Keeps systems from writing to a file. Returns `false` if one of them does already.
+pub(super) async fn refuse_writers(file: &File) -> Result<bool, WorkerError> {
+    Ok(try_lock(file, WRITE_REFUSED, Kind::Shared)? && !is_written(file).await?)
+}
+
 /// Marks a file to which a running system is about to write, although it has it open only for reading.
 pub(super) fn begin_writing(file: &File) -> Result<(), WorkerError> {
     try_lock(file, WRITE_BEGINS, Kind::Shared).map(drop)

@@ -113,6 +113,24 @@ fn restore_point(number: usize) -> Uid {
     Label::for_test(&format!("s{number}")).restore_point
 }
 
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn a_backup_reads_an_unused_volume_and_keeps_writers_out_meanwhile() {
+    let mut disk = Disk::with(&[&[(0, 4096, 1)]]).await;
+    disk.write(&[(5 << 20, 4096, 2)]);
+    let client = disk.rig.client();
+    let open = async || client.call_fds::<api::OpenUnused>(api::FileRequest { file: volume("a") }, Vec::new()).await;
+    let writer = disk.rig.open("a").await.expect("it is free");
+    assert!(open().await.is_err_and(|failure| failure.message.contains("in use")));
+    drop(writer);
+    let (reply, mut fds) = open().await.expect("it is free again");
+    assert!(disk.rig.open("a").await.is_err_and(|failure| failure.message.contains("in use")));
+    assert_eq!(Vec::from_iter(reply.extents.iter().map(|extent| extent.offset)), [0, 5 << 20]);
+    assert!(read(fds.pop().expect("a connection")).expect("it can be read") == disk.present, "the content differs");
+    let is_free = async || disk.rig.open("a").await.map(drop).map_err(|failure| failure.message);
+    acp_dev_wait::wait_for_async("the lock to end", LIMIT, is_free).await.expect("the reader has gone");
+}
+
 /// Returns a part of a disk.
 fn part(disk: &[u8], extent: Extent) -> &[u8] {
     &disk[usize::try_from(extent.offset).expect("small")..usize::try_from(extent.end()).expect("small")]

@@ -34,7 +34,7 @@ pub(super) fn backups(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
     found.dedup_by_key(|finding| (finding.uid, finding.rule.name.clone()));
     found.extend(super::replicas::late(now, known));
     found.extend(unprotected(known, &entries));
-    found.extend(super::omitted::detached(known));
+    found.extend(super::omitted::detached(known, &entries));
     found.extend(damaged(known));
     found.extend(repositories(known));
     found
@@ -58,7 +58,7 @@ pub(super) fn finding(rule: Rule, subject: &Subject, text: String) -> Finding {
 
 /// Returns the problem of data that a schedule should store. The repository stands for the configuration.
 fn scheduled(known: &RuleInput<'_>, entry: &Entry<'_>) -> Option<Finding> {
-    let (schedule, kind, all) = (entry.schedule?, entry.kind?, &known.measured.backups.repositories);
+    let (schedule, kind, all) = (entry.schedule?, entry.kind, &known.measured.backups.repositories);
     let (rule, since_ms) = match entry.problem? {
         Problem::Late(since_ms) => (LATE, since_ms),
         Problem::Failed => (FAILED, None),
@@ -72,15 +72,15 @@ fn scheduled(known: &RuleInput<'_>, entry: &Entry<'_>) -> Option<Finding> {
             let (uid, _repository) = all.iter().find(|(_uid, one)| one.name == schedule.repository)?;
             finding(rule, known.subjects.get(uid)?, format!("the configuration of the cluster: {}", entry.reason))
         }
-        BackupKind::Image | BackupKind::Share | BackupKind::System => {
+        BackupKind::Image | BackupKind::Share | BackupKind::System | BackupKind::Volume => {
             finding(rule, known.subjects.get(&entry.uid)?, entry.reason.clone())
         }
     };
     found.lies_on.extend((kind != BackupKind::Cluster).then(|| (Kind::Repository, schedule.repository.clone())));
     let remedy = match entry.problem {
         Some(Problem::TestFailed | Problem::Untested) => remedy::run_schedule(&schedule.name, true),
-        // Each node has files of its own.
-        _ if kind == BackupKind::Share => remedy::run_schedule(&schedule.name, false),
+        // Each node has files and volumes of its own.
+        _ if matches!(kind, BackupKind::Share | BackupKind::Volume) => remedy::run_schedule(&schedule.name, false),
         _ => remedy::back_up(&schedule.repository, kind, entry.name),
     };
     Some(Finding { since_ms, remedy: remedy.into_iter().collect(), ..found })
@@ -111,7 +111,8 @@ fn unprotected(known: &RuleInput<'_>, entries: &[Entry<'_>]) -> Vec<Finding> {
     let first = schedules().min_by_key(|schedule| &schedule.name);
     let repository = backups.repositories.values().find(|one| !one.is_read_only).map(|one| &one.name);
     let Some(repository) = first.map(|first| &first.repository).or(repository) else { return Vec::new() };
-    let others = entries.iter().filter(|entry| entry.problem == Some(Problem::Unprotected) && entry.kind.is_some());
+    let others =
+        entries.iter().filter(|entry| entry.problem == Some(Problem::Unprotected) && entry.kind != BackupKind::Volume);
     let others: Vec<_> = others.filter_map(|entry| known.subjects.get(&entry.uid)).collect();
     let names: Vec<&str> = others.iter().map(|system| system.name.as_str()).collect();
     // The same command for each of them, so that nobody undoes one with the next.

@@ -1,24 +1,28 @@
-//! Volumes that no backup contains, because no system has them. Without any repository, nobody expects backups.
+//! Volumes that no backup contains: no system has them, and no schedule has the filter `*`.
+//! Without any repository, nobody expects backups.
 
 use std::collections::BTreeSet;
 
 use acp_wire_model::Kind;
 
 use super::{Finding, Rule, RuleInput, backups::finding, rule};
+use crate::coverage::{Entry, Problem};
 
 /// No system has a volume. The hold time is longer than it takes to create and attach one.
 const DETACHED: Rule = rule("omitted", 600, [1, 5]);
 
 /// Finds volumes that no system has. The rule `unused` reports those of deleted systems.
-pub(super) fn detached(known: &RuleInput<'_>) -> Vec<Finding> {
+pub(super) fn detached(known: &RuleInput<'_>, entries: &[Entry<'_>]) -> Vec<Finding> {
     if known.measured.backups.repositories.is_empty() {
         return Vec::new();
     }
     let all = || known.subjects.values();
     let used: BTreeSet<&String> = all().flat_map(|subject| &subject.volumes).collect();
     let systems: BTreeSet<&String> = all().filter(|one| one.kind == Kind::System).map(|system| &system.name).collect();
-    let volumes = all().filter(|one| one.kind == Kind::Volume && !used.contains(&one.name));
+    let unprotected = entries.iter().filter(|entry| entry.problem == Some(Problem::Unprotected));
+    let unprotected = unprotected.filter_map(|entry| known.subjects.get(&entry.uid));
+    let volumes = unprotected.filter(|one| one.kind == Kind::Volume && !used.contains(&one.name));
     let volumes = volumes.filter(|volume| volume.last_user.as_ref().is_none_or(|user| systems.contains(user)));
-    let text = "it is in no backup, because no system has it: attach it to one, or download and delete it";
+    let text = "it is in no backup, because no system has it: attach it to one, or give a schedule --systems '*'";
     volumes.map(|volume| finding(DETACHED, volume, text.to_owned())).collect()
 }

@@ -210,6 +210,38 @@ fn damaged_backups_and_unexported_kits_are_reported() {
     assert_eq!(world.says(1), "100");
 }
 
+/// Sets a volume that was detached at this time. Its ID is a hash.
+fn spare_volume(world: &mut World, unused_ms: u64) {
+    let status = json!({
+        "pool": "bulk", "volume": "spare", "format": "raw", "size_bytes": 1, "allocated_bytes": 1, "system": "proxy",
+        "unused_ms": unused_ms,
+    });
+    world.put(Kind::Volume, u128::MAX, "bulk/spare", Value::Null, "storage@n1", status);
+}
+
+#[test]
+fn a_detached_volume_needs_one_backup_since_it_was_detached() {
+    let mut world = World::new(1);
+    repository(&mut world, true);
+    schedule(&mut world, "*");
+    system(&mut world, "proxy", "vm", "running", START);
+    spare_volume(&mut world, START);
+    let problems = |world: &mut World| {
+        world.second += 72 * HOUR;
+        world.after(1);
+        world.second += HOUR;
+        let volumes = world.after(1).groups.into_iter().filter(|line| line.kind == Kind::Volume);
+        volumes.map(|line| line.rule).filter(|rule| rule != "untested").collect::<Vec<_>>()
+    };
+    assert_eq!(problems(&mut world), ["late"]);
+    let uid = acp_base::Uid::from_u128(u128::MAX);
+    let status = json!({"repository": "nas", "kind": "volume", "system_uid": uid, "taken_ms": START + 1});
+    world.put(Kind::Backup, created(START, 3), "nas/volume/spare", Value::Null, "backup@n1", status);
+    assert_eq!(problems(&mut world), [""; 0]);
+    spare_volume(&mut world, START + 2);
+    assert_eq!(problems(&mut world), ["late"]);
+}
+
 #[test]
 fn data_that_no_backup_contains_is_named() {
     let mut world = World::new(1);
@@ -235,7 +267,7 @@ fn data_that_no_backup_contains_is_named() {
         names.join(" ")
     };
     put(&mut world, json!({}));
-    world.put(Kind::Volume, 15, "bulk/spare", Value::Null, "storage@n1", json!({}));
+    spare_volume(&mut world, START);
     assert_eq!(named(&mut world, 60), "", "nobody makes backups");
     repository(&mut world, true);
     assert_eq!(named(&mut world, 700), "app bulk/spare media proxy");

@@ -1,4 +1,4 @@
-//! Reads frozen layers for backups and replicas. `qemu-nbd` serves the disk over one connection, which is passed to the reader.
+//! Reads frozen layers and unused volumes. `qemu-nbd` serves the disk over one connection, which is passed to the reader.
 //!
 //! **Invariant**: while a layer is read, no file that it depends on changes or disappears. Layers of other volumes are merged meanwhile.
 
@@ -11,8 +11,11 @@ use std::{
 
 use acp_base::Mutex;
 use acp_core_storage::{Chain, Extents, PoolFile, split};
-use acp_io_command::{Output, Process};
-use acp_wire_api::{storage::OpenLayerReply, worker::OpenLayerRequest};
+use acp_io_command::Output;
+use acp_wire_api::{
+    storage::OpenLayerReply,
+    worker::{FileRequest, OpenLayerRequest},
+};
 use acp_wire_model::volume::Extent;
 use rustix::fs::OFlags;
 use tokio::net::UnixStream;
@@ -21,7 +24,7 @@ use super::nbd;
 use crate::worker::{
     Worker, WorkerError,
     directory::Directory,
-    lock,
+    inventory, lock,
     store::Claim,
     tool,
     volume::{self, open_file, open_layers},
@@ -78,23 +81,50 @@ impl Worker {
             (chain, since, size_bytes, reading)
         };
         let extents = self.differences(&directory, &chain, since.as_ref()).await?.into_parts();
-        let layers = open_layers(&directory, &chain).await?;
-        let (server, connection) = nbd::serve(layers, nbd::READ, &self.context.paths.state, READ_MAX).await?;
-        let connection = blocking_again(connection).map_err(WorkerError::io("pass on a connection"))?;
-        self.keep_until_read(server, reading);
-        Ok((OpenLayerReply { size_bytes, extents }, vec![connection]))
+        Ok((OpenLayerReply { size_bytes, extents }, vec![self.serve_to_reader(&directory, &chain, reading).await?]))
     }
 
-    /// Protects the files until the reader has closed its connection.
-    fn keep_until_read(self, server: Process, reading: ReadGuard) {
+    /// Opens a volume that is not in use for reading, and lists its data.
+    pub(crate) async fn open_unused(self, request: FileRequest) -> Result<(OpenLayerReply, Vec<OwnedFd>), WorkerError> {
+        let (place, directory) = (inventory::place(&request.file)?, self.directory().await?);
+        let (chain, size_bytes, guards) = {
+            let _changing = self.change().await?;
+            // This stops a merge, which may concern its layers.
+            let _using = self.use_files().await?;
+            let inventory = self.inventory(&directory).await?;
+            let (chain, info) = (inventory.files.chain(&place)?, inventory.info(&place)?);
+            volume::check_free(&directory, &inventory, &place, info.format).await?;
+            // `qemu-nbd` allows writers of a raw file.
+            let locked = open_file(&directory, &place, info.format, OFlags::RDONLY).await?;
+            if !lock::refuse_writers(&locked).await? {
+                return Err(WorkerError::InUse(place));
+            }
+            let reading = self.readers.begin(std::iter::once(&chain));
+            (chain, info.virtual_size_bytes, (reading, locked))
+        };
+        let extents = self.differences(&directory, &chain, None).await?.into_parts();
+        Ok((OpenLayerReply { size_bytes, extents }, vec![self.serve_to_reader(&directory, &chain, guards).await?]))
+    }
+
+    /// Returns a connection to a server with the disk. `guard` is dropped when the reader has closed it.
+    async fn serve_to_reader(
+        self,
+        directory: &Directory,
+        chain: &Chain,
+        guard: impl Send + 'static,
+    ) -> Result<OwnedFd, WorkerError> {
+        let layers = open_layers(directory, chain).await?;
+        let (server, connection) = nbd::serve(layers, nbd::READ, &self.context.paths.state, READ_MAX).await?;
+        let connection = blocking_again(connection).map_err(WorkerError::io("pass on a connection"))?;
         let merging = self.merging;
         self.context.spawn("reader of a layer", async move {
             if let Err(error) = server.finish().await.and_then(Output::success) {
                 tracing::warn!(%error, "reading a layer has failed");
             }
-            drop(reading);
+            drop(guard);
             merging.look();
         });
+        Ok(connection)
     }
 
     /// Lists the parts of a disk that may differ from another version of it, or all data if there is none.
