@@ -78,11 +78,8 @@ pub(crate) async fn select(
     Ok(found)
 }
 
-pub(crate) async fn prepare(
-    api: Api,
-    request: RestoreBackupRequest,
-    (by, is_admin): (String, bool),
-) -> Result<PreparedCall<StartedJob>, Failure> {
+/// Returns the kind of the object that a request restores. Refuses the options for systems.
+fn restored_kind(request: &RestoreBackupRequest) -> Result<Kind, Failure> {
     let Some(kind) = request.kind.and_then(BackupKind::object_kind) else {
         return Err(Failure::invalid("the configuration is restored on an empty host: acpctl recover site --kit FILE"));
     };
@@ -98,6 +95,15 @@ pub(crate) async fn prepare(
             kind.one()
         )));
     }
+    Ok(kind)
+}
+
+pub(crate) async fn prepare(
+    api: Api,
+    request: RestoreBackupRequest,
+    (by, is_admin): (String, bool),
+) -> Result<PreparedCall<StartedJob>, Failure> {
+    let kind = restored_kind(&request)?;
     let repository = api.repository(&request.repository).await?;
     let (backup, here) = (select(&api, &repository, &request).await?, api.context.node());
     let name = request.r#as.clone().unwrap_or_else(|| {
