@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acp_base::Failure;
-use acp_core_access::{DecisionTime, groups, is_current, key_scope, permissions, user_scope};
+use acp_core_access::{DecisionTime, describe_permissions, groups, is_current, key_scope, permissions, user_scope};
 use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::{
     Empty, Method as _, Scope,
@@ -69,17 +69,7 @@ fn explanation(user: &UserAccount, grants: &[DeclaredObject<GrantSpec>]) -> Acce
         all.into_iter().partition(|(permission, _)| is_current(permission, now_ms));
     let scope = user_scope(&user.access, now_ms);
     let reasons: Vec<String> = match scope {
-        Ok(scope) => current
-            .iter()
-            .filter_map(|(permission, source)| {
-                let names: Vec<_> =
-                    permission.projects.iter().chain(&permission.systems).map(acp_base::Name::as_str).collect();
-                match names.is_empty() {
-                    true => (permission.scope == scope).then(|| source.to_string()),
-                    false => Some(format!("{} on {} ({source})", permission.scope, names.join(", "))),
-                }
-            })
-            .collect(),
+        Ok(_scope) => describe_permissions(&current),
         Err(_denial) if user.account.is_unlinked => {
             vec![format!("the user is unlinked; to link the user: acpctl user link {} --login LOGIN", user.access.name)]
         }

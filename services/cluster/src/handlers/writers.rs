@@ -1,5 +1,7 @@
 //! Checks of changes that depend on their caller, or on what nodes report about a project.
 
+mod members;
+
 use acp_base::{Code, Failure, listed};
 use acp_core_cdb::{Key, View};
 use acp_io_daemon::Caller;
@@ -18,6 +20,7 @@ pub(super) fn is_limited(caller: &Caller) -> bool {
 
 impl App {
     /// Refuses to create or delete a project while nodes report volumes or backups with its name. They would change their owner.
+    /// Also checks the scope of a project's member.
     pub(super) async fn check_project(&self, action: &Action) -> Result<(), Failure> {
         let name = match *action {
             Action::Create { kind: Kind::Project, ref name, .. } => name.clone(),
@@ -26,6 +29,7 @@ impl App {
                     self.database.get(Kind::Project, Key::Uid(uid)).await?.view.name.parse().expect("it is a name");
                 self.database.look(move |state| state.release_project(&name).map(|_parts| name)).await??
             }
+            Action::Update { kind: Kind::User, uid, ref patch, .. } => return self.check_user_scope(uid, patch).await,
             _ => return Ok(()),
         };
         let is_named = |view: &&View| match view.kind {

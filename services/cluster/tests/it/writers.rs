@@ -140,3 +140,23 @@ async fn manifest_that_lists_an_admin_only_object_requires_an_admin() {
     denied(writer.call::<api::Delete>(api::DeleteRequest { kind, uid }).await, "provider");
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_project_member_gets_no_lower_scope_on_the_cluster_by_mistake() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    node.create(Kind::Project, "shop", json!({})).await.expect("valid");
+    let tom = node.create(Kind::User, "tom", json!({})).await.expect("valid").uid;
+    let grant = json!({ "users": ["tom"], "may": "write", "projects": ["shop"] });
+    let grant = node.create(Kind::Grant, "tom-shop", grant).await.expect("valid").uid;
+    let lower = async |kind, uid| {
+        let request =
+            api::UpdateRequest { kind, uid, patch: json!({ "may": "read" }), runtime: None, if_version: None };
+        node.service().call::<api::Update>(request).await
+    };
+    let refusal = lower(Kind::User, tom).await.expect_err("he would keep write, and see the cluster");
+    assert!(refusal.message.ends_with("acpctl grant set tom-shop --may read"), "{refusal}");
+    lower(Kind::Grant, grant).await.expect("that is the remedy");
+    lower(Kind::User, tom).await.expect("now it is plainly an addition");
+    node.stop().await;
+}
