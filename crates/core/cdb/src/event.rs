@@ -3,6 +3,7 @@
 //! The description does not contain the time and the actor, which are fields of the entry. It does not say whether the
 //! entry was rejected; the caller marks that.
 
+mod batch;
 mod deletion;
 mod maintenance;
 mod membership;
@@ -63,9 +64,10 @@ fn as_attempt(text: &str) -> String {
     let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
     match verb {
         "created" | "changed" | "renamed" | "deleted" | "moved" | "undeleted" | "purged" | "removed" | "raised"
-        | "revoked" | "promoted" => {
+        | "revoked" | "promoted" | "approved" => {
             format!("tried to {} {rest}", verb.trim_end_matches('d'))
         }
+        "undid" => format!("tried to undo {rest}"),
         "protected" | "unprotected" | "requested" | "granted" | "recorded" => {
             format!("tried to {} {rest}", verb.trim_end_matches("ed"))
         }
@@ -110,6 +112,18 @@ pub struct DescribedEntry {
     pub names: Vec<(Kind, String)>,
     pub(crate) before: Option<Arc<Record>>,
     pub(crate) after: Option<Arc<Record>>,
+    /// The changes of a batch.
+    pub(crate) parts: Vec<(Action, Self)>,
+}
+
+impl DescribedEntry {
+    /// Adds the object as it is in the state after the change.
+    fn complete(&mut self, state: &State) {
+        self.after = self.object.as_ref().and_then(|object| state.get(object.uid).cloned());
+        if let Some((object, after)) = self.object.as_mut().zip(self.after.as_ref()) {
+            object.name = after.known_name().to_string();
+        }
+    }
 }
 
 impl State {
@@ -119,16 +133,16 @@ impl State {
         if matches!(self.apply(bytes), crate::Outcome::Refused(_)) {
             described.text = as_attempt(&described.text);
         }
-        described.after = described.object.as_ref().and_then(|object| self.get(object.uid).cloned());
-        if let Some((object, after)) = described.object.as_mut().zip(described.after.as_ref()) {
-            object.name = after.known_name().to_string();
-        }
+        described.complete(self);
         described
     }
 
     /// Describes an entry with the names of this state. Unknown objects are shown by the end of their ID.
     pub fn describe_entry(&self, entry: &Entry) -> DescribedEntry {
-        self.describe_action(&entry.action)
+        match &entry.action {
+            Action::Batch { actions, undoes, .. } => self.describe_batch(&entry.action, actions, undoes),
+            action => self.describe_action(action),
+        }
     }
 
     pub(crate) fn describe_action(&self, action: &Action) -> DescribedEntry {
@@ -137,7 +151,8 @@ impl State {
             _ => EventObject { kind, uid, name: self.name_of(uid) },
         });
         let before = object.as_ref().and_then(|object| self.get(object.uid).cloned());
-        DescribedEntry { text: self.action_in_words(action), object, before, after: None, names: self.names_in(action) }
+        let (text, names) = (self.action_in_words(action), self.names_in(action));
+        DescribedEntry { text, object, before, after: None, names, parts: Vec::new() }
     }
 
     /// Returns the objects that an action is about; see [`DescribedEntry::names`].
@@ -211,8 +226,7 @@ impl State {
             }
             Action::Reserve { project, is_measured: true, .. } => format!("measured the volumes of project {project}"),
             Action::Reserve { project, .. } => format!("reserved space for a volume of project {project}"),
-            Action::Batch { undoes, .. } if undoes.is_empty() => "made the changes of a proposal".to_owned(),
-            Action::Batch { undoes, .. } => format!("undid the events {}", acp_base::listed(undoes, FIELDS_MAX)),
+            Action::Batch { actions, undoes, .. } => self.describe_batch(action, actions, undoes).text,
             Action::TrashSettings { keep_ms } => deletion::settings_in_words(*keep_ms),
             Action::Membership { command } => match membership::node_named(command) {
                 Some(node) => membership::in_words(command).replace(&node.to_string(), &name(&node)),

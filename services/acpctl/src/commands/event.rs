@@ -4,9 +4,10 @@ use acp_base::{Code, Failure};
 use acp_client::{Event, EventStart, home::CLUSTER};
 use acp_io_platform::Signals;
 use acp_wire_api::{Empty, cluster::GetStatus};
-use acp_wire_model::entry::Action;
+use acp_wire_model::{Kind, entry::Action};
 use serde_json::{Value, json};
 
+use super::user::lost_keys;
 use crate::{
     args::{EventVerb, StartArg},
     error,
@@ -125,9 +126,10 @@ fn row(event: &Event) -> Result<Value, Failure> {
         "actor": entry.map(|entry| entry.actor.clone()),
         "request": entry.map(|entry| entry.request.clone()),
         "text": event.summary.text,
-    "object": event.summary.object,
-    "job": event.summary.job,
-    "undo": event.summary.undo,
+        "object": event.summary.object,
+        "objects": event.summary.objects,
+        "job": event.summary.job,
+        "undo": event.summary.undo,
         "action": entry.map(|entry| to_value(&entry.action)).transpose()?,
         "refused": event.refused,
         "hash": event.hash,
@@ -150,9 +152,12 @@ async fn undo(session: &mut Session, index: u64) -> Result<u8, Failure> {
         return Err(Failure::precondition(format!("cannot undo event {index} ({what}): {reason}")));
     }
     let deed = match event.entry.as_ref().map(|entry| &entry.action) {
-        Some(Action::Create { .. }) => "deletes it",
-        Some(Action::Rename { .. }) => "restores the previous name",
-        _ => "restores the previous values",
+        Some(Action::Create { kind: Kind::User, name, .. }) => {
+            format!("deletes it, and revokes its API keys{}", lost_keys(session, std::slice::from_ref(name)).await?)
+        }
+        Some(Action::Create { .. }) => "deletes it".to_owned(),
+        Some(Action::Rename { .. }) => "restores the previous name".to_owned(),
+        _ => "restores the previous values".to_owned(),
     };
     session.confirm(&format!("undo event {index} ({what}): that {deed}"))?;
     let written = session.acp().events().undo(index).await?;

@@ -78,6 +78,9 @@ struct EventEntry {
     /// The object of the event; absent: it concerns the whole cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     object: Option<EventObject>,
+    /// All objects that an undo or an approved proposal has changed. If there is only one, it is also the `object`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    objects: Vec<EventObject>,
     /// The job that has made the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     job: Option<Uid>,
@@ -88,13 +91,13 @@ struct EventEntry {
 impl From<LogEntry> for EventEntry {
     fn from(said: LogEntry) -> Self {
         let action = said.entry.get("action").cloned();
-        let Event { index, entry, hash, refused, cursor, summary: EventSummary { text, object, job, undo } } =
+        let Event { index, entry, hash, refused, cursor, summary: EventSummary { text, object, objects, job, undo } } =
             said.into();
         let (epoch, time_ms, actor, request) = match entry {
             Some(entry) => (Some(entry.epoch.to_string()), Some(entry.time.0), Some(entry.actor), Some(entry.request)),
             None => (None, None, None, None),
         };
-        Self { index, epoch, time_ms, actor, request, action, refused, hash, cursor, text, object, job, undo }
+        Self { index, epoch, time_ms, actor, request, action, refused, hash, cursor, text, object, objects, job, undo }
     }
 }
 

@@ -19,6 +19,21 @@ use crate::{epoch::Epoch, error::read_failure, history::Describer, tenancy::Tena
 /// Maximum number of entries in one reply. With the largest possible specs, this is a few megabytes.
 const ENTRIES_MAX: usize = 64;
 
+/// An entry as a caller sees it.
+struct ShownEvent {
+    summary: EventSummary,
+    /// The changes of a batch that the caller can see, if it also has others.
+    excerpt: Option<Action>,
+}
+
+/// A stored entry with its description.
+struct DescribedRow {
+    is_refused: bool,
+    /// `None` if this version does not know the type of the entry.
+    known: Option<(Entry, DescribedEntry)>,
+    excerpt: Option<Action>,
+}
+
 pub(super) async fn read(app: Arc<App>, call: Call<ReadLog>, sink: Sink<ReadLog>) -> Result<ReadLogReply, Failure> {
     let _open = app.shares.open_watch(&call.caller)?;
     let viewer = Viewer::new(&call.caller);
@@ -45,13 +60,14 @@ pub(super) async fn read(app: Arc<App>, call: Call<ReadLog>, sink: Sink<ReadLog>
                 let mut entries: Vec<LogEntry> = rows.iter().map(|row| log_entry(row, &viewer)).collect();
                 if let Some(describer) = &describer {
                     let summaries = app.summaries(describer, rows, &viewer).await?;
-                    let visible = entries.into_iter().zip(summaries).filter(|(_entry, summary)| summary.is_some());
-                    entries = visible
-                        .map(|(entry, summary)| LogEntry {
-                            summary: summary.filter(|_| call.request.describe),
-                            ..entry
+                    let visible = entries.into_iter().zip(summaries).filter_map(|(entry, shown)| {
+                        let ShownEvent { summary, excerpt } = shown?;
+                        Some(LogEntry {
+                            summary: call.request.describe.then_some(summary),
+                            ..with_action(entry, excerpt, &viewer)
                         })
-                        .collect();
+                    });
+                    entries = visible.collect();
                 }
                 if !call.request.follow && rows.last().is_some_and(|row| row.index >= end) {
                     return Ok(ReadLogReply { entries });
@@ -85,24 +101,28 @@ impl App {
         describer: &Describer,
         rows: &[Row],
         viewer: &Viewer,
-    ) -> Result<Vec<Option<EventSummary>>, Failure> {
+    ) -> Result<Vec<Option<ShownEvent>>, Failure> {
         let rows: Vec<_> = rows.iter().map(|row| (row, read_entry(row).ok())).collect();
         let described = describer.describe(&rows).await?;
         let all: Vec<_> = rows
             .into_iter()
             .zip(described)
-            .map(|((row, entry), described)| (row.refused.is_some(), entry.zip(described)))
-            .collect();
-        let visible = |tenant: Tenant<'_>, row: (bool, Option<(Entry, DescribedEntry)>)| {
-            let is_visible = row.1.as_ref().is_some_and(|(entry, described)| sees_entry(tenant, entry, described));
-            (is_visible || tenant.rights.reads_cluster()).then_some(row)
-        };
-        let all = viewer.map(&self.database, all, visible, Some).await?;
-        self.database
-            .look(move |state| {
-                all.into_iter().map(|row| row.map(|(is_refused, one)| summary(state, is_refused, one))).collect()
+            .map(|((row, entry), described)| DescribedRow {
+                is_refused: row.refused.is_some(),
+                known: entry.zip(described),
+                excerpt: None,
             })
-            .await
+            .collect();
+        let all = viewer.map(&self.database, all, visible_part, Some).await?;
+        let show = |state: &State, DescribedRow { is_refused, known, excerpt }| {
+            let mut summary = summary(state, is_refused, known);
+            if excerpt.is_some() {
+                summary.undo =
+                    UndoCheck { possible: false, reason: Some("it also changes objects of others".to_owned()) };
+            }
+            ShownEvent { summary, excerpt }
+        };
+        self.database.look(move |state| all.into_iter().map(|row| Some(show(state, row?))).collect()).await
     }
 
     /// Waits until the stored log is complete up to this index. Returns the index up to which it is complete.
@@ -135,13 +155,30 @@ impl App {
     }
 }
 
+/// Returns what a caller can see of an entry. A batch that spans projects is still in the history of each of its objects.
+fn visible_part(tenant: Tenant<'_>, row: DescribedRow) -> Option<DescribedRow> {
+    if tenant.rights.reads_cluster() || row.known.as_ref().is_some_and(|(entry, all)| sees_entry(tenant, entry, all)) {
+        return Some(row);
+    }
+    // The reason of a refusal can name other objects.
+    let (entry, all) = row.known.filter(|_| !row.is_refused)?;
+    let (action, described) = all.excerpt(|part| sees_entry(tenant, &entry, part))?;
+    Some(DescribedRow { is_refused: false, known: Some((entry, described)), excerpt: Some(action) })
+}
+
+/// Replaces the action of an entry, if there is an excerpt of it.
+fn with_action(mut entry: LogEntry, excerpt: Option<Action>, viewer: &Viewer) -> LogEntry {
+    if let Some(mut action) = excerpt {
+        viewer.show_action(&mut action);
+        entry.entry["action"] = json!(action);
+    }
+    entry
+}
+
 /// Whether a caller can see all objects of an entry, under their names of then and of now.
 pub(super) fn sees_entry(tenant: Tenant<'_>, entry: &Entry, described: &DescribedEntry) -> bool {
-    let now = described
-        .object
-        .as_ref()
-        .and_then(|object| tenant.state.get(object.uid))
-        .filter(|now| now.kind.is_in_project());
+    let objects = described.object.iter().cloned().chain(described.objects());
+    let now = objects.filter_map(|object| tenant.state.get(object.uid)).filter(|now| now.kind.is_in_project());
     let mut names = described.names.iter().cloned().chain(now.map(|now| (now.kind, now.known_name().to_string())));
     !described.names.is_empty() && names.all(|(kind, name)| tenant.sees(kind, &name, entry.time.0))
 }
@@ -209,6 +246,7 @@ fn summary(state: &State, is_refused: bool, described: Option<(Entry, DescribedE
     EventSummary {
         // These characters reverse the text that follows them.
         text: described.text.replace(|c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'), ""),
+        objects: described.objects(),
         object: described.object,
         job: job_of(&entry),
         undo: UndoCheck { possible: reason.is_none(), reason },

@@ -40,6 +40,8 @@ pub struct PastChange {
     pub before: Option<Arc<Record>>,
     /// Its object afterwards.
     pub after: Option<Arc<Record>>,
+    /// The key that has proposed the change, if the caller has only approved it.
+    proposer: Option<String>,
     text: String,
     undoes: Arc<[u64]>,
 }
@@ -81,6 +83,11 @@ pub fn caller_of(actor: &str) -> Option<(&str, &str)> {
 }
 
 impl PastChange {
+    /// Returns the same change as one of the key that has proposed it.
+    fn of_proposer(&self) -> Option<Self> {
+        Some(Self { actor: format!("key {}", self.proposer.as_ref()?), ..self.clone() })
+    }
+
     /// Returns the system that this change has started or stopped, and whether it runs afterwards.
     fn power(&self) -> Option<(Uid, bool)> {
         match &self.action {
@@ -97,6 +104,10 @@ impl PastChange {
 impl State {
     /// Applies the next entry, and returns its changes. `bytes` are its encoded form.
     pub fn replay_changes(&mut self, entry: &Entry, bytes: &[u8]) -> Vec<PastChange> {
+        let proposer = match &entry.action {
+            Action::Batch { actions, .. } => actions.iter().find_map(|action| self.proposer(action)).map(str::to_owned),
+            _ => None,
+        };
         let change =
             |described: crate::DescribedEntry, action: &Action, after: &Self, undoes: &Arc<[u64]>| PastChange {
                 index: entry.index,
@@ -105,6 +116,7 @@ impl State {
                 action: action.clone(),
                 after: described.object.and_then(|object| after.get(object.uid).cloned()),
                 before: described.before,
+                proposer: proposer.clone(),
                 text: described.text,
                 undoes: Arc::clone(undoes),
             };
@@ -137,6 +149,7 @@ impl State {
         is_own: impl Fn(&PastChange) -> bool,
         check: impl Fn(&Self, &Action) -> Result<(), Refusal>,
     ) -> Reversal {
+        let is_own = |change: &PastChange| is_own(change) || change.of_proposer().is_some_and(|change| is_own(&change));
         let (mut result, mut undone) = (Reversal::default(), BTreeSet::<u64>::new());
         let (mut changed_by, mut powered_by_others) = (BTreeMap::<Uid, &str>::new(), BTreeSet::new());
         for change in changes.iter().rev() {

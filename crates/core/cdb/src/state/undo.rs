@@ -55,10 +55,16 @@ impl State {
                 };
                 Ok(Action::Deletion { kind: *kind, uid: *uid, volume: volume.clone(), change })
             }
-            Action::Batch { .. } => Err(Refusal::precondition(format!(
-                "entry {} has several changes; to reverse them: acpctl undo --help",
-                entry.index
-            ))),
+            Action::Batch { .. } => match described.parts.as_slice() {
+                // The undo of a creation deletes the object, and only the plan of `acpctl undo` shows that for a batch.
+                [(action, part)] if !matches!(action, Action::Create { .. }) => {
+                    self.undo(&Entry { action: action.clone(), ..entry.clone() }, part)
+                }
+                _ => Err(Refusal::precondition(format!(
+                    "entry {} has several changes, or creates an object; to reverse it: acpctl undo --help",
+                    entry.index
+                ))),
+            },
             Action::Move { system, from, .. } => {
                 let name =
                     |uid, unknown: &str| self.get(uid).map_or_else(|| unknown.to_owned(), |it| it.name.to_string());

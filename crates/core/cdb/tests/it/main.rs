@@ -1,6 +1,7 @@
 //! Integration tests of the database: entries and publications as input, objects and events as output.
 
 mod allocation;
+mod batches;
 mod cluster;
 mod containers;
 mod defaults;

@@ -59,6 +59,9 @@ pub struct EventSummary {
     /// The object of the entry; absent: it concerns the whole cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<EventObject>,
+    /// All objects that an undo or an approved proposal has changed. If there is only one, it is also the `object`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub objects: Vec<EventObject>,
     /// The job that has made the change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<Uid>,

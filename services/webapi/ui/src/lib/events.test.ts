@@ -3,7 +3,7 @@ import { queryClient, WATCH } from "../api/client";
 import { connection } from "../api/connection";
 import { takeEvent } from "../api/live";
 import type { Event } from "../api/schema";
-import { offersUndo, outdatedBy } from "./events";
+import { isAbout, offersUndo, outdatedBy } from "./events";
 
 const event = (index: number, type: string, possible = true, uid = "web"): Event => ({
   index,
@@ -24,6 +24,13 @@ test("a change outdates the earlier changes of its object, and routine work outd
   const known = [event(1, "create"), event(2, "update", false), event(3, "update", true, "db"), event(4, "update")];
   expect(outdatedBy(event(5, "delete"), known)).toEqual([2, 4]);
   expect(outdatedBy(event(5, "lease"), known)).toEqual([]);
+});
+
+test("a batch belongs to the history of each of its objects", () => {
+  const known = [event(1, "update"), event(2, "update", true, "db"), event(3, "update", true, "mail")];
+  const batch = { ...event(4, "batch"), object: undefined, objects: known.slice(0, 2).map((one) => one.object!) };
+  expect(["web", "db", "mail"].map((uid) => isAbout(batch, uid))).toEqual([true, true, false]);
+  expect(outdatedBy(batch, known)).toEqual([1, 2]);
 });
 
 test("an outdated event is read again", async () => {

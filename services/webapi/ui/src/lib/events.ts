@@ -5,6 +5,10 @@ import { browserSince } from "./format";
 
 const INTERNAL_COMMANDS = ["set_controller", "set_learner", "prune", "delegate", "end_delegation"];
 
+/** The objects that an event is about. An undo or an approved proposal can have several. */
+export const objectsOf = ({ object, objects }: Event) => objects ?? (object ? [object] : []);
+export const isAbout = (event: Event, uid: string): boolean => objectsOf(event).some((object) => object.uid === uid);
+
 /** Whether an event is routine work of the cluster. Lists only show it if they are filtered. */
 export const isInternal = ({ action, object }: Event): boolean =>
   object?.kind === "alarm" ||
@@ -20,9 +24,9 @@ export const offersUndo = (event: Event): boolean =>
 
 /** The indexes of the known events whose `undo` a new event can have changed. */
 export const outdatedBy = (event: Event, known: Iterable<Event>): number[] =>
-  !event.object || event.refused || isInternal(event)
+  event.refused || isInternal(event)
     ? []
     : [...known]
-        .filter((one) => one.index < event.index && one.object?.uid === event.object?.uid)
-        .filter((one) => offersUndo(one) || (one.action?.type === "update" && !one.refused))
+        .filter((one) => one.index < event.index && objectsOf(event).some(({ uid }) => isAbout(one, uid)))
+        .filter((one) => offersUndo(one) || (["update", "batch"].includes(one.action?.type ?? "") && !one.refused))
         .map((one) => one.index);

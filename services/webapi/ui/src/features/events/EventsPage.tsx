@@ -12,7 +12,7 @@ import type { Search } from "../../app/router";
 import { Waiting } from "../../components/basics";
 import { ErrorBoundary, onDemand } from "../../components/ErrorBoundary";
 import { useAt } from "../../lib/at";
-import { isInternal } from "../../lib/events";
+import { isInternal, objectsOf } from "../../lib/events";
 import { count, moment } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
 import { EventCells, Undo, useEvents, who } from "./EventLines";
@@ -30,7 +30,7 @@ function chosen({ of, by }: Search, entry: Event): boolean {
   if (by && !who(entry).includes(by) && !isOwnAccount) return false;
   if (!of) return true;
   const [kind, name] = of.includes("/") ? of.split("/") : [undefined, of];
-  return entry.object?.name === name && (!kind || entry.object?.kind === kind);
+  return objectsOf(entry).some((object) => object.name === name && (!kind || object.kind === kind));
 }
 
 export function EventsPage() {

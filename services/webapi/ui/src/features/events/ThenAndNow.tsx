@@ -12,6 +12,7 @@ import type { Event, Kind } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Time, Waiting } from "../../components/basics";
 import { concealed, differ } from "../../forms/values";
+import { isAbout } from "../../lib/events";
 import { Some } from "../../lib/format";
 import { compare, type Difference, specField } from "./differences";
 import { who } from "./EventLines";
@@ -41,7 +42,7 @@ export default memo(function Differences({ at }: { at: number }) {
   const found = DECLARED.flatMap((_, index) =>
     compare(past[index]!.data!.resources, present[index]!.data?.resources ?? []),
   );
-  const last = (uid: string) => entries.find((entry) => entry.object?.uid === uid && entry.index > at);
+  const last = (uid: string) => entries.find((entry) => isAbout(entry, uid) && entry.index > at);
   return (
     <section>
       <h1 className="say">

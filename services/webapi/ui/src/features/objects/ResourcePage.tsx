@@ -12,6 +12,7 @@ import { Failed, Head, Said, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { fieldsBelow, toField } from "../../forms/fields";
 import { concealed } from "../../forms/values";
+import { isAbout } from "../../lib/events";
 import { upper } from "../../lib/format";
 import { useNamed } from "../../lib/hooks";
 import { fieldsIn, isParts } from "../../lib/spec";
@@ -90,7 +91,7 @@ function Resources({ info }: { info: KindInfo }) {
 }
 
 function Details({ info, resource, close }: { info: KindInfo; resource: Resource; close: () => void }) {
-  const events = useEvents(({ object }) => object?.uid === resource.uid, HISTORY_MAX);
+  const events = useEvents((event) => isAbout(event, resource.uid), HISTORY_MAX);
   return (
     <Panel title={resource.name} close={close}>
       <div>

@@ -7,7 +7,7 @@ import type { SeriesField } from "../../api/schema";
 import type { Search } from "../../app/router";
 import { Head } from "../../components/basics";
 import { Chart, type Mark, SPANS, useSeries, type Values, valuesOf } from "../../components/Chart";
-import { isInternal } from "../../lib/events";
+import { isAbout, isInternal } from "../../lib/events";
 import { rate, upper } from "../../lib/format";
 import { memoryChart } from "../../lib/memory";
 import { useEvents } from "../events";
@@ -18,7 +18,7 @@ export function LoadHistory({ system, small }: { system: Resource<"system">; sma
   const { last = "1h" } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
   const series = useSeries("system", system.name, last);
-  const changes = useEvents((one) => one.object?.uid === system.uid && !isInternal(one), 50);
+  const changes = useEvents((one) => isAbout(one, system.uid) && !isInternal(one), 50);
   // There is no history yet, or no monitor.
   if (!series?.fields.length) return <Load system={system} />;
   const marks: Mark[] = changes

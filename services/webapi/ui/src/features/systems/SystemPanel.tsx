@@ -15,7 +15,7 @@ import { Chart, useSeries, valuesOf } from "../../components/Chart";
 import { Tags } from "../../components/Tags";
 import { ask, More, type Opener, type Question } from "../../forms/FormDialog";
 import { useAt } from "../../lib/at";
-import { isInternal } from "../../lib/events";
+import { isAbout, isInternal } from "../../lib/events";
 import { listed, plain, size, some, span, upper } from "../../lib/format";
 import { shortened } from "../../lib/log";
 import { memoryChart, memoryShare } from "../../lib/memory";
@@ -183,7 +183,7 @@ export function Load({ system }: { system: Resource<"system"> }) {
 }
 
 export function History({ uid, most = 8 }: { uid: string; most?: number }) {
-  const events = useEvents((one) => one.object?.uid === uid && !isInternal(one), most);
+  const events = useEvents((one) => isAbout(one, uid) && !isInternal(one), most);
   if (!events.length) return <p className="s3 small">No entries in the retained log.</p>;
   return <Lines events={events} hasUndo />;
 }
