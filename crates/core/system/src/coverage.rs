@@ -62,6 +62,22 @@ pub fn share_coverage<'a>(system: &Object, shares: &'a [Object], systems: &'a [O
     coverage
 }
 
+/// Returns the other containers whose volumes the members of a stack write to, each once. `systems` are those of the cluster.
+pub fn outside_holders(members: &[Object], shares: &[Object], systems: &[Object]) -> Vec<Object> {
+    let mut holders: Vec<Object> = Vec::new();
+    for member in members {
+        // Local pools of different nodes can have volumes of the same name.
+        let is_near = |system: &&Object| system.spec["node"] == member.spec["node"];
+        let near: Vec<Object> = systems.iter().filter(is_near).cloned().collect();
+        for source in share_coverage(member, shares, &near).stored {
+            if source.kind == Kind::System && members.iter().chain(&holders).all(|known| known.uid != source.uid) {
+                holders.push(source.clone());
+            }
+        }
+    }
+    holders
+}
+
 /// Returns whether a schedule does something for a system.
 pub fn applies_to(schedule: &ScheduleSpec, system: &SystemSpec) -> bool {
     (system.has_volumes() || schedule.backup.is_some())
@@ -153,6 +169,27 @@ mod tests {
             "share films is not in this backup: web only reads it",
         ];
         assert_eq!(notes, expected);
+    }
+
+    #[test]
+    fn a_backup_of_a_stack_includes_other_containers_whose_volumes_it_writes_to() {
+        let object = |kind: Kind, number: u128, name: &str, spec: Value| -> Object {
+            let uid = acp_base::Uid::from_u128(number);
+            let object = json!({ "kind": kind, "name": name, "uid": uid, "version": 1, "spec": spec });
+            serde_json::from_value(object).expect("an object")
+        };
+        let shares = [(1, "films"), (2, "own"), (3, "uploads")]
+            .map(|(number, name)| object(Kind::Share, number, name, json!({ "pool": "default", "volume": name })));
+        let disk = |volume: &str| json!({ "data": { "pool": "default", "volume": volume } });
+        let mounts = json!({ "films": { "read_only": true }, "own": {}, "uploads": {} });
+        let systems = [
+            object(Kind::System, 4, "shop-web", json!({ "node": "n1", "shares": mounts })),
+            object(Kind::System, 5, "shop-db", json!({ "node": "n1", "disks": disk("own"), "shares": mounts })),
+            object(Kind::System, 6, "far", json!({ "node": "n2", "disks": disk("uploads") })),
+            object(Kind::System, 7, "app", json!({ "node": "n1", "disks": disk("uploads") })),
+            object(Kind::System, 8, "player", json!({ "node": "n1", "disks": disk("films") })),
+        ];
+        assert_eq!(outside_holders(&systems[..2], &shares, &systems), [systems[3].clone()]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::{fmt, path::Path};
 
 use acp_base::{Code, Failure, Name, WallTime};
 use acp_client::Connection;
+use acp_core_system::coverage::outside_holders;
 use acp_wire_api::{
     backup::{CreateBackup, CreateBackupRequest, DiskAction, RestoreBackup, RestoreBackupRequest},
     orchestrator::stack::{BackUpStackRequest, RestoreStackRequest},
@@ -112,7 +113,11 @@ fn parts<'a>(
         };
         Ok::<_, Failure>(Transfer { node: spec_of(user)?.node, of, restores: None, disk })
     };
-    let mut all = systems.map(|(member, disk)| transfer(member, None, member, disk)).collect::<Result<Vec<_>, _>>()?;
+    let (mut all, mut containers) = (Vec::new(), Vec::new());
+    for (member, disk) in systems {
+        all.push(transfer(member, None, member, disk)?);
+        containers.push(member);
+    }
     let mut directories = chosen.directories()?;
     for (member, _disk) in chosen.parts.iter().filter(|(_member, disk)| disk.is_none() && !is_restore) {
         let mounted = spec_of(member)?.shares.0;
@@ -130,7 +135,7 @@ fn parts<'a>(
     let is_left_out = |share: &&Object| {
         chosen.parts.iter().any(|(member, disk)| disk.is_none() && !member.spec["shares"][&share.name].is_null())
             && directories.iter().all(|(one, _writer)| one.uid != share.uid)
-            && chosen.systems().all(|member| disk_with(member, share).is_none())
+            && containers.iter().all(|member| disk_with(member, share).is_none())
     };
     let warning = |share: &Object| {
         let read = if is_restore { "is only read, " } else { "" };
@@ -141,14 +146,20 @@ fn parts<'a>(
 
 pub(crate) async fn prepare_backup(acp: Connection, request: BackUpStackRequest) -> Result<Procedure, Failure> {
     let chosen = Selection::read(&acp, &request.name, request.system.as_ref()).await?;
+    let whole = chosen.parts.iter().filter(|(_member, disk)| disk.is_none());
+    let writers: Vec<Object> = whole.map(|(member, _disk)| member.clone()).collect();
+    let systems = acp.systems().list().await?;
+    let mut outside = outside_holders(&writers, &chosen.stack.shares, &systems);
+    outside.retain(|holder| chosen.stack.members.iter().all(|member| member.uid != holder.uid));
+    let containers: Vec<&Object> = chosen.systems().chain(&outside).collect();
     let (mut all, mut warnings) =
-        parts(&chosen, chosen.systems().map(|member| (member, None)), &request.repository, (false, request.keep_ms))?;
+        parts(&chosen, containers.iter().map(|member| (*member, None)), &request.repository, (false, request.keep_ms))?;
     for transfer in &all {
         acp.on(Some(&transfer.node)).service(BACKUP)?.plan::<CreateBackup>(transfer.of.clone()).await?;
     }
     let name = to_name(&format!("backup-{}", acp_io_daemon::new_uid().simple()))?;
     let mut snapshots = Snapshots { systems: Vec::new(), name, keep_ms: Some(SNAPSHOT_KEEP_MS) };
-    for (member, transfer) in chosen.systems().zip(&mut all) {
+    for (member, transfer) in containers.into_iter().zip(&mut all) {
         let spec = spec_of(member)?;
         if spec.container.layered_disks {
             warnings.push(format!("{} has layered disks, so its backup is of a later moment", member.name));
@@ -160,11 +171,10 @@ pub(crate) async fn prepare_backup(acp: Connection, request: BackUpStackRequest)
     let plan = Plan { effects: all.iter().map(ToString::to_string).collect(), warnings, ..Plan::default() };
     let steps =
         [StackStep::TakeSnapshots(snapshots.clone())].into_iter().chain(all.into_iter().map(StackStep::Transfer));
-    Ok(chosen.stack.procedure(
-        "stack-backup",
-        steps.chain([StackStep::DeleteSnapshots(snapshots)]).map(Step::Stack).collect(),
-        plan,
-    ))
+    let steps = steps.chain([StackStep::DeleteSnapshots(snapshots)]).map(Step::Stack).collect();
+    let mut procedure = chosen.stack.procedure("stack-backup", steps, plan);
+    procedure.objects.extend(outside.iter().map(|holder| holder.uid));
+    Ok(procedure)
 }
 
 pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackRequest) -> Result<Procedure, Failure> {
