@@ -215,7 +215,12 @@ impl App {
         let Some(mut spec) = after.as_ref().map(|after| Value::clone(&after.value)) else {
             let data_loss =
                 KindInfo::of(kind).map(|about| about.data_loss.to_owned()).filter(|data_loss| !data_loss.is_empty());
-            let data_loss = Vec::from_iter(data_loss);
+            let mut data_loss = Vec::from_iter(data_loss);
+            if kind == Kind::User {
+                let keys = self.database.look(|state| state.key_origins(acp_io_daemon::wall_now().0)).await?;
+                let own = keys.into_iter().filter(|key| key.owner == object.uid);
+                data_loss.extend(own.map(|key| format!("the API key {}", key.name)));
+            }
             return Ok(ObjectPlan {
                 kind,
                 name,

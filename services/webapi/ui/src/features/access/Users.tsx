@@ -150,10 +150,10 @@ function questionsOf(
   const own = isMe ? "This is your own account. " : "";
   const effect = `${own}${name} is signed out everywhere.${owned.length ? ` ${some(owned.length, "API key stops", "API keys stop")} working: ${listed(owned, 20)}.` : ""}`;
   const isLocal = !providerOf(user);
-  const planned = (title: string, action: Action, about = own, danger = false): Opener => ({
+  const planned = (title: string, action: Action, danger = false): Opener => ({
     title,
     danger,
-    dialog: (close) => <PlannedDialog title={title} about={about} action={action} close={close} done={done} />,
+    dialog: (close) => <PlannedDialog title={title} about={own} action={action} close={close} done={done} />,
   });
   return [
     editUser(user, grants),
@@ -178,7 +178,7 @@ function questionsOf(
           danger: true,
           make: () => set({ disabled: true }, "Disable"),
         },
-    planned("Delete user", remove("user", name), effect, true),
+    planned("Delete user", remove("user", name), true),
   ];
 }
 
