@@ -39,6 +39,7 @@ pub(crate) async fn describe(
     mut plan: Plan,
 ) -> Result<Plan, Failure> {
     let Selection { repository, backup, new, failed_node, .. } = selection;
+    let mut kept = None;
     let (disks, demand) = match (new, failed_node) {
         (Some(new), _) => describe_created(api, repository, (new.uid, placed), (backup, request.salvage)).await?,
         (None, Some(_node)) => {
@@ -51,6 +52,7 @@ pub(crate) async fn describe(
             plan.obstacles.extend(chosen.check().err().map(Into::into));
             // The user sees the warnings before the confirmation.
             plan.warnings.extend(chosen.describe_image().map(|(_action, sentence)| sentence));
+            kept = chosen.kept_snapshot().await?;
             let demand = chosen.measure(&repository.list(None).await?).await?;
             (chosen.describe(&demand)?, demand)
         }
@@ -61,6 +63,7 @@ pub(crate) async fn describe(
     }
     let system = new.as_ref().map_or(&request.system, |new| &new.name).clone();
     plan.effects = disks.iter().map(|disk| format!("disk {} of system {system}: {}", disk.disk, disk.reason)).collect();
+    plan.effects.extend(kept.map(|snapshot| format!("the snapshot {snapshot} keeps the present state")));
     let details = RestorePlan {
         backup: backup.id.clone(),
         taken_ms: backup.state.taken_ms,

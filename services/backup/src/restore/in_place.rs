@@ -9,8 +9,9 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Name, Uid};
-use acp_core_system::series::restore::{
-    DiskEffect, DiskSelection, ImageEffect, StoredContent, describe_conflict, image_effect,
+use acp_core_system::{
+    revert::kept_state_names,
+    series::restore::{DiskEffect, DiskSelection, ImageEffect, StoredContent, describe_conflict, image_effect},
 };
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
@@ -69,6 +70,16 @@ pub(crate) struct InPlace<'a> {
 }
 
 impl<'a> InPlace<'a> {
+    /// Returns the name of the snapshot that keeps the present state, if a disk is reverted.
+    pub(crate) async fn kept_snapshot(&self) -> Result<Option<Name>, Failure> {
+        if !self.present.iter().any(|disk| matches!(disk.effect, DiskEffect::Revert)) {
+            return Ok(None);
+        }
+        let request = ListLayersRequest { system: self.order.system };
+        let layers = self.api.service("storage").call::<ListLayers>(request).await?.layers;
+        Ok(kept_state_names().find(|name| layers.iter().all(|layer| layer.label.snapshot.as_ref() != Some(name))))
+    }
+
     /// Decides about each disk and the image. Changes nothing.
     pub(crate) async fn choose(
         api: &'a Api,

@@ -176,21 +176,21 @@ impl Handlers {
     }
 
     async fn prepare_revert(self, Call { request, caller, context, .. }: Call<RevertSystem>) -> PreparedJob {
-        let (name, mut image) = (&request.name, None);
+        let (name, mut plan) = (&request.name, Plan::default());
         if context.is_plan {
             self.check(name, if request.restart { Check::Task(Task::Stop) } else { Check::Work(Work::Revert) }).await?;
             let disks = self.ask_owner(name, |reply| Message::PlanRevert { name: name.clone(), reply }).await?;
             disks.check_disks()?;
             let planned = disks.plan_revert(&request.snapshot, request.disk.as_ref(), request.no_memory).await;
-            planned.map_err(|failure| if request.restart { failure } else { crate::service::missing_part(failure) })?;
-            image = self.plan_image(&request).await?.map(|image| image.effect);
+            let planned = planned
+                .map_err(|failure| if request.restart { failure } else { crate::service::missing_part(failure) })?;
+            let part = request.disk.as_ref().map(|disk| format!("disk {disk} of ")).unwrap_or_default();
+            plan.effects.push(format!(
+                "{part}system {name} is reverted to snapshot {}; its present state is kept for 7 days as the snapshot {}",
+                request.snapshot, planned.before
+            ));
+            plan.effects.extend(self.plan_image(&request).await?.map(|image| image.effect));
         }
-        let part = request.disk.as_ref().map(|disk| format!("disk {disk} of ")).unwrap_or_default();
-        let effect = format!(
-            "{part}system {name} is reverted to snapshot {}; its present state is kept for 7 days",
-            request.snapshot
-        );
-        let plan = Plan { effects: [effect].into_iter().chain(image).collect(), ..Plan::default() };
         Ok(PreparedCall::new(plan, self.revert(request, caller.actor())))
     }
 

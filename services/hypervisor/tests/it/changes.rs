@@ -261,3 +261,14 @@ async fn changes_are_applied_even_if_the_monitor_restarts() {
     assert!(status.pending.is_empty(), "{status:?}");
     assert_eq!(node.world.count("Apply blockdev-insert-medium"), 2);
 }
+
+#[tokio::test]
+async fn the_plan_of_a_second_revert_names_the_snapshot_that_keeps_the_state() {
+    let node = Node::start().await;
+    let uid = node.create().await;
+    for snapshot in ["then", "before-revert"] {
+        node.add_snapshot(uid, snapshot, &["demo-root"], None);
+    }
+    let plan = node.client.service("hypervisor").plan::<RevertSystem>(back_to_then(false)).await.expect("a plan");
+    assert!(plan.effects[0].ends_with("as the snapshot before-revert-2"), "{plan:?}");
+}

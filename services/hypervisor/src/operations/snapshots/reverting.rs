@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name};
+use acp_core_system::revert::kept_state_names;
 use acp_io_failpoint::point;
 use acp_io_rpc::{Backoff, Client};
 use acp_wire_api::{
@@ -30,7 +31,7 @@ pub(crate) struct RevertPlan {
     /// Volumes to revert.
     back: BTreeSet<String>,
     /// Name for the snapshot of the current state.
-    before: Name,
+    pub(crate) before: Name,
     memory: Option<Memory>,
     notes: Vec<String>,
 }
@@ -141,9 +142,7 @@ impl DiskChains {
 
     /// Returns a free name for the snapshot before a revert: `before-revert`, or the same with a number.
     async fn free_name(&self) -> Result<Name, Failure> {
-        for number in 1..=REVERTS_MAX {
-            let name = if number == 1 { BEFORE_REVERT.to_owned() } else { format!("{BEFORE_REVERT}-{number}") };
-            let name: Name = name.parse().map_err(|error| Failure::internal(format!("{name}: {error}")))?;
+        for name in kept_state_names() {
             if !self.has(&name).await? {
                 return Ok(name);
             }
