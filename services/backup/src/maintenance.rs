@@ -66,12 +66,40 @@ pub(crate) struct Record {
     /// The names under which schedules have stored their backups.
     #[serde(default, skip_serializing_if = "ScheduleNames::is_empty")]
     pub(crate) schedule_names: ScheduleNames,
+    /// The reasons for which the latest deletions of unused data have failed, at most [`FAILURES_MIN`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    failed_prunes: Vec<String>,
+    /// The same for the latest verifications.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    failed_checks: Vec<String>,
+}
+
+/// Number of failures in a row from which they are a problem. A single one is often a lock or an outage.
+const FAILURES_MIN: usize = 2;
+
+/// Adds a result to the failures in a row.
+fn note_result(failures: &mut Vec<String>, result: Result<(), Failure>) {
+    match result {
+        Ok(()) => failures.clear(),
+        Err(failure) => {
+            failures.truncate(FAILURES_MIN - 1);
+            failures.push(failure.message);
+        }
+    }
 }
 
 impl Record {
     pub(crate) fn new() -> Self {
         let now = wall_now().0;
         Self { pruned_ms: now, checked_ms: now, ..Self::default() }
+    }
+
+    /// Describes upkeep that keeps failing.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let lasting = |failures: &[String]| failures.get(FAILURES_MIN - 1).cloned();
+        let check =
+            lasting(&self.failed_checks).map(|reason| format!("its daily verification keeps failing: {reason}"));
+        check.or_else(|| lasting(&self.failed_prunes).map(|reason| format!("it cannot delete unused data: {reason}")))
     }
 }
 
@@ -123,11 +151,18 @@ pub(crate) fn begin(api: &Api, repository: &Arc<Repository>, backups: &[StoredBa
         let _running = running;
         // The worker does only one of these and backups at a time.
         let _turn = repository.shared.turn().await;
-        if !is_pruned && let Err(failure) = prune(&own, &repository).await {
-            tracing::warn!(repository = %repository.name, %failure, "cannot delete unused data; trying again in a week");
+        let pruned = if is_pruned { None } else { Some(prune(&own, &repository).await) };
+        let checked = if is_checked { None } else { Some(check_part(&repository).await) };
+        let mut record = repository.record();
+        for (failures, result) in [(&mut record.failed_prunes, pruned), (&mut record.failed_checks, checked)] {
+            let Some(result) = result else { continue };
+            if let Err(failure) = &result {
+                tracing::warn!(repository = %repository.name, %failure, "cannot delete unused data or verify stored data");
+            }
+            note_result(failures, result);
         }
-        if !is_checked && let Err(failure) = check_part(&repository).await {
-            tracing::warn!(repository = %repository.name, %failure, "cannot verify the stored data; trying again tomorrow");
+        if let Err(failure) = repository.save(&record) {
+            tracing::warn!(repository = %repository.name, %failure, "cannot record the result of the upkeep");
         }
         repository.shared.changed.notify_one();
     });
@@ -238,5 +273,18 @@ mod tests {
         assert_eq!(old(&["4"]), ["1"]);
         assert_eq!(old(&["2", "3"]), ["2"]);
         assert_eq!(old(&["1", "2", "3", "4"]), ["2", "1"]);
+    }
+
+    #[test]
+    fn upkeep_that_keeps_failing_is_a_problem_until_it_succeeds() {
+        let mut record = Record::default();
+        note_result(&mut record.failed_checks, Err(Failure::unavailable("locked")));
+        assert_eq!(record.problem(), None);
+        for reason in ["timeout", "access denied"] {
+            note_result(&mut record.failed_checks, Err(Failure::unavailable(reason)));
+            assert_eq!(record.problem(), Some(format!("its daily verification keeps failing: {reason}")));
+        }
+        note_result(&mut record.failed_checks, Ok(()));
+        assert_eq!(record.problem(), None);
     }
 }

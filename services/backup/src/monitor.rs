@@ -298,6 +298,7 @@ async fn report(api: &Api, repository: &Repository, looked: Result<&OpenReply, S
                 None if repository.spec.read_only => String::new(),
                 None => if opened.is_append_only { "append-only" } else { "deletable" }.to_owned(),
             };
+            status.reason = repository.record().problem().unwrap_or_default();
             if repository.spec.append_only && status.protection == "deletable" {
                 status.reason = format!(
                     "it is not append-only: whoever takes over a node can delete all backups; use a rest server with --append-only, or: \
