@@ -6,6 +6,7 @@ use acp_base::{EpochId, Name, Uid};
 use acp_wire_model::{
     Kind,
     entry::{Action, Entry},
+    image::is_downloadable,
     resource::Home,
     system::PowerIntent,
 };
@@ -100,15 +101,22 @@ impl State {
         actions
     }
 
-    /// Returns the objects to add: all systems and repositories, objects that exist there or whose name is free, and all
-    /// objects that these refer to. A repository has the only key of its backups.
+    /// Returns the objects to add: those with data that only this node has, objects that exist there or whose name is
+    /// free, and all objects that these refer to. A repository has the only key of its backups.
     fn coming(&self, node: &Name, into: &Self) -> BTreeSet<Uid> {
         let mut coming = BTreeSet::new();
         let own: Vec<&Arc<Record>> = self.on_node(node).collect();
         for record in own.into_iter().rev() {
             let is_free = into.objects.named(record.kind, &record.name).is_none_or(|there| there.uid == record.uid);
             let is_needed = || self.claims().users(record.kind, &record.name).any(|user| coming.contains(&user));
-            if matches!(record.kind, Kind::System | Kind::Repository) || is_free || is_needed() {
+            let has_data = match (&record.spec, into.objects.named(record.kind, &record.name).map(|there| &there.spec))
+            {
+                (Spec::Image(own), Some(Spec::Image(there))) => {
+                    own.sha256 != there.sha256 && !is_downloadable(&own.source)
+                }
+                (spec, _) => matches!(spec, Spec::System(_) | Spec::Repository(_) | Spec::Share(_)),
+            };
+            if has_data || is_free || is_needed() {
                 coming.insert(record.uid);
             }
         }
