@@ -7,7 +7,10 @@ use acp_wire_api::{
     Empty,
     agent::{LeaveCluster, LeaveClusterRequest, ListMembers},
     cluster::{self, GetDrain, GetDrainRequest},
-    hub::{ListNodes, Liveness, Member, NodeFilter, NodePresence, RoleRequest, SetRole, Verdict},
+    hub::{
+        ListNodes, Liveness, Member, NodeFilter, NodePresence, RemoveNode, RemoveNodeRequest, RoleRequest, SetRole,
+        Verdict,
+    },
 };
 use acp_wire_model::{
     Kind,
@@ -21,6 +24,7 @@ use crate::{
     derived::{Response, respond},
     limits::PRESENCE_TIMEOUT,
     operation::Operation,
+    parameter,
     response::{List, NoContent, OkResponse},
 };
 
@@ -36,6 +40,7 @@ pub(super) fn operations() -> Vec<Operation> {
         )
         .calls::<LeaveCluster>(),
         Operation::of::<SetRole, _, _, _>(set_role),
+        Operation::of::<RemoveNode, _, _, _>(remove).takes(&[&parameter::GIVE_UP_SYSTEMS]),
     ];
     let about = "Returns how a node reaches the other nodes, with problems.";
     all.push(Operation::get("/domain", "getDomain", about, domain).calls::<cluster::GetDomain>().of_node());
@@ -102,6 +107,11 @@ async fn show(call: Call) -> Result<OkResponse<Node>, Failure> {
 async fn set_role(call: Call, request: RoleRequest) -> Result<Response<SetRole>, Failure> {
     call.acp().nodes().check_units(request.units.as_deref().unwrap_or_default()).await?;
     respond::<SetRole>(call, request).await
+}
+
+async fn remove(call: Call, request: RemoveNodeRequest) -> Result<Response<RemoveNode>, Failure> {
+    let force = call.query("force")?.unwrap_or(request.force);
+    respond::<RemoveNode>(call, RemoveNodeRequest { force, ..request }).await
 }
 
 /// Makes a node leave the cluster. The node's own agent does this, so it must be reachable.
