@@ -210,7 +210,7 @@ pub(crate) async fn items(
     }
     if is_all {
         let pools = api.list(Kind::Pool).await?;
-        for volumes::Detached { uid, name, status } in volumes::scheduled(api).await? {
+        for volumes::DetachedVolume { uid, name, status } in volumes::scheduled(api).await? {
             // All nodes of a shared pool see its volumes.
             let is_stored_here =
                 status.node.is_some() || pools.iter().any(|pool| pool.name == status.pool.as_str() && is_first(pool));

@@ -50,7 +50,7 @@ struct Description {
 
 /// A volume that this node can read, and that no system has.
 #[derive(Clone, Debug)]
-pub(crate) struct Detached {
+pub(crate) struct DetachedVolume {
     pub(crate) uid: Uid,
     /// Name of its backups: its own, or its ID if a volume of another pool has that name too.
     pub(crate) name: Name,
@@ -58,19 +58,19 @@ pub(crate) struct Detached {
 }
 
 /// Lists the detached volumes of this node.
-pub(crate) async fn detached(api: &Api) -> Result<Vec<Detached>, Failure> {
+pub(crate) async fn detached(api: &Api) -> Result<Vec<DetachedVolume>, Failure> {
     let all = api.list(Kind::Volume).await?.into_iter();
     let all = all.filter_map(|volume| Some((volume.uid, volume.status_as::<VolumeStatus>()?)));
     let (mut names, mut found) = (BTreeSet::new(), Vec::new());
     for (uid, status) in all.filter(|(_uid, status)| status.detached_since_ms().is_some()) {
         let name = if names.insert(status.volume.clone()) { status.volume.clone() } else { to_name(&uid.to_string())? };
-        found.push(Detached { uid, name, status });
+        found.push(DetachedVolume { uid, name, status });
     }
     Ok(found)
 }
 
 /// Lists those that a schedule stores. The copy of a disk that is being moved looks detached too, until the move is done.
-pub(crate) async fn scheduled(api: &Api) -> Result<Vec<Detached>, Failure> {
+pub(crate) async fn scheduled(api: &Api) -> Result<Vec<DetachedVolume>, Failure> {
     let mut volumes = detached(api).await?;
     if !volumes.is_empty() {
         let systems = api.list_everywhere(Kind::System, Vec::new()).await?.into_iter();
@@ -84,13 +84,13 @@ pub(crate) async fn scheduled(api: &Api) -> Result<Vec<Detached>, Failure> {
 
 /// Returns the ID of the detached volume that a request means.
 pub(crate) async fn named(api: &Api, name: &Name) -> Result<Uid, Failure> {
-    let is_meant = |volume: &Detached| volume.name == *name || volume.uid.to_string() == name.as_str();
+    let is_meant = |volume: &DetachedVolume| volume.name == *name || volume.uid.to_string() == name.as_str();
     let text =
         format!("node {} has no detached volume {name}; a disk is in the backups of its system", api.context.node());
     detached(api).await?.into_iter().find(is_meant).map(|volume| volume.uid).ok_or_else(|| Failure::not_found(text))
 }
 
-async fn find(api: &Api, uid: Uid) -> Result<Option<Detached>, Failure> {
+async fn find(api: &Api, uid: Uid) -> Result<Option<DetachedVolume>, Failure> {
     Ok(detached(api).await?.into_iter().find(|volume| volume.uid == uid))
 }
 
@@ -111,7 +111,10 @@ pub(crate) async fn store(to: &Destination<'_>) -> Result<(), Failure> {
     }
 }
 
-async fn send(to: &Destination<'_>, Detached { uid, status, .. }: &Detached) -> Result<StoredBackup, Failure> {
+async fn send(
+    to: &Destination<'_>,
+    DetachedVolume { uid, status, .. }: &DetachedVolume,
+) -> Result<StoredBackup, Failure> {
     let (storage, pool, volume) = (to.api.service("storage"), status.pool.clone(), status.volume.clone());
     let request = ReadFirmwareRequest { pool: pool.clone(), volume: volume.clone(), restore_point: None };
     let description =

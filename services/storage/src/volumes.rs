@@ -303,8 +303,10 @@ async fn delete_through_log(
     if purge {
         caller.check("a deletion without the recycle bin", Access { scope: Scope::Admin, callers: &[] })?;
     }
-    let (cluster, request) =
-        (api.cluster().by(&caller.actor()), TrashRequest { uid: pool, volume: Some(volume.clone()), purge });
+    let (cluster, request) = (
+        api.cluster().by(&caller.actor()),
+        TrashRequest { uid: pool, volume: Some(volume.clone()), purge, is_direct: false },
+    );
     let plan = cluster.plan::<Trash>(request.clone()).await?;
     let is_purged = plan.details::<Trash>()?.keep_ms == 0;
     Ok(PreparedCall::new(plan, async move {

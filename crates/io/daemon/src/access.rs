@@ -93,6 +93,11 @@ impl Caller {
         self.principal.as_ref().is_some_and(|principal| principal.is_delegated)
     }
 
+    /// Returns whether a user or a key calls by itself: not a job, and not a daemon.
+    pub fn is_direct(&self) -> bool {
+        self.daemon().is_none() && !self.is_delegated()
+    }
+
     /// Rejects a method that the orchestrator may not call with anybody's rights.
     pub(crate) fn check_delegable(&self, method: &str) -> Result<(), Failure> {
         match !self.is_delegated() || DELEGABLE_METHODS.contains(&method) {

@@ -159,7 +159,7 @@ async fn site(session: &mut Session, arguments: SiteArgs) -> Result<u8, Failure>
         };
         until(Instant::now() + JOIN_LIMIT, JOIN_PAUSE, "the other hosts", check).await?;
     }
-    procedure::run::<RecoverSite>(session, &acp, request, crate::args::Wait::default()).await
+    procedure::run::<RecoverSite>(session, &acp, request, Wait::default()).await
 }
 
 fn describe(RecoveredSystem { name, source, target, start, problem }: &RecoveredSystem) -> String {

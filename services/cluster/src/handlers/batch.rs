@@ -164,15 +164,17 @@ impl App {
             (None, Some(by)) => Some(self.reversal(caller, by, request, state).await?),
             _ => return Err(Failure::invalid("give either a proposal or by")),
         };
-        for action in batch.iter().flat_map(|batch| batch.actions.iter().map(move |action| (batch, action))) {
-            // The earlier changes of a system that the batch deletes need not reach its guest.
-            if let (batch, Action::Update { kind: Kind::System, uid, patch, .. }) = action
-                && batch.deleted().all(|deleted| deleted != *uid)
+        let Some(batch) = batch else { return Ok(None) };
+        // The earlier changes of a system that the batch deletes need not reach its guest.
+        let deleted: Vec<Uid> = batch.deleted().collect();
+        for action in &batch.actions {
+            if let Action::Update { kind: Kind::System, uid, patch, .. } = action
+                && !deleted.contains(uid)
             {
                 self.check_first_start(caller, *uid, patch).await?;
             }
         }
-        Ok(batch)
+        Ok(Some(batch))
     }
 
     async fn reversal(

@@ -265,7 +265,7 @@ impl App {
         }
         if let Action::Update { kind: Kind::System, uid, patch, .. } = action {
             self.keeps_boot_disk(*uid, patch).await?;
-            if caller.daemon().is_none() && !caller.is_delegated() {
+            if caller.is_direct() {
                 let asked = action.clone();
                 self.database.look(move |state| state.check_stack_member(&asked)).await??;
             }
@@ -281,6 +281,9 @@ impl App {
         self.keeps_an_admin(caller, action).await?;
         self.check_login(caller, action).await?;
         self.check_trash(Some(caller), action).await?;
+        if caller.is_direct() {
+            self.check_direct(action).await?;
+        }
         if kind == Kind::Network {
             let asked = action.clone();
             self.database.look(move |state| state.shares_no_subnet(&asked)).await??;

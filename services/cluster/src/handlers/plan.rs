@@ -161,6 +161,9 @@ impl App {
         self.check_mapping(action).await?;
         self.check_mirror(action).await?;
         self.check_project(action).await?;
+        if caller.is_direct() {
+            self.check_direct(action).await?;
+        }
         let asked = step.spec.as_ref().filter(|asked| kind == Kind::System && asked["node"].is_null());
         let placed = asked.filter(|_| step.action == PlanAction::Create && !self.peers.borrow().is_alone());
         if placed.is_none() {

@@ -51,10 +51,13 @@ pub(super) async fn protect<M: Method<Request = ProtectionRequest, Reply = Empty
 }
 
 pub(super) async fn trash(app: Arc<App>, call: Call<Trash>) -> Result<PreparedCall<Empty>, Failure> {
-    let TrashRequest { uid, volume, purge } = call.request.clone();
+    let TrashRequest { uid, volume, purge, is_direct } = call.request.clone();
     let change =
         if purge { DeletionChange::Purge { full_pool: None, is_from_bin: false } } else { DeletionChange::Trash };
     let action = app.own_deletion(uid, volume, change).await?;
+    if is_direct {
+        app.check_direct(&action).await?;
+    }
     let prepared = Arc::clone(&app).prepare(call, action, |_caller, _written| Empty {}).await?;
     let keep_ms = if purge { 0 } else { app.database.look(State::trash_keep_ms).await? };
     Ok(prepared.map_plan(|plan| plan.with_details::<Trash>(&Retention { keep_ms })))
@@ -196,6 +199,20 @@ impl App {
             "cannot move {kind} {name} to the recycle bin: pool {pool} is nearly full, and would purge it at once; to delete its \
              data, an admin can add --purge"
         )))
+    }
+
+    /// Refuses a user's deletion or rename that would break a stack, or the work of a job.
+    pub(super) async fn check_direct(&self, action: &Action) -> Result<(), Failure> {
+        let check = async || {
+            let asked = action.clone();
+            self.database.look(move |state| state.check_direct(&asked, acp_io_daemon::wall_now())).await
+        };
+        if check().await?.is_ok() {
+            return Ok(());
+        }
+        // The job may have ended a moment ago.
+        self.reach(Some(self.hubs.read_index().await?)).await?;
+        Ok(check().await??)
     }
 
     /// Runs the rules of the log for the entry `Deletion`, and describes its result.

@@ -186,3 +186,21 @@ async fn a_read_waits_for_the_requested_entry() {
     assert_eq!(short.call::<api::Get>(far).await.expect_err("never comes").code, Code::DeadlineExceeded);
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_stack_is_not_renamed_or_deleted_apart_from_its_containers() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    let (kind, mut member) = (Kind::Stack, system());
+    let uid = node.create(kind, "old", json!({})).await.expect("free").uid;
+    member["notes"] = json!({"tags": {"stack": "old"}});
+    node.create(Kind::System, "old-web", member).await.expect("free");
+    let renamed =
+        node.service().call::<api::Rename>(api::RenameRequest { kind, uid, name: crate::node::valid("new") }).await;
+    let deleted = node.service().call::<api::Delete>(DeleteRequest { kind, uid }).await;
+    for refusal in [renamed.expect_err("its parts keep the name"), deleted.expect_err("its container is left")] {
+        assert!(refusal.code == Code::FailedPrecondition && refusal.message.contains("stack old"), "{refusal}");
+    }
+    node.get(kind, "old").await.expect("it is unchanged");
+    node.stop().await;
+}

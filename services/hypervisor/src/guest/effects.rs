@@ -375,7 +375,10 @@ impl StepContext {
         if self.purpose != Purpose::Run || disks::are_others(&self.client, self.system.uid).await? {
             return Ok(());
         }
-        cluster.call::<Trash>(TrashRequest { uid: self.system.uid, volume: None, purge: true }).await.map(drop)
+        cluster
+            .call::<Trash>(TrashRequest { uid: self.system.uid, volume: None, purge: true, is_direct: false })
+            .await
+            .map(drop)
     }
 
     /// Returns whether the system that is to be deleted here belongs to another node by now. The remains of a failed

@@ -132,8 +132,10 @@ impl Handlers {
             caller.check("a deletion without the recycle bin", Access { scope: Scope::Admin, callers })?;
         }
         let (uid, ..) = self.ask_hold(&name).await?;
-        let (cluster, request) =
-            (self.context.client.service("cluster").by(&caller.actor()), TrashRequest { uid, volume: None, purge });
+        let (cluster, request) = (
+            self.context.client.service("cluster").by(&caller.actor()),
+            TrashRequest { uid, volume: None, purge, is_direct: caller.is_direct() },
+        );
         let mut plan = match cluster.plan::<Trash>(request.clone()).await {
             Err(failure) if failure.code == Code::NotFound => orphan_plan(&name, &caller)?,
             planned => planned?,

@@ -71,7 +71,7 @@ impl ClusterStandIn {
             Ok(DeleteReply { index: own.write::<Delete>(uid, Action::Delete { kind, uid }).await?.index })
         });
         routes.planned::<Trash, _>(|own, call| async move {
-            let TrashRequest { uid, volume, purge } = call.request;
+            let TrashRequest { uid, volume, purge, is_direct: _ } = call.request;
             let change = if purge {
                 DeletionChange::Purge { full_pool: None, is_from_bin: false }
             } else {

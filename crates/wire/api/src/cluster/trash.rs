@@ -31,6 +31,9 @@ pub struct TrashRequest {
     /// Whether to begin its purge at once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub purge: bool,
+    /// Whether a user asks for it, not a job. It is then refused while a job works on the object.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_direct: bool,
 }
 
 /// See [`ForgetVolume`](super::ForgetVolume).
