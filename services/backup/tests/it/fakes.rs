@@ -135,9 +135,9 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         let pool = request.pool.as_str().parse().expect("specs refer to pools by their ids");
         let layer = FrozenLayer { depth: Some(1), pool, volume: request.volume, size_bytes: ByteSize(1 << 20), label };
         let mut state = own.lock();
+        state.layers.push(layer);
         let is_known = |since| state.layers.iter().any(|layer| layer.label.restore_point == since);
         assert!(state.is_held && request.since.is_none_or(is_known), "{:?}", request.since);
-        state.layers.push(layer);
         let (socket, server) = UnixStream::pair().expect("sockets");
         state.servers.push(server);
         let socket = socket.into();
