@@ -185,7 +185,7 @@ impl Handlers {
         let RevertSystemRequest { name, snapshot, disk, no_memory, .. } = request.clone();
         let part = disk.as_ref().map(|disk| format!("disk {disk} ")).unwrap_or_default();
         let event = format!("{part}reverted to snapshot {snapshot}");
-        let deed = snapshots::LayerOperation::Revert { snapshot, disk, no_memory };
+        let deed = snapshots::LayerOperation::Revert { snapshot, disk, no_memory, changes_image: image.is_some() };
         let mut reverted = self.change_and_audit(&name, deed, &by, &event).await;
         if let (Ok(outcome), Some(image)) = (&mut reverted, image) {
             outcome.notes.push(image.effect.clone());

@@ -83,7 +83,6 @@ impl Handlers {
             has_it.then_some(()).ok_or_else(|| Failure::unavailable("this node does not have the new spec yet"))
         };
         let changed = async {
-            self.port.persist(system, RecordChange::Reverts(Some(revert.snapshot.clone()))).await?;
             self.context.client.service("cluster").by(by).call::<Update>(change.request).await?;
             acp_io_rpc::until((Instant::now() + SPEC_LIMIT).into(), SPEC_PAUSE, "the earlier image", has_arrived)
                 .await?;

@@ -59,7 +59,8 @@ pub(crate) enum LayerOperation {
     TakeBase { restore_point: Uid, base_for: Uid, reading: CancellationToken },
     /// Reverts all disks or one of them to a snapshot, including the memory unless `no_memory` is set. Before that,
     /// takes a snapshot of the current state, which is kept for a while.
-    Revert { snapshot: Name, disk: Option<Name>, no_memory: bool },
+    /// With `changes_image`, the revert counts as interrupted until the caller has changed the image.
+    Revert { snapshot: Name, disk: Option<Name>, no_memory: bool, changes_image: bool },
     /// Merges unused layers.
     Merge,
 }
@@ -130,8 +131,9 @@ impl DiskChains {
                 taken.map(|()| LayerOutcome::default())
             }
             LayerOperation::Merge => self.merge().await.1.map(|()| LayerOutcome::default()),
-            LayerOperation::Revert { snapshot, disk, no_memory } => {
-                self.revert(&snapshot, self.plan_revert(&snapshot, disk.as_ref(), no_memory).await?).await
+            LayerOperation::Revert { snapshot, disk, no_memory, changes_image } => {
+                self.revert(&snapshot, self.plan_revert(&snapshot, disk.as_ref(), no_memory).await?, changes_image)
+                    .await
             }
         }
     }

@@ -67,19 +67,27 @@ impl DiskChains {
         Ok(RevertPlan { back, before, memory, notes })
     }
 
-    pub(super) async fn revert(&self, snapshot: &Name, plan: RevertPlan) -> Result<LayerOutcome, Failure> {
+    pub(super) async fn revert(
+        &self,
+        snapshot: &Name,
+        plan: RevertPlan,
+        changes_image: bool,
+    ) -> Result<LayerOutcome, Failure> {
         let RevertPlan { back, before, memory, notes } = plan;
         // A memory snapshot that was to be loaded at the next start does not match the reverted disks.
         memory::forget(&self.system.memory)?;
         crate::guest::identity::renew(&self.client, &self.system).await?;
-        // With a single disk and no firmware state, the revert is atomic and needs no note in the record.
-        let (is_several, was_noted) =
-            (self.disks.len() > 1 || self.system.spec.has_firmware_state(), self.system.reverts.is_some());
+        // With a single disk and no other state, the revert is atomic and needs no note in the record.
+        let (is_several, was_noted) = (
+            self.disks.len() > 1 || self.system.spec.has_firmware_state() || changes_image,
+            self.system.reverts.is_some(),
+        );
         if is_several {
             self.note_revert(Some(snapshot)).await?;
         }
         let back = self.freeze(&self.label(Some(before), Some(BEFORE_REVERT_KEPT)), Some((snapshot, &back))).await;
-        let is_over = back.as_ref().map_or_else(|failure| !was_noted && failure.changed == Change::None, |()| true);
+        let is_over =
+            back.as_ref().map_or_else(|failure| !was_noted && failure.changed == Change::None, |()| !changes_image);
         if is_over && (is_several || was_noted) {
             self.note_revert(None).await?;
         }
