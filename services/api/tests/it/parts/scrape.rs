@@ -80,7 +80,7 @@ fn a_copy_has_an_interval_only_while_a_new_one_is_expected() {
         let all = rows(&text(|lines| copies(lines, &known, &[system], WallTime(now_ms))));
         all.iter().filter_map(|row| row.rsplit(' ').next()).collect::<Vec<_>>().join(" ")
     };
-    let (running, stopped) = (json!({"state": "running"}), json!({"state": "stopped", "since_ms": 2_000}));
+    let (running, stopped) = (json!({"state": "running"}), json!({"state": "stopped", "unchanged_since_ms": 2_000}));
     let backups = json!({"systems": "*", "backup": "nas", "every_s": 60});
     for spec in [&backups, &json!({"systems": "*", "replicate": ["n2"], "every_s": 60})] {
         assert_eq!(exported(spec.clone(), running.clone(), None, 119_000), "0");
