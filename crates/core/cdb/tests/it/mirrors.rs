@@ -121,7 +121,7 @@ fn no_node_speaks_for_another_one_or_patches_a_mirror() {
         site.world.state().may_propose(uid(1), &set).map_err(|refusal| refusal.code),
         Err(Code::PermissionDenied)
     );
-    for patch in [json!({"mirror": {"phase": "sole"}}), json!([null, false, null, null, [], {}, null])] {
+    for patch in [json!({"mirror": {"phase": "sole"}}), json!([null, false, null, [], null, null, [], {}, null])] {
         assert!(
             site.world.change_runtime(site.db, patch).expect_err("a patch").message.contains("cannot change a mirror")
         );
