@@ -93,8 +93,8 @@ fn disc_and_cloud(world: &World) -> Result<()> {
     );
     let script = format!("#!/bin/sh\ncat /seed/meta-data; echo\n{IN_SHARES}\necho told-$((1+1))\n");
     let script = file("script", script.as_bytes())?;
-    let key = format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{} me@home\n", "A".repeat(43));
-    let key = file("key.pub", key.as_bytes())?;
+    let public_key = format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{} me@home", "A".repeat(43));
+    let key = file("key.pub", format!("{public_key}\n").as_bytes())?;
     let told = ["system", "create", "told", "--image", "demo", "--key", &key, "--user-data", &script];
     let shares = ["--share", "docs", "--share", "small", "--share", "fixed,read-only=yes"];
     let told = [&told[..], &shares, &["--network", "default", "--start"]].concat();
@@ -142,9 +142,7 @@ fn disc_and_cloud(world: &World) -> Result<()> {
     })?;
     let (console, uid) = (world.console("told")?, world.show("told")?.uid);
     let of_shares = ["small-is-full", "fixed-stays"];
-    for word in
-        [uid.as_str(), r#""local-hostname":"told""#, "AAAAC3NzaC1lZDI1NTE5 me@home"].into_iter().chain(of_shares)
-    {
+    for word in [uid.as_str(), r#""local-hostname":"told""#, &public_key].into_iter().chain(of_shares) {
         ensure!(console.contains(word), "cloud-init did not get {word}: {console}");
     }
     is_shared(world, "from-told")?;

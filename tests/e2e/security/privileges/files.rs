@@ -136,6 +136,7 @@ const RULES: &[Rule] = &[
     Rule("state/network/dhcp", 'd', Is(NETWORK), Is(NETWORK), &[0o755]),
     Rule("state/network/dhcp/*", 'd', Is(NETWORK), Is(NETWORK), &[0o755]),
     Rule("state/network/dhcp/*/*", 'f', Is(NETWORK), Is(NETWORK), &[0o644]),
+    Rule("state/network/forwarding.json", 'f', Is(NETWORK), Is(NETWORK), &[0o600]),
     Rule("state/network/protected-hosts.json", 'f', Is(NETWORK), Is(NETWORK), &[0o600]),
     Rule("state/network/tunnel.key", 'f', Is(NETWORK), Is(NETWORK), &[0o600]),
     Rule("state/network/uplinks.json", 'f', Is(NETWORK), Is(NETWORK), &[0o600]),

@@ -19,7 +19,7 @@ const PLACES: [&str; 4] = ["README.md", "docs", "crates", "services"];
 const SKIPPED: [&str; 7] = ["target", "node_modules", "dist", "tests", "dev", "golden", "adr"];
 
 /// Values for placeholders in sources and docs. All other placeholders are replaced with a name.
-const VALUES: [(&str, &str); 31] = [
+const VALUES: [(&str, &str); 32] = [
     ("list", "ports"),
     ("command", "status"),
     ("kind", "network"),
@@ -43,6 +43,7 @@ const VALUES: [(&str, &str); 31] = [
     ("verb", "start"),
     ("words", ""),
     ("scope", "read"),
+    ("may", "read"),
     ("found", "1400"),
     ("time", "1h"),
     ("count", "3"),
