@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, IsTerminal},
+    io::{self, BufRead, IsTerminal},
     path::Path,
 };
 
@@ -65,7 +65,11 @@ fn read(file: &Path, prompt: &str) -> Result<String, Failure> {
         return first_line(io::stdin().lock(), "the standard input");
     }
     let name = file.display().to_string();
-    first_line(BufReader::new(File::open(file).map_err(|error| unreadable(&name, &error))?), &name)
+    let (mut bytes, bound) = (Vec::new(), u64::try_from(SECRET_BYTES_MAX).unwrap_or(u64::MAX));
+    let text = File::open(file)
+        .and_then(|file| file.take(bound).read_to_end(&mut bytes))
+        .and_then(|_length| crate::text_file::decode(&bytes));
+    first_line(text.map_err(|error| unreadable(&name, &error))?.as_bytes(), &name)
 }
 
 /// Checks the format of a token. The error message does not contain the text, because it may be another secret.
@@ -148,5 +152,14 @@ mod tests {
         assert_eq!(typed(b"\x08a".as_slice()), Ok("a".to_owned()));
         assert_eq!(typed(b"acpt\x03\r".as_slice()).expect_err("left").code, Code::Cancelled);
         assert_eq!(typed([b'a'; SECRET_BYTES_MAX + 1].as_slice()).expect_err("long").code, Code::InvalidArgument);
+    }
+
+    #[test]
+    fn a_password_file_may_have_a_byte_order_mark() {
+        let (file, marked) = (tempfile::NamedTempFile::new().expect("a file"), "\u{feff}s3cret\r\n");
+        for bytes in [marked.encode_utf16().flat_map(u16::to_le_bytes).collect(), marked.as_bytes().to_vec()] {
+            std::fs::write(file.path(), bytes).expect("written");
+            assert_eq!(password(file.path()).expect("it is read"), "s3cret");
+        }
     }
 }

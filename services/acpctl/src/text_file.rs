@@ -5,9 +5,14 @@ use std::{fs, io, path::Path};
 use acp_base::decode_text;
 use acp_wire_model::system::ssh_keys;
 
-/// Returns the text of a file. Invalid bytes are an error, because the text may be a secret or a script.
+/// Returns the text of a file.
 pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<String> {
-    let decoded = decode_text(&fs::read(path)?);
+    decode(&fs::read(path)?)
+}
+
+/// Returns the text in these bytes. Invalid bytes are an error, because the text may be a secret or a script.
+pub(crate) fn decode(bytes: &[u8]) -> io::Result<String> {
+    let decoded = decode_text(bytes);
     if decoded.is_lossy {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "it is not text in UTF-8; save it in that encoding"));
     }
