@@ -111,10 +111,11 @@ async fn open(
         let (acp, request) = (session.acp().on(Some(node)), ReadOutputRequest { follow: false, ..request.clone() });
         let opened = match offline.contains(node) {
             true => None,
-            false => tokio::time::timeout(OTHER_NODE_LIMIT, Source::open(&acp, index, request))
-                .await
-                .ok()
-                .and_then(Result::ok),
+            false => match tokio::time::timeout(OTHER_NODE_LIMIT, Source::open(&acp, index, request)).await {
+                // The system's own node refuses too, and its error is shown.
+                Ok(Err(failure)) if failure.code == Code::PermissionDenied => return None,
+                opened => opened.ok().and_then(Result::ok),
+            },
         };
         if opened.is_none() && spec["type"] == "container" {
             error::say(&format!(
