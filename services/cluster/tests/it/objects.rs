@@ -192,7 +192,7 @@ async fn a_stack_is_not_renamed_or_deleted_apart_from_its_containers() {
     let directory = directory();
     let node = Node::start(directory.path());
     let (kind, mut member) = (Kind::Stack, system());
-    let uid = node.create(kind, "old", json!({})).await.expect("free").uid;
+    let uid = node.create(kind, "old", json!({"images": {"old-web": "box"}})).await.expect("free").uid;
     member["notes"] = json!({"tags": {"stack": "old"}});
     node.create(Kind::System, "old-web", member).await.expect("free");
     let renamed =

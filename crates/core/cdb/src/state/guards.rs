@@ -1,4 +1,4 @@
-//! Checks against deletions and renames that nobody meant. They run before a proposal, and are no rules of the log.
+//! Checks against deletions and changes that nobody meant. They run before a proposal, and are no rules of the log.
 
 use acp_base::{Name, Uid, WallTime, listed};
 use acp_core_membership::Rejection;
@@ -6,16 +6,26 @@ use acp_wire_model::{
     Kind,
     deletion::DeletionChange,
     entry::{Action, NodeVerdict},
+    merge,
     notes::NOTES,
     stack::{STACK_TAG, StackSpec},
 };
+use serde_json::{Value, json};
 
 use super::{Record, State};
 use crate::{Refusal, Spec, admit::USERS_NAMED_MAX};
 
+/// Kinds of the objects that a stack has.
+const PARTS: [Kind; 4] = [Kind::System, Kind::Share, Kind::Network, Kind::Mapping];
+
 /// Returns the stack that an object is tagged with.
 fn stack_tag(record: &Record) -> Option<&str> {
     record.value[NOTES]["tags"][STACK_TAG].as_str()
+}
+
+/// Returns whether the compose file of a stack has a container of this name.
+fn is_in_file(stack: &Record, name: &Name) -> bool {
+    matches!(&stack.spec, Spec::Stack(spec) if spec.images.contains_key(name.as_str()))
 }
 
 impl State {
@@ -38,6 +48,13 @@ impl State {
     /// `Conflict` if it deletes or renames an object that a job works on, `FailedPrecondition` if it breaks a stack.
     pub fn check_direct(&self, action: &Action, now: WallTime) -> Result<(), Refusal> {
         let (uid, new_name) = match action {
+            Action::Create { kind, name, spec, .. } => return self.check_membership(*kind, name, None, spec),
+            Action::Update { uid, patch, .. } => {
+                let Some(record) = self.get(*uid).filter(|_record| patch.get(NOTES).is_some()) else { return Ok(()) };
+                let mut after = json!({ NOTES: record.value[NOTES] });
+                merge(&mut after, &json!({ NOTES: patch[NOTES] }));
+                return self.check_membership(record.kind, &record.name, stack_tag(record), &after);
+            }
             Action::Rename { uid, name, .. } => (uid, Some(name)),
             Action::Delete { uid, .. }
             | Action::Deletion {
@@ -58,6 +75,24 @@ impl State {
         }
     }
 
+    /// Refuses to take an object out of a stack or to put one into it by its tag. The stack's backups would omit it, or its
+    /// removal would delete it. A container that the stack's file names can get its tag back.
+    fn check_membership(&self, kind: Kind, name: &Name, old: Option<&str>, spec: &Value) -> Result<(), Refusal> {
+        let new = spec[NOTES]["tags"][STACK_TAG].as_str();
+        if old == new || !PARTS.contains(&kind) {
+            return Ok(());
+        }
+        let stack = |tag: Option<&str>| self.find(Kind::Stack, tag?);
+        let joined = stack(new).filter(|stack| kind != Kind::System || !is_in_file(stack, name));
+        stack(old).or(joined).map_or(Ok(()), |stack| {
+            Err(Refusal::precondition(format!(
+                "tag.{STACK_TAG}: the compose file of stack {} decides whether {kind} {name} is a part of it; change it there, \
+                 and then: acpctl stack up",
+                stack.name
+            )))
+        })
+    }
+
     /// Refuses an object that a job works on. A job on a lost node does not count, because nobody could end it.
     fn check_no_job(&self, object: Uid, now: WallTime) -> Result<(), Refusal> {
         let job = self.members().delegations().into_iter().find(|job| {
@@ -70,8 +105,7 @@ impl State {
     }
 
     fn parts_of<'a>(&'a self, stack: &'a Name) -> impl Iterator<Item = &'a Record> {
-        let all =
-            [Kind::System, Kind::Share, Kind::Network, Kind::Mapping].into_iter().flat_map(|kind| self.objects(kind));
+        let all = PARTS.into_iter().flat_map(|kind| self.objects(kind));
         all.map(AsRef::as_ref)
             .filter(|record: &&Record| !record.is_deleted() && stack_tag(record) == Some(stack.as_str()))
     }
@@ -103,10 +137,8 @@ impl State {
     /// Refuses a name that the next `stack up` would not find. A container can get the name in the file back.
     fn check_part_rename(&self, part: &Record, name: &Name) -> Result<(), Refusal> {
         let Some(stack) = stack_tag(part).and_then(|stack| self.find(Kind::Stack, stack)) else { return Ok(()) };
-        let is_in_file =
-            |name: &Name| matches!(&stack.spec, Spec::Stack(spec) if spec.images.contains_key(name.as_str()));
         let is_part = self.parts_of(&stack.name).any(|one| one.uid == part.uid);
-        if !is_part || (part.kind == Kind::System && is_in_file(name) && !is_in_file(&part.name)) {
+        if !is_part || (part.kind == Kind::System && is_in_file(stack, name) && !is_in_file(stack, &part.name)) {
             return Ok(());
         }
         Err(Refusal::precondition(format!(

@@ -46,6 +46,33 @@ fn a_stack_and_its_parts_keep_their_names() {
 }
 
 #[test]
+fn a_tag_takes_nothing_out_of_a_stack_and_puts_nothing_into_it() {
+    let (mut world, [_stack, web, network]) = with_stack();
+    let other = world.create(Kind::System, "pc", guest("n1", "pc")).expect("free").record.uid;
+    let change = |kind, uid, notes| Action::Update {
+        kind,
+        uid,
+        patch: json!({"notes": notes}),
+        runtime: None,
+        if_version: None,
+    };
+    let (untag, tag) = (json!({"tags": {"stack": null}}), json!({"tags": {"stack": "old"}}));
+    for action in [
+        change(Kind::System, web, untag.clone()),
+        change(Kind::System, web, json!(null)),
+        change(Kind::Network, network, untag.clone()),
+        change(Kind::System, other, tag.clone()),
+        Action::Create { kind: Kind::System, name: name("new"), uid: uid(0x900), spec: json!({"notes": tag}) },
+    ] {
+        assert!(check(&world, &action).expect_err("the file decides").message.contains("stack old"), "{action:?}");
+    }
+    check(&world, &change(Kind::System, web, json!({"tags": {"prod": ""}}))).expect("another tag");
+    check(&world, &change(Kind::System, other, json!({"tags": {"stack": "lamp"}}))).expect("no stack has this name");
+    world.update(Kind::System, web, json!({"notes": untag})).expect("the log allows it");
+    check(&world, &change(Kind::System, web, tag)).expect("this repairs the stack");
+}
+
+#[test]
 fn a_renamed_stack_or_container_can_get_its_name_back() {
     for (kind, at, back) in [(Kind::Stack, 0, "old"), (Kind::System, 1, "old-web")] {
         let (mut world, uids) = with_stack();
