@@ -95,7 +95,7 @@ pub(crate) fn prepare(
             .parameters
             .host_paths
             .iter()
-            .map(|path| host_bind(site, path, template.creates_host_files))
+            .map(|path| host_bind(site, path, template))
             .collect::<Result<_, _>>()?,
         devices: unit.parameters.devices.iter().filter(|_| template.monitors_program).map(PathBuf::from).collect(),
         mount: number(&template.mount).or(read_only),
@@ -121,7 +121,7 @@ pub(crate) fn prepare(
 fn host_bind(
     site: &UnitEnvironment,
     HostPath { grant, path, subpath, read_only }: &HostPath,
-    is_file: bool,
+    template: &Template,
 ) -> Result<HostBind, StartError> {
     let is_related =
         |own: &PathBuf| own.canonicalize().is_ok_and(|own| own.starts_with(path) || Path::new(path).starts_with(own));
@@ -138,7 +138,14 @@ fn host_bind(
         )));
     }
     let record = grant.map(|share| site.paths.state.join("grants").join(share.to_string()));
-    Ok(HostBind { path: path.into(), subpath: subpath.into(), record, read_only: *read_only, is_file })
+    Ok(HostBind {
+        path: path.into(),
+        subpath: subpath.into(),
+        record,
+        read_only: *read_only,
+        is_file: template.creates_host_files,
+        has_private_parents: template.owners == ["backup"],
+    })
 }
 
 fn vfio_groups(unit: &Unit) -> impl Iterator<Item = &String> {

@@ -93,6 +93,9 @@ fn open_granted(bind: &HostBind, record: &Path) -> io::Result<OwnedFd> {
         )));
     }
     let (root, relative) = (open("/", PLACE, Mode::empty())?, path.strip_prefix("/").unwrap_or(path));
+    if let Some(parent) = relative.parent().filter(|_| known.is_none() && bind.has_private_parents) {
+        open_or_create(&root, parent, ResolveFlags::NO_SYMLINKS, Some(0o700))?;
+    }
     if known.is_none() && bind.is_file {
         create_file(&root, relative)?;
     }
@@ -117,16 +120,21 @@ fn create_file(top: &OwnedFd, path: &Path) -> io::Result<()> {
 
 /// Opens a relative path. With `creates`, its missing parts become directories, as under Docker.
 fn open_below(top: &OwnedFd, path: &Path, how: ResolveFlags, creates: bool) -> io::Result<OwnedFd> {
+    open_or_create(top, path, how, creates.then_some(0o755))
+}
+
+/// Opens a relative path. With a `mode`, its missing parts become directories with that mode.
+fn open_or_create(top: &OwnedFd, path: &Path, how: ResolveFlags, mode: Option<u32>) -> io::Result<OwnedFd> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return top.try_clone() };
     let opened = || openat2(top, path, PLACE, Mode::empty(), how);
-    match opened() {
-        Err(Errno::NOENT) if creates => {
-            match mkdirat(open_below(top, parent, how, true)?, name, Mode::from_raw_mode(0o755)) {
+    match (opened(), mode) {
+        (Err(Errno::NOENT), Some(bits)) => {
+            match mkdirat(open_or_create(top, parent, how, mode)?, name, Mode::from_raw_mode(bits)) {
                 Ok(()) | Err(Errno::EXIST) => Ok(opened()?),
                 Err(errno) => Err(errno.into()),
             }
         }
-        result => Ok(result?),
+        (result, _) => Ok(result?),
     }
 }
 
@@ -145,6 +153,16 @@ mod tests {
         fs::write(&file.path, "A=1").expect("written");
         open_granted(&file, &path("second")).expect("it exists");
         assert_eq!(fs::read_to_string(&file.path).expect("read"), "A=1");
+    }
+
+    #[test]
+    fn a_restore_does_not_open_a_lost_directory_to_other_users() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| directory.path().canonicalize().expect("it exists").join(name);
+        let dumps = HostBind { path: path("shop/dumps"), has_private_parents: true, ..HostBind::default() };
+        open_granted(&dumps, &path("record")).expect("it is created");
+        assert_eq!(fs::metadata(path("shop")).expect("created").permissions().mode() & 0o777, 0o700);
     }
 
     #[test]

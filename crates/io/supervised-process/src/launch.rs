@@ -54,6 +54,8 @@ pub struct HostBind {
     pub read_only: bool,
     /// Whether its first use creates a file instead of a directory.
     pub is_file: bool,
+    /// Whether only root can enter the missing directories above it. A restore does not know who could enter the lost ones.
+    pub has_private_parents: bool,
 }
 
 /// Program and credentials that a shim uses.
@@ -161,12 +163,15 @@ impl Launch {
         for Bind { name, path, read_only } in &self.binds {
             text.push(if *read_only { "read_only_bind" } else { "bind" }, format!("{name}={}", path.display()));
         }
-        for HostBind { path, subpath, record, read_only, is_file } in &self.host_binds {
+        for HostBind { path, subpath, record, read_only, is_file, has_private_parents } in &self.host_binds {
             text.push(if *read_only { "read_only_host_bind" } else { "host_bind" }, path.display());
             text.push("host_subpath", subpath.display());
             record.iter().for_each(|record| text.push("host_record", record.display()));
             if *is_file {
                 text.push("host_is_file", is_file);
+            }
+            if *has_private_parents {
+                text.push("host_has_private_parents", has_private_parents);
             }
         }
         self.program_cgroups.iter().for_each(|cgroup| text.push("program_cgroup", cgroup.display()));
@@ -240,6 +245,7 @@ impl Launch {
             }
             "host_subpath" => self.host_binds.last_mut()?.subpath = value.into(),
             "host_record" => self.host_binds.last_mut()?.record = Some(value.into()),
+            "host_has_private_parents" => self.host_binds.last_mut()?.has_private_parents = value.parse().ok()?,
             "host_is_file" => self.host_binds.last_mut()?.is_file = value.parse().ok()?,
             "program_cgroup" => self.program_cgroups.push(value.into()),
             "device" => self.devices.push(value.into()),
@@ -303,6 +309,7 @@ mod tests {
                 record: Some("/r".into()),
                 read_only: true,
                 is_file: true,
+                has_private_parents: true,
             }],
             locked_bytes_max: Some(1 << 30),
             oom_score: Some(0),
