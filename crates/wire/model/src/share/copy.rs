@@ -72,8 +72,7 @@ pub fn check_export(system: &str, spec: &SystemSpec, objects: &[Object]) -> Resu
         if missing.iter().any(|mount| mount.is_writable) && share.is_none_or(|share| !share.read_only) {
             return Err(Failure::precondition(format!(
                 "{system} writes to share {name}, whose files an archive cannot contain; make a backup instead: acpctl \
-                 backup create REPOSITORY/{system}; to export it without the share, first: acpctl system set {system} \
-                 --unset share.{name}"
+                 backup create REPOSITORY/{system}"
             )));
         } else if !missing.is_empty() {
             notes.push(format!("share {name}, which {system} only reads, is not in the archive"));
