@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, BufRead, IsTerminal},
+    io::{self, BufRead, IsTerminal, Read as _},
     path::Path,
 };
 
