@@ -116,7 +116,8 @@ fn from_a_backup(cluster: &Cluster) -> Result<()> {
     fs::write(&key_file, key["secret"].as_str().unwrap_or_default())?;
     fs::set_permissions(&key_file, Permissions::from_mode(0o600))?;
     let refused = copy.env("ACP_KEY_FILE", key_file).output()?;
-    ensure!(String::from_utf8_lossy(&refused.stderr).contains("trusted: this needs the scope admin"), "{refused:?}");
+    let reason = "needs the scope admin: it has nics.default.trusted";
+    ensure!(String::from_utf8_lossy(&refused.stderr).contains(reason), "{refused:?}");
 
     cluster.kill(n2)?;
     wait_for("the loss of the quorum to be noticed", LIMIT, || {
