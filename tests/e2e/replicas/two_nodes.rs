@@ -94,7 +94,9 @@ fn after_a_power_cut(cluster: &Cluster) -> Result<()> {
         cluster.run(n2, &["replica", "show", "n2/db"]).map_err(|error| format!("{error:#}"))
     })?;
     let refused = cluster.acpctl(n2, &["--yes", "node", "remove", "n1"])?;
-    ensure!(refused.stderr.contains("db would be removed with it"), "the replica would be stranded: {refused:?}");
+    // The hub refuses because of the system, or because it has already noticed that there is no quorum.
+    let names_the_recovery = refused.status != 0 && refused.stderr.contains("acpctl recover node n1");
+    ensure!(names_the_recovery, "the replica would be stranded: {refused:?}");
     cluster.run(n2, &["--yes", "replica", "promote", "n2/db"])?;
     cluster.turn_on(n1)?;
     wait_for_return(cluster, n1)
