@@ -18,7 +18,7 @@ use acp_io_daemon::Caller;
 use acp_io_pki::{Fingerprint, PkiError};
 use acp_wire_api::{
     Empty,
-    agent::JoinReply,
+    agent::{JoinReply, LeaveClusterRequest},
     framework::PrepareRootKey,
     hub::{AdmissionReply, Newcomer},
 };
@@ -141,6 +141,7 @@ async fn settle(
     terms: JoinTerms,
 ) -> Result<JoinReply, Failure> {
     let AdmissionReply { certificate, directory } = admitted;
+    let was_alone = node.member().is_none();
     let (address, entered) = (terms.address.to_string(), terms.has_entered);
     let record = Record { certificate, address, token: terms.token, entered, directory };
     // The answer is verified before it is stored.
@@ -156,7 +157,22 @@ async fn settle(
         Failure::new(Code::Unavailable, text).changed(acp_base::Change::Partial)
     })?;
     let member = node.begin(record, listener).map_err(unusable)?;
-    finish(node, &member, terms.root_key_hash.as_ref()).await
+    match database::enter_first(node, &member).await {
+        Ok(()) => joined(&member, terms.root_key_hash.as_ref()),
+        Err(refusal) if was_alone && refusal.code == Code::AlreadyExists => Err(withdraw(node, refusal).await),
+        Err(failure) => Err(not_switched(&failure)),
+    }
+}
+
+/// Ends a new membership because the cluster refuses objects of this node. Returns the error for the caller.
+async fn withdraw(node: &Arc<Node>, refusal: Failure) -> Failure {
+    if let Err(failure) = leave::leave_locked(node, LeaveClusterRequest { force: false }).await {
+        tracing::warn!(reason = %failure, "cannot end the membership in a cluster that refuses objects of this node");
+        return not_switched(&refusal);
+    }
+    node.problems.set("database", None);
+    let text = format!("this node has not joined, and keeps its objects: {refusal}, and join again with a new token");
+    Failure::new(refusal.code, text)
 }
 
 /// Stores the membership. Replaces the previous one if there is one.
@@ -172,13 +188,15 @@ async fn keep(node: &Node, record: Record) -> std::io::Result<()> {
 
 /// Completes the membership: the cluster service switches to the cluster's log.
 async fn finish(node: &Arc<Node>, member: &Arc<Member>, root_key_hash: Option<&String>) -> Result<JoinReply, Failure> {
-    database::enter_first(node, member).await.map_err(|failure| {
-        let text =
-            format!("this node is a member, but its database has not switched to the cluster log yet: {failure}");
-        Failure::new(failure.code, format!("{text}; the agent keeps trying; repeat the call to see the result"))
-            .changed(acp_base::Change::Partial)
-    })?;
+    database::enter_first(node, member).await.map_err(|failure| not_switched(&failure))?;
     joined(member, root_key_hash)
+}
+
+/// Returns the error for a member whose cluster service still has its old log.
+fn not_switched(failure: &Failure) -> Failure {
+    let text = format!("this node is a member, but its database has not switched to the cluster log yet: {failure}");
+    Failure::new(failure.code, format!("{text}; the agent keeps trying; repeat the call to see the result"))
+        .changed(acp_base::Change::Partial)
 }
 
 /// Returns the reply for the caller that joined the cluster.

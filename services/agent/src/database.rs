@@ -150,7 +150,7 @@ fn log(member: &Member, reply: &JoinLogReply) {
     let JoinLogReply { index, accepted, orphans } = reply;
     tracing::info!(cluster = %member.cluster.name, index, accepted, "the cluster service has switched to the cluster's log");
     for orphan in orphans {
-        tracing::warn!(orphan, "an object could not be added to the cluster; its guest continues as an orphan");
+        tracing::warn!(orphan, "the cluster has deleted an object of this node; a guest continues as an orphan");
     }
 }
 

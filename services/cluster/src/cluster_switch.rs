@@ -24,10 +24,13 @@ use acp_wire_api::{
     cluster::{ControllerKey, JoinLogReply, JoinLogRequest},
     framework::ListUnits,
 };
-use acp_wire_model::unit::UnitState;
+use acp_wire_model::{Kind, unit::UnitState};
 use tokio::{sync::oneshot, time::Instant};
 
-use self::{candidate::Candidate, declare::DeclareOutcome};
+use self::{
+    candidate::Candidate,
+    declare::{Arrival, DeclareOutcome},
+};
 use crate::{
     entry_verifier::Position,
     epoch::Epoch,
@@ -253,7 +256,14 @@ impl ClusterSwitch {
             }
             _ => (known, name),
         };
-        let declared = declare::declare(&mut candidate, &around.client, &known, &name, is_same).await?;
+        let (storage, _index) = replica.database().list(vec![Kind::Pool, Kind::Volume]).await?;
+        let arrival = Arrival { node, name: &name, known: &known, storage: &storage, is_same };
+        let declared = declare::declare(&mut candidate, &around.client, &arrival).await;
+        if declared.as_ref().is_err_and(|failure| failure.code == acp_base::Code::AlreadyExists) {
+            // The agent decides whether the node leaves again, or repeats the call.
+            self.keep(Identity { intent: None, ..self.identity.clone() })?;
+        }
+        let declared = declared?;
         let index = self.change_over(candidate.into_state(), replica).await?;
         let intent = before.map(|epoch| Intent::Retire { epoch: epoch.to_string() });
         self.keep(Identity { cluster: Some(cluster), intent, ..self.identity.clone() })?;

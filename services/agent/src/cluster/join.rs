@@ -82,7 +82,7 @@ pub(crate) async fn plan(node: &Arc<Node>, request: &JoinClusterRequest) -> Resu
     let warnings = [
         "the users, sessions and API keys of this node end",
         "its schedules, projects, registries and other settings for a whole cluster are deleted",
-        "its stacks keep their containers and volumes, but lose their stored compose files",
+        "after the join, repeat `acpctl stack up` for each of its stacks, so that a recovery also writes their directories",
     ];
     let mut plan = Plan { warnings: warnings.map(str::to_owned).into(), ..plan };
     plan.warnings.extend(clock_warning(asked_ms, wall_now().0, found.now_ms));

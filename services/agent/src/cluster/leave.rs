@@ -25,20 +25,25 @@ const FORCED_LIMIT: Duration = Duration::from_secs(5);
 /// operator has removed the node.
 pub(crate) async fn leave(node: Arc<Node>, request: LeaveClusterRequest) -> Result<Empty, Failure> {
     let _changing = node.changing.lock().await;
+    leave_locked(&node, request).await
+}
+
+/// Does the same for a caller that holds the lock `changing`.
+pub(super) async fn leave_locked(node: &Arc<Node>, request: LeaveClusterRequest) -> Result<Empty, Failure> {
     let Some(member) = node.member() else {
         // An earlier call may have been interrupted here.
         let unreadable = |error| Failure::internal(format!("cannot read the rest of the old membership: {error}"));
         return match node.store.left().map_err(unreadable)? {
-            Some(_left) => part(&node).await,
+            Some(_left) => part(node).await,
             None => Err(Failure::precondition("this node is not in a cluster")),
         };
     };
     let told = if request.force {
         let late =
             |_late| Err(Failure::unavailable(format!("the control plane did not answer within {FORCED_LIMIT:?}")));
-        timeout(FORCED_LIMIT, notify_control_plane(&node, &member)).await.unwrap_or_else(late)
+        timeout(FORCED_LIMIT, notify_control_plane(node, &member)).await.unwrap_or_else(late)
     } else {
-        notify_control_plane(&node, &member).await
+        notify_control_plane(node, &member).await
     };
     match told {
         Ok(()) => {}
@@ -57,7 +62,7 @@ pub(crate) async fn leave(node: Arc<Node>, request: LeaveClusterRequest) -> Resu
     })?;
     node.end();
     tracing::info!(cluster = %member.cluster.name, "left the cluster");
-    part(&node).await
+    part(node).await
 }
 
 /// Lets the cluster service start a log of its own.

@@ -88,6 +88,19 @@ async fn a_second_membership_and_bad_tokens_are_refused() {
 }
 
 #[tokio::test]
+async fn a_node_whose_objects_the_cluster_refuses_stays_alone() {
+    let (n1, _others) = cluster(&[]).await;
+    let alone = Host::started("n2").await;
+    alone.database.lock().refusal = Some(acp_base::Failure::new(Code::AlreadyExists, "stack shop exists"));
+    let refused = alone.join(&n1, &n1.hub.token()).await.expect_err("its stack would be lost");
+    assert!(refused.message.contains("has not joined") && refused.message.contains("stack shop"), "{refused}");
+    assert!(alone.status().await.cluster.is_none());
+    assert_eq!(n1.hub.directory().nodes.len(), 1);
+    alone.database.lock().refusal = None;
+    alone.join(&n1, &n1.hub.token()).await.expect("the conflict is resolved");
+}
+
+#[tokio::test]
 async fn a_node_that_left_rejoins_with_a_new_id() {
     let (mut n1, others) = cluster(&["n2", "n3"]).await;
     let leave = |force| LeaveClusterRequest { force };

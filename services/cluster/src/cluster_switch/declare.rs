@@ -1,12 +1,14 @@
 //! Declares this node's own objects in the log of the cluster that it joins.
+//!
+//! **Invariant**: if the cluster refuses an object, the node keeps its old log, which has the only copy of it.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use acp_base::{Failure, Name};
-use acp_core_cdb::State;
+use acp_base::{Code, Failure, Name, Uid, listed};
+use acp_core_cdb::{State, View};
 use acp_io_rpc::Client;
 use acp_wire_api::hub::{Proposal, Propose, ProposeRequest};
-use acp_wire_model::entry::Action;
+use acp_wire_model::{Kind, entry::Action};
 
 use super::candidate::Candidate;
 use crate::proposer::settled;
@@ -20,25 +22,82 @@ const BATCH_BYTES: usize = 512 << 10;
 /// Time limit until a batch is in the log.
 const ORDER_MAX: Duration = Duration::from_secs(15);
 
+/// Maximum number of refused objects that an error names.
+const NAMED_MAX: usize = 10;
+
 /// Result of declaring the objects.
 #[derive(Debug, Default)]
 pub(super) struct DeclareOutcome {
     /// Number of objects that are in the log.
     pub(super) taken: u64,
-    /// One sentence for each object that could not be declared.
+    /// One sentence for each object that the node's own cluster has deleted meanwhile.
     pub(super) orphans: Vec<String>,
 }
 
-/// Declares all objects of this node from `known` that the candidate does not contain yet ([`State::bring`]). If the
-/// node returns to its own cluster, it declares only the objects that were removed together with the node: all others
-/// that are missing there were deleted.
+/// A node with the objects of its old log.
+#[derive(Debug)]
+pub(super) struct Arrival<'a> {
+    pub(super) node: Uid,
+    pub(super) name: &'a Name,
+    pub(super) known: &'a State,
+    /// Its pools and volumes with their slots.
+    pub(super) storage: &'a [View],
+    /// Whether it returns to its own cluster.
+    pub(super) is_same: bool,
+}
+
+impl Arrival<'_> {
+    /// Returns the pools that have volumes, and those that the storage service has not reported yet. A witness has
+    /// stopped that service.
+    fn filled_pools(&self, is_witness: bool) -> BTreeSet<Uid> {
+        let of_kind = |kind| self.storage.iter().filter(move |view| view.kind == kind);
+        let used: BTreeSet<&str> =
+            of_kind(Kind::Volume).filter_map(|volume| Some(volume.name.split_once('/')?.0)).collect();
+        let is_filled = |pool: &&View| used.contains(&*pool.name) || (pool.status().is_none() && !is_witness);
+        of_kind(Kind::Pool).filter(is_filled).map(|pool| pool.uid).collect()
+    }
+
+    /// Fails if something would be lost with these refusals. Nothing is lost if the cluster has the object and refuses to
+    /// add this node to it, or has a newer runtime state.
+    fn check<'a>(&self, refused: impl IntoIterator<Item = (&'a Action, String)>) -> Result<(), Failure> {
+        let (mut lost, mut seen) = (Vec::new(), BTreeSet::new());
+        for (action, reason) in refused {
+            let (uid, is_loss) = match action {
+                Action::Create { uid, .. } => (*uid, true),
+                Action::Update { uid, runtime, .. } => (*uid, runtime.is_some() && !self.is_same),
+                _ => continue,
+            };
+            let object = self.known.get(uid).map_or_else(|| uid.to_string(), |it| format!("{} {}", it.kind, it.name));
+            if !is_loss {
+                tracing::warn!(object, reason, "the cluster has not accepted a change of an object");
+            } else if seen.insert(uid) {
+                lost.push(format!("{object} ({reason})"));
+            }
+        }
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let place = if self.is_same { "in the cluster" } else { "on this node or in the cluster" };
+        let text = format!(
+            "the cluster refuses objects of this node: {}; resolve these conflicts {place}",
+            listed(&lost, NAMED_MAX)
+        );
+        Err(Failure::new(Code::AlreadyExists, text))
+    }
+}
+
+/// Declares all objects of the node that the candidate does not contain yet ([`State::bring`]). If the node returns to its
+/// own cluster, it declares only the objects that were removed together with the node: all others that are missing there
+/// were deleted.
+///
+/// Fails with `AlreadyExists` if the cluster refuses an object. The rules are tried first, so that usually nothing is
+/// declared then.
 pub(super) async fn declare(
     candidate: &mut Candidate,
     client: &Client,
-    known: &State,
-    name: &Name,
-    is_same: bool,
+    arrival: &Arrival<'_>,
 ) -> Result<DeclareOutcome, Failure> {
+    let Arrival { node, name, known, is_same, .. } = *arrival;
     let mut declared = DeclareOutcome::default();
     let mut missing = Vec::new();
     let there = candidate.state();
@@ -46,7 +105,8 @@ pub(super) async fn declare(
         count(known.on_node(name).filter(|record| there.get(record.uid).is_some_and(|it| it.nodes.is_on(name))));
     // The hub checks all entries of a batch before it applies one, so the runtime state follows in later batches.
     let mut states = Vec::new();
-    for action in known.bring(name, there) {
+    let filled_pools = arrival.filled_pools(there.get(node).is_some_and(|node| node.runtime.is_witness));
+    for action in known.bring(name, &filled_pools, there) {
         match &action {
             Action::Update { runtime: Some(_), .. } => states.push(action),
             Action::Create { uid, kind, name, .. } if is_same && !there.has_departed(*uid) => {
@@ -55,54 +115,44 @@ pub(super) async fn declare(
             _ => missing.push(action),
         }
     }
-    let actor = format!("cluster@{name}");
-    let mut last = 0;
-    for batch in batches(&actor, missing)? {
-        let entries = batch.iter().map(|(proposal, _)| proposal.clone()).collect();
-        let service = candidate.service(client).deadline(ORDER_MAX);
-        let reply = service.call::<Propose>(ProposeRequest { entries }).await?;
-        for (outcome, (_, what)) in reply.outcomes.into_iter().zip(batch) {
-            let ordered = settled(outcome);
-            last = last.max(ordered.index);
-            match ordered.refused {
-                None => declared.taken += 1,
-                Some(refusal) => declared.orphans.push(format!("{what}: {}", refusal.message)),
-            }
-        }
-    }
-    candidate.reach(last).await?;
+    let refused = there.refused(node, missing.iter().chain(&states));
+    arrival.check(refused.into_iter().map(|(action, refusal)| (action, refusal.message)))?;
+    declared.taken += propose(candidate, client, arrival, &missing).await?;
     states.retain(|action| matches!(action, Action::Update { uid, .. } if candidate.state().get(*uid).is_some()));
-    for batch in batches(&actor, states)? {
-        let entries = batch.iter().map(|(proposal, _)| proposal.clone()).collect();
-        let reply = candidate.service(client).deadline(ORDER_MAX).call::<Propose>(ProposeRequest { entries }).await?;
-        for (ordered, (_, object)) in reply.outcomes.into_iter().map(settled).zip(batch) {
-            last = last.max(ordered.index);
-            if let Some(refusal) = ordered.refused {
-                tracing::warn!(object, %refusal, "the cluster has not accepted the runtime state of an object");
-            }
-        }
-    }
-    candidate.reach(last).await?;
+    propose(candidate, client, arrival, &states).await?;
     Ok(declared)
+}
+
+/// Proposes actions, and follows the log to the last one. Returns the number of those that were accepted.
+async fn propose(
+    candidate: &mut Candidate,
+    client: &Client,
+    arrival: &Arrival<'_>,
+    actions: &[Action],
+) -> Result<u64, Failure> {
+    let mut outcomes = Vec::new();
+    for entries in batches(&format!("cluster@{}", arrival.name), actions)? {
+        let reply = candidate.service(client).deadline(ORDER_MAX).call::<Propose>(ProposeRequest { entries }).await?;
+        outcomes.extend(reply.outcomes.into_iter().map(settled));
+    }
+    let last = outcomes.iter().map(|ordered| ordered.index).max().unwrap_or_default();
+    let accepted = count(outcomes.iter().filter(|ordered| ordered.refused.is_none()));
+    arrival
+        .check(actions.iter().zip(outcomes).filter_map(|(action, ordered)| Some((action, ordered.refused?.message))))?;
+    candidate.reach(last).await?;
+    Ok(accepted)
 }
 
 fn count<T>(all: impl Iterator<Item = T>) -> u64 {
     u64::try_from(all.count()).unwrap_or(u64::MAX)
 }
 
-type Batch = Vec<(Proposal, String)>;
-
-/// Splits the objects into batches, in their order. Each object has a description for error messages.
-fn batches(actor: &str, actions: Vec<Action>) -> Result<Vec<Batch>, Failure> {
-    let (mut batches, mut bytes): (Vec<Batch>, usize) = (Vec::new(), 0);
+/// Splits the actions into batches, in their order.
+fn batches(actor: &str, actions: &[Action]) -> Result<Vec<Vec<Proposal>>, Failure> {
+    let (mut batches, mut bytes): (Vec<Vec<Proposal>>, usize) = (Vec::new(), 0);
     for action in actions {
-        let what = match &action {
-            Action::Create { kind, name, .. } => format!("{kind} {:?}", name.as_str()),
-            Action::Update { kind, uid, .. } => format!("{kind} {uid}"),
-            _ => continue,
-        };
-        let written = |error: serde_json::Error| Failure::internal(format!("cannot encode {what}: {error}"));
-        let value = serde_json::to_value(&action).map_err(written)?;
+        let written = |error: serde_json::Error| Failure::internal(format!("cannot encode an object: {error}"));
+        let value = serde_json::to_value(action).map_err(written)?;
         let size = value.to_string().len();
         let is_full = batches.last().is_none_or(|batch| batch.len() >= BATCH_MAX || bytes + size > BATCH_BYTES);
         if is_full {
@@ -111,7 +161,7 @@ fn batches(actor: &str, actions: Vec<Action>) -> Result<Vec<Batch>, Failure> {
         }
         bytes += size;
         if let Some(batch) = batches.last_mut() {
-            batch.push((Proposal { actor: actor.to_owned(), request: String::new(), action: value }, what));
+            batch.push(Proposal { actor: actor.to_owned(), request: String::new(), action: value });
         }
     }
     Ok(batches)

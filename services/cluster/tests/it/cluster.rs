@@ -149,15 +149,24 @@ async fn a_node_joins_and_leaves_a_cluster_with_its_objects() {
     pair.far.order("test", "", action).expect("ordered");
     let epoch = EpochId { number: 3, id: Uid::from_u128(0x301) };
     pair.far.order("test", "", Action::EndEpoch { epoch, reason: "recover".to_owned() }).expect("ordered");
-    let mut eye = ObjectWatch::open(&pair.near).await;
     let alone = pair.near.status().await;
 
+    let refused = pair.enter().await.expect_err("its system db would be lost");
+    assert!(refused.code == acp_base::Code::AlreadyExists && refused.message.contains("system db ("), "{refused}");
+    assert_eq!(pair.near.get(Kind::System, "db").await.expect("the node keeps its log").uid, obstacle);
+    assert!(pair.far.state().get(own).is_none(), "nothing is declared");
+    pair.near.service().call::<api::LeaveLog>(Empty {}).await.expect("it has not entered");
+    assert_eq!(pair.near.status().await.cluster, alone.cluster);
+    let delete = Action::Delete { kind: Kind::System, uid: obstacle };
+    assert_eq!(pair.near.hub().order("test", "", delete).expect("ordered").refused, None);
+    let is_gone = async || pair.near.get(Kind::System, "db").await.map_or(Ok(()), |db| Err(format!("{db:?}")));
+    wait_for_async("the deletion", LIMIT, is_gone).await.expect("the node follows its own log");
+
+    let mut eye = ObjectWatch::open(&pair.near).await;
     let entered = pair.enter().await.expect("the far hub answers");
-    assert_eq!((entered.accepted, entered.orphans.len()), (1, 1), "{entered:?}");
-    assert!(entered.orphans[0].starts_with("system \"db\": ") && entered.orphans[0].contains("exists"), "{entered:?}");
+    assert_eq!((entered.accepted, entered.orphans.len()), (1, 0), "{entered:?}");
     let seen = eye.see_to_synced().await;
     assert_eq!(seen, BTreeMap::from([(own, "own".to_owned()), (theirs, "db".to_owned())]));
-    assert!(!seen.contains_key(&obstacle));
     let status = pair.near.status().await;
     assert_eq!((status.node_uid, status.node.as_str()), (alone.node_uid, "n1"));
     assert_eq!(status.cluster, pair.far.state().identity().expect("founded").cluster);

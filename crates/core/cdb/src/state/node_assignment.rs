@@ -7,13 +7,15 @@ use acp_wire_model::{
     Kind,
     entry::{Action, Entry},
     image::is_downloadable,
+    network::NetworkSpec,
     resource::Home,
+    stack::StackSpec,
     system::PowerIntent,
 };
 use serde_json::Value;
 
-use super::{Record, State};
-use crate::{admit::nics, codec::encode, spec::Spec};
+use super::{Outcome, Record, State};
+use crate::{Refusal, admit::nics, codec::encode, spec::Spec};
 
 /// Number of names to try for an object whose name is taken.
 const NAMES_MAX: u32 = 100;
@@ -32,6 +34,12 @@ impl State {
         })
     }
 
+    /// Returns the objects that go with this node into another log. Stacks belong to a cluster, so only its single node
+    /// takes them along.
+    fn belongings(&self, node: &Name) -> impl Iterator<Item = &Arc<Record>> {
+        self.on_node(node).chain(self.objects(Kind::Stack).filter(|_stack| self.count(Kind::Node) == 1))
+    }
+
     /// Returns the systems that use this image. Their nodes download it if they have no copy.
     fn systems_awaiting<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = &'a Arc<Record>> {
         let users = (record.kind == Kind::Image).then(|| self.claims().users(record.kind, &record.name));
@@ -47,20 +55,25 @@ impl State {
     /// Returns the actions that add this node's objects to another log, in a valid order.
     ///
     /// - An object that already exists there gets this node added.
-    /// - An object whose name is taken there is left out, unless it is a repository or an object that is added needs it.
-    ///   Then it is added as `NAME-NODE`, and references to it are updated.
-    /// - A system keeps its name. If the name is taken, its creation is rejected.
+    /// - An object whose name is taken there is added as `NAME-NODE`, and references to it are updated. It is only left out
+    ///   if it has no data, no added object needs it, and the object there replaces it.
+    /// - A system or a stack keeps its name. If the name is taken, its creation is rejected.
     /// - Addresses that are taken there are assigned anew.
-    pub fn bring(&self, node: &Name, into: &Self) -> Vec<Action> {
-        let coming = self.coming(node, into);
+    ///
+    /// `filled_pools` are the pools that may have volumes, which no log lists.
+    pub fn bring(&self, node: &Name, filled_pools: &BTreeSet<Uid>, into: &Self) -> Vec<Action> {
+        let coming = self.coming(node, filled_pools, into);
         let mut renamed: Vec<(Kind, Name, Name)> = Vec::new();
         let mut actions = Vec::new();
-        for record in self.on_node(node).filter(|record| coming.contains(&record.uid)) {
+        for record in self.belongings(node).filter(|record| coming.contains(&record.uid)) {
             let (kind, uid) = (record.kind, record.uid);
             let moved = record.changed(0, |spec| {
                 renamed.iter().for_each(|(kind, from, to)| spec.rename(*kind, from, to));
                 if let Spec::System(system) = spec {
                     nics::give_up(into, &mut system.nics);
+                }
+                if let Spec::Stack(stack) = spec {
+                    settle_stack(stack, node, &renamed);
                 }
                 spec.differ_on(|other| other == node);
                 if let Home::Nodes(nodes) = spec.home() {
@@ -92,7 +105,7 @@ impl State {
                 continue;
             }
             let mut name = record.name.clone();
-            if kind != Kind::System && into.objects.named(kind, &name).is_some() {
+            if !matches!(kind, Kind::System | Kind::Stack) && into.objects.named(kind, &name).is_some() {
                 let other = free_name(into, kind, &name, node);
                 renamed.push((kind, std::mem::replace(&mut name, other.clone()), other));
             }
@@ -101,26 +114,58 @@ impl State {
         actions
     }
 
-    /// Returns the objects to add: those with data that only this node has, objects that exist there or whose name is
-    /// free, and all objects that these refer to. A repository has the only key of its backups.
-    fn coming(&self, node: &Name, into: &Self) -> BTreeSet<Uid> {
+    /// Returns the objects to add: all but those that have no data, that no added object refers to, and that the other
+    /// log has replaced or deleted.
+    fn coming(&self, node: &Name, filled_pools: &BTreeSet<Uid>, into: &Self) -> BTreeSet<Uid> {
         let mut coming = BTreeSet::new();
-        let own: Vec<&Arc<Record>> = self.on_node(node).collect();
+        let is_witness = into.find(Kind::Node, node.as_str()).is_some_and(|there| there.runtime.is_witness);
+        let own: Vec<&Arc<Record>> = self.belongings(node).collect();
         for record in own.into_iter().rev() {
-            let is_free = into.objects.named(record.kind, &record.name).is_none_or(|there| there.uid == record.uid);
-            let is_needed = || self.claims().users(record.kind, &record.name).any(|user| coming.contains(&user));
-            let has_data = match (&record.spec, into.objects.named(record.kind, &record.name).map(|there| &there.spec))
-            {
+            let namesake = into.objects.named(record.kind, &record.name);
+            let is_same = namesake
+                .is_some_and(|there| there.nodes.is_on(node) && there.spec.anywhere() == record.spec.anywhere());
+            let (has_data, is_replaced) = match (&record.spec, namesake.map(|there| &there.spec)) {
                 (Spec::Image(own), Some(Spec::Image(there))) => {
-                    own.sha256 != there.sha256 && !is_downloadable(&own.source)
+                    (own.sha256 != there.sha256 && !is_downloadable(&own.source), true)
                 }
-                (spec, _) => matches!(spec, Spec::System(_) | Spec::Repository(_) | Spec::Share(_)),
+                (Spec::Image(own), _) => (false, is_witness && is_downloadable(&own.source)),
+                // The directory of a pool without a source is named after its ID.
+                (Spec::Pool(own), _) => {
+                    let has_same_files = is_same && own.source_on(node).is_some();
+                    (filled_pools.contains(&record.uid) && !has_same_files, is_same)
+                }
+                // A repository has the only key of its backups.
+                (Spec::System(_) | Spec::Repository(_) | Spec::Share(_) | Spec::Stack(_), _) => (true, false),
+                _ => (false, is_same),
             };
-            if has_data || is_free || is_needed() {
+            let is_spare = is_factory_default(record) && (namesake.is_some() || is_witness);
+            let is_obsolete = is_replaced || is_spare || into.is_ended(record.uid);
+            let is_needed = || self.claims().users(record.kind, &record.name).any(|user| coming.contains(&user));
+            if has_data || !is_obsolete || into.get(record.uid).is_some() || is_needed() {
                 coming.insert(record.uid);
             }
         }
         coming
+    }
+
+    /// Returns the actions that this log would refuse if the node proposed them one after the other, with the reasons.
+    pub fn refused<'a>(&self, node: Uid, actions: impl IntoIterator<Item = &'a Action>) -> Vec<(&'a Action, Refusal)> {
+        let Some(epoch) = self.epoch() else { return Vec::new() };
+        let mut state = self.clone();
+        let refused = actions.into_iter().filter_map(|action| {
+            if let Err(refusal) = state.may_propose(node, action) {
+                return Some((action, refusal));
+            }
+            let (index, time, actor) = (state.header.index + 1, state.header.time, "root".to_owned());
+            let entry =
+                Entry { index, epoch, time, actor, request: String::new(), action: action.clone(), ruling: None };
+            match state.apply(&encode(&entry)) {
+                Outcome::Done(_effects) => None,
+                Outcome::Refused(refusal) => Some((action, refusal)),
+                Outcome::Stalled(stall) => Some((action, Refusal::precondition(stall.to_string()))),
+            }
+        });
+        refused.collect()
     }
 
     /// Returns the state with which a node continues alone after leaving the cluster: a log of its own, with this name,
@@ -142,12 +187,15 @@ impl State {
             let (patch, runtime) = (Value::clone(&record.value), Some(serde_json::json!(runtime)));
             Action::Update { kind: Kind::Node, uid: node, patch, runtime, if_version: None }
         });
-        let own = known.into_iter().flat_map(|known| self.on_node(&known.name));
+        let own = known.into_iter().flat_map(|known| self.belongings(&known.name));
         let declare = own.flat_map(|record| {
             let mut moved = record.changed(0, |spec| {
                 if let Some(known) = known {
                     spec.differ_on(|other| *other == known.name);
                     spec.rename(Kind::Node, &known.name, name);
+                }
+                if let Spec::Stack(stack) = spec {
+                    stack.host = Some(name.clone());
                 }
                 match spec.home() {
                     Home::Node(node) => *node = name.clone(),
@@ -169,6 +217,30 @@ impl State {
             drop(state.apply(&encode(&entry)));
         }
         state
+    }
+}
+
+/// Returns whether an object is what a new node has: the network `default` with a subnet of its own, an empty zone
+/// `default`, or the pool `default` in the node's directory.
+fn is_factory_default(record: &Record) -> bool {
+    record.name.as_str() == "default"
+        && match record.spec.anywhere() {
+            Spec::Network(network) => network.address.as_deref().is_some_and(|own| network == NetworkSpec::at(own)),
+            Spec::Pool(pool) => pool.source.is_none() && pool.at.0.is_empty(),
+            Spec::Zone(zone) => zone.records.0.is_empty(),
+            _ => false,
+        }
+}
+
+/// Ties a stack to its node, and to the new names of its pools.
+fn settle_stack(stack: &mut StackSpec, node: &Name, renamed: &[(Kind, Name, Name)]) {
+    stack.host = Some(node.clone());
+    // Only an admin of the cluster may let a recovery write files to another node.
+    stack.restores_source = false;
+    for pool in stack.volumes.values_mut() {
+        if let Some((_kind, _from, to)) = renamed.iter().find(|(kind, from, _to)| *kind == Kind::Pool && from == pool) {
+            pool.clone_from(to);
+        }
     }
 }
 

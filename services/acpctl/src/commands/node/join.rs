@@ -25,9 +25,8 @@ const HOW_TO_GIVE_ONE: &str =
     "give --token-file FILE, or --token-file - and the token on the standard input or at the terminal";
 
 /// Kinds that people create for a whole cluster, so that a joining node cannot bring them.
-const LEFT_BEHIND: [Kind; 13] = [
+const LEFT_BEHIND: [Kind; 12] = [
     Kind::Schedule,
-    Kind::Stack,
     Kind::User,
     Kind::Grant,
     Kind::Provider,
