@@ -30,6 +30,7 @@ use crate::{
     repository::Access,
     serving,
     source::{Disk, read_files},
+    takeovers,
     thread::in_thread,
 };
 
@@ -128,6 +129,9 @@ impl Worker {
                 access.amend(|report| drop(report.tests.insert(backup, result))).map(|()| Empty {})
             }))
         });
+        routes.once::<api::RecordTakeover, _>(|own, call| {
+            answer(own.run(move |access| takeovers::record(access, &call.request).map(|()| Empty {})))
+        });
         routes.once::<api::SetRate, _>(|own, call| {
             answer(std::future::ready(
                 own.access().map(|access| access.store.set_rate(call.request.rate_bytes.0)).map(|()| Empty {}),
@@ -195,15 +199,13 @@ impl Worker {
     }
 
     async fn list(self, request: api::ListRequest, sink: Sink<api::List>) -> Result<api::ListReply, Failure> {
-        let api::ListReply { mut backups, verified_ms, locked_until_ms } =
-            answer(self.run(|access| access.list())).await?;
-        backups.retain(|backup| request.system.is_none_or(|system| system == backup.state.system));
-        while backups.len() > api::LISTED_MAX {
-            let rest = backups.split_off(api::LISTED_MAX);
-            sink.send(api::ListReply { backups: std::mem::replace(&mut backups, rest), verified_ms, locked_until_ms })
-                .await?;
+        let mut last = answer(self.run(|access| access.list())).await?;
+        last.backups.retain(|backup| request.system.is_none_or(|system| system == backup.state.system));
+        while last.backups.len() > api::LISTED_MAX {
+            let backups = last.backups.drain(..api::LISTED_MAX).collect();
+            sink.send(api::ListReply { backups, ..api::ListReply::default() }).await?;
         }
-        Ok(api::ListReply { backups, verified_ms, locked_until_ms })
+        Ok(last)
     }
 
     async fn backup(self, call: Call<api::Backup>, sink: Sink<api::Backup>) -> Result<api::BackupReply, Failure> {

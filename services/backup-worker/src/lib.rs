@@ -21,6 +21,7 @@ mod serving;
 mod snapshot;
 mod source;
 mod store;
+mod takeovers;
 mod thread;
 mod tree;
 

@@ -19,6 +19,7 @@ use crate::{
     snapshot,
     source::Content,
     store::Kind,
+    takeovers,
 };
 
 /// Tag of the snapshot.
@@ -85,7 +86,8 @@ impl Access {
         };
         let mut backups: Vec<_> = complete.map(describe).collect();
         backups.sort_by_key(|backup| (backup.state.sequence, backup.state.taken_ms));
-        Ok(ListReply { backups, verified_ms: report.verified_ms, locked_until_ms: report.locked_until_ms })
+        let takeovers = files.iter().filter_map(takeovers::read).collect();
+        Ok(ListReply { backups, verified_ms: report.verified_ms, locked_until_ms: report.locked_until_ms, takeovers })
     }
 
     /// Changes the report. If it cannot be stored, only this process knows the change. The caller holds a lock.
@@ -105,13 +107,22 @@ impl Access {
         if self.request.read_only {
             return Ok(());
         }
-        let (description, tags) = (serde_json::to_string(&new).ok(), TAG.parse().unwrap_or_default());
+        self.store_note(TAG, &new, files.iter().filter(|file| file.tags.contains(TAG)))
+    }
+
+    /// Stores a snapshot without files, whose description is `content`, and deletes those that it replaces.
+    pub(crate) fn store_note<'a>(
+        &self,
+        tag: &str,
+        content: &impl Serialize,
+        replaced: impl Iterator<Item = &'a SnapshotFile>,
+    ) -> Result<(), WorkerError> {
+        let (description, tags) = (serde_json::to_string(content).ok(), tag.parse().unwrap_or_default());
         let file = SnapshotFile { description, tags, hostname: self.owner.node.clone(), ..SnapshotFile::default() };
         let (repository, mut options) = (self.repository(None)?.to_indexed_ids()?, BackupOptions::default());
         (options.no_scan, options.parent_opts.force) = (true, true);
         repository.archive(&options, &NoFiles, file, &[PathBuf::from("/report")])?;
-        let old: Vec<_> =
-            files.iter().filter(|file| file.tags.contains(TAG) && self.may_delete()).map(|file| file.id).collect();
+        let old: Vec<_> = replaced.filter(|_file| self.may_delete()).map(|file| file.id).collect();
         Ok(repository.delete_snapshots(&old)?)
     }
 

@@ -48,6 +48,7 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<ListFiles, _>(|api, call| guest_files::list(api, call.request));
     routes.upgrade::<ReadFiles, _, _, _>(|api, call| guest_files::read(api, call.request));
     routes.once::<FindDiskSocket, _>(|api, call| instant::find_socket(api, call.request));
+    routes.once::<wire::CheckNotTakenOver, _>(|api, call| crate::takeover_records::check(api, call.request.system));
     routes.planned::<SyncReplica, _>(|api, call| replication::sync(api, call.request));
     routes.planned::<DeleteReplica, _>(|api, call| replication::delete(api, call.request));
 }

@@ -36,6 +36,7 @@ mod selection;
 mod service;
 mod single_file;
 mod takeover;
+mod takeover_records;
 mod volumes;
 
 use std::os::unix::fs::DirBuilderExt as _;

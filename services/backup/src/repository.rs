@@ -13,12 +13,12 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Name, Uid, WallTime};
-use acp_core_system::series::order;
+use acp_core_system::{series::order, takeover::Sighting};
 use acp_io_daemon::{Context, wall_now};
 use acp_io_rpc::{ServiceClient, Unit};
 use acp_wire_api::{
     Empty,
-    backup::worker::{List, ListRequest, Open, OpenReply, OpenRequest, StoredBackup},
+    backup::worker::{List, ListReply, ListRequest, Open, OpenReply, OpenRequest, StoredBackup, Takeover},
     cluster::GetStatus,
     framework::{CreateDirectory, CreateDirectoryRequest, SpawnUnitRequest},
 };
@@ -75,6 +75,8 @@ pub(crate) struct Shared {
     attempts: Mutex<BTreeMap<(&'static str, Uid), WallTime>>,
     /// Complete backups at the last look; `None` before the first one.
     listed: Mutex<Option<Vec<StoredBackup>>>,
+    /// Takeovers at the last look.
+    takeovers: Mutex<Vec<Takeover>>,
     /// Ids of the objects of kind `backup` that this node reports.
     reported: Mutex<BTreeSet<Uid>>,
     /// Systems whose last backup has failed or was cancelled.
@@ -242,12 +244,13 @@ impl Repository {
     /// Lists the complete backups, in the order in which they were made.
     pub(crate) async fn list(&self, system: Option<Uid>) -> Result<Vec<StoredBackup>, Failure> {
         let mut replies = self.worker().stream::<List>(ListRequest { system }).await?.bounded();
-        let mut backups = Vec::new();
+        let (mut backups, mut last) = (Vec::new(), ListReply::default());
         while let Some(reply) = replies.next().await {
-            let reply = reply?;
-            *self.shared.times.lock() = (reply.verified_ms, reply.locked_until_ms);
-            backups.extend(reply.backups);
+            last = reply?;
+            backups.append(&mut last.backups);
         }
+        *self.shared.times.lock() = (last.verified_ms, last.locked_until_ms);
+        *self.shared.takeovers.lock() = last.takeovers;
         backups.sort_by_key(order);
         if system.is_none() {
             *self.shared.listed.lock() = Some(backups.clone());
@@ -266,6 +269,20 @@ impl Repository {
     /// Returns the backups at the last look.
     pub(crate) fn listed(&self) -> Option<Vec<StoredBackup>> {
         self.shared.listed.lock().clone()
+    }
+
+    /// Returns what the last look says about takeovers of a system; `None` before the first one.
+    pub(crate) fn sighting(&self, identity: Uid) -> Option<Sighting> {
+        let is_local = self.shared.opened.lock().as_ref()?.is_local;
+        let (listed, here) = (self.shared.listed.lock(), self.context.node());
+        let backups = listed.as_ref()?;
+        let is_only_here = self.spec.nodes.as_ref().is_some_and(|nodes| nodes.len() == 1);
+        Some(Sighting {
+            takeovers: self.shared.takeovers.lock().clone(),
+            has_backup: backups.iter().any(|backup| backup.state.identity() == identity),
+            is_read_only: self.spec.read_only,
+            may_differ_by_node: is_local && !is_only_here && backups.iter().all(|backup| backup.node == here.as_str()),
+        })
     }
 
     /// Records the result of the last backup of a system.

@@ -107,6 +107,7 @@ pub(crate) async fn fetch(
     backup: &StoredBackup,
 ) -> Result<(), Failure> {
     let (name, disks) = check(api, system, backup).await?;
+    crate::takeover_records::record(api, repository, system).await?;
     // The layers name the image, and the takeover gives it to the container.
     let image = match BackedUpImage::find(api, repository, backup).await?.filter(BackedUpImage::is_available) {
         Some(image) => Some(image.provide(api, repository).await?),

@@ -88,9 +88,9 @@ fn takes_over(cluster: &Cluster) -> Result<()> {
     points.arm(OPENED, Mode::Error, 1)?;
     cluster.cut("n2|n1,n3")?;
     cluster.turn_on(NodeId::N2)?;
-    wait_for("the old node to wait for a quorum", BOOT_LIMIT, || {
+    wait_for("the old node to find the takeovers in the repository", BOOT_LIMIT, || {
         let log = cluster.log(NodeId::N2, "hypervisor").map_err(|error| format!("{error:#}"))?;
-        let waits = |name: &&str| log.contains(&format!("if it is not: acpctl system start {name}"));
+        let waits = |name: &&str| log.contains(&format!("from a backup; if it is not: acpctl system start {name}"));
         (SYSTEMS.iter().all(waits) || points.has_fired(OPENED)).then_some(()).ok_or(log)
     })?;
     cluster.heal()?;

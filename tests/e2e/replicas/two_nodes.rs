@@ -19,8 +19,34 @@ use crate::fixtures::{
 
 cases! {
     slow {
+        the_survivor_of_a_power_cut_starts_its_systems: || run_in(Cluster::with_nodes(2)?, survivors);
         the_second_of_two_nodes_takes_over: || run_in(Cluster::with_nodes(2)?, takeover);
     }
+}
+
+/// Both nodes lose power, and only one returns: first the learner, then the voter. Each has a system with a backup.
+fn survivors(cluster: &Cluster) -> Result<()> {
+    let (n1, n2) = (NodeId::N1, NodeId::N2);
+    let directory = cluster.scratch("nas")?;
+    std::os::unix::fs::chown(&directory, Some(crate::backups::USER), None)?;
+    cluster.run(n1, &["repository", "create", "nas", "--location", &directory.display().to_string()])?;
+    let systems = [(n2, "wiki"), (n1, "db")];
+    for (node, system) in systems {
+        let parts = ["--on", node.name(), "--disk", "root,size=8MiB", "--memory", "64MiB", "--autostart", "--start"];
+        cluster.run(n1, &[&["system", "create", system], &parts[..]].concat())?;
+        cluster.run(n1, &["backup", "create", &format!("nas/{system}")])?;
+    }
+    cluster.kill(n1)?;
+    cluster.kill(n2)?;
+    for (node, system) in systems {
+        cluster.turn_on(node)?;
+        wait_for("the survivor to start its system", BOOT_LIMIT, || {
+            let shown = cluster.json(node, &["system", "show", system]).map_err(|error| format!("{error:#}"))?;
+            (shown["status"]["state"] == "running").then_some(()).ok_or(shown.to_string())
+        })?;
+        cluster.kill(node)?;
+    }
+    Ok(())
 }
 
 fn takeover(cluster: &Cluster) -> Result<()> {

@@ -76,6 +76,8 @@ interface! {
     Upgrade ReadFiles(FilesRequest) -> ReadFilesReply, Write, [], system system;
     /// Returns the socket at which a system that is being restored reads a disk of its backup.
     Once FindDiskSocket(DiskSocketRequest) -> DiskSocketReply, Internal, ["hypervisor"];
+    /// Succeeds if the repositories show that no other node has taken a system over from a backup. It needs no quorum.
+    Once CheckNotTakenOver(CheckNotTakenOverRequest) -> crate::Empty, Internal, ["hypervisor"];
     /// Sends the changes of a system to its replica on another node now. The first transfer creates the replica.
     Once SyncReplica(ReplicaRequest) -> StartedJob | crate::Empty, Write, [], replica target system
         => POST syncReplica "/replicas/{target}/{system}/sync" "replica sync";
@@ -324,6 +326,14 @@ pub struct ReadFilesReply {
     pub is_archive: bool,
     /// Parts of the disks that were not read, as sentences.
     pub notes: Vec<String>,
+}
+
+/// See [`CheckNotTakenOver`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct CheckNotTakenOverRequest {
+    /// Id of the system.
+    pub system: Uid,
 }
 
 /// See [`FindDiskSocket`].

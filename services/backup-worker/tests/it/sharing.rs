@@ -82,3 +82,24 @@ mod slow {
         prune_beside("backup-worker.backup.stored", &["+0d"]).await;
     }
 }
+
+#[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
+async fn other_nodes_see_the_last_takeover_of_each_system() {
+    let rig = Rig::new().await;
+    let takeover = |system, version| api::Takeover {
+        system: acp_base::Uid::from_u128(system),
+        version,
+        node: "n2".parse().expect("a name"),
+    };
+    for new in [takeover(1, 3), takeover(2, 1), takeover(1, 5)] {
+        rig.client().call::<api::RecordTakeover>(new).await.expect("recorded");
+    }
+    let other = rig.beside("+0d").await;
+    prune(&other).await;
+    let mut replies = other.client().stream::<api::List>(api::ListRequest::default()).await.expect("listed");
+    let mut listed = replies.next().await.expect("a reply").expect("a list");
+    listed.takeovers.sort_by_key(|takeover| takeover.system);
+    assert_eq!((listed.takeovers, listed.backups), (vec![takeover(1, 5), takeover(2, 1)], Vec::new()));
+    rig.check_with_restic();
+}

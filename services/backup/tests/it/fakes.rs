@@ -22,6 +22,7 @@ struct State {
     restores: restores::Restores,
     layers: Vec<FrozenLayer>,
     backups: Vec<StoredBackup>,
+    takeovers: Vec<worker::Takeover>,
     /// Parent of the disk in each call.
     parents: Vec<Option<String>>,
     base: Option<Uid>,
@@ -76,6 +77,11 @@ impl Fakes {
         let mut state = self.state.lock();
         change(&mut state.backups);
         state.backups.sort_by_key(|backup| backup.state.taken_ms);
+    }
+
+    /// Records a takeover, as another node would.
+    pub(crate) fn add_takeover(&self, takeover: worker::Takeover) {
+        self.state.lock().takeovers.push(takeover);
     }
 
     pub(crate) fn take_parents(&self) -> Vec<Option<String>> {
@@ -227,7 +233,9 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
     });
     let own = Arc::clone(state);
     router.stream::<worker::List, _, _>(move |_call, _sink| {
-        std::future::ready(Ok(ListReply { backups: own.lock().backups.clone(), ..ListReply::default() }))
+        let state = own.lock();
+        let (backups, takeovers) = (state.backups.clone(), state.takeovers.clone());
+        std::future::ready(Ok(ListReply { backups, takeovers, ..ListReply::default() }))
     });
     let own = Arc::clone(state);
     router.stream::<worker::Backup, _, _>(move |call, _sink| {

@@ -4,6 +4,7 @@ mod fakes;
 mod restores;
 mod schedules;
 mod shares;
+mod takeovers;
 
 use std::sync::{
     Arc,

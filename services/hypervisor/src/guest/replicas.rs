@@ -9,6 +9,7 @@ use acp_client::conditions;
 use acp_io_rpc::{Client, while_passing};
 use acp_wire_api::{
     Empty,
+    backup::{CheckNotTakenOver, CheckNotTakenOverRequest},
     cluster::{Get, GetRequest, GetStatus, ListRequest},
     hub::GetQuorum,
     storage::{FrozenLayer, LeaveReplica, LeaveReplicaRequest, VolumeRequest},
@@ -34,36 +35,56 @@ const SCHEDULES_MAX: Duration = Duration::from_secs(2);
 /// Stands for the backups of a system in the list of the nodes with its replicas. Any node can continue from them.
 pub(crate) const BACKUPS: Uid = Uid::from_u128(0);
 
+/// The copies of a system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Copies {
+    OnlyBackups,
+    /// Replicas, and perhaps also backups.
+    Replicas,
+}
+
 /// Returns the copies that a start has to consider. Backups only count until the system has run, because a takeover needs
 /// this node to be off. So a guest that crashes is restarted without a quorum.
 pub(crate) fn to_check(copies: &[Uid], was_running: bool) -> Vec<Uid> {
     copies.iter().copied().filter(|copy| !was_running || *copy != BACKUPS).collect()
 }
 
-/// Lets a system with a replica or a backup start by itself only if a quorum confirms that it is still on this node. While
-/// this node was off, an operator may have started it from that copy.
+/// Lets a system with a replica or a backup start by itself only if it is still on this node. While this node was off, an
+/// operator may have started it from that copy. A quorum can confirm that; for backups, so can their repositories.
 pub(crate) async fn check_not_promoted(client: &Client, system: &Subject, disks: &[OpenDisk]) -> Result<(), Failure> {
     let name = &system.name;
-    let confirmed = async {
-        if system.spec.floating {
-            // The lease says where it runs, if the log that has granted the lease is still the cluster's.
-            return check_no_takeover(client).await.map(|()| false);
-        }
-        if !may_have_replica(client, system, disks).await? {
-            return Ok(false);
-        }
+    let in_doubt = |place: &str, reason: &str| {
+        Failure::unavailable(format!(
+            "it may be running {place}, and {reason}; if it is not: acpctl system start {name}"
+        ))
+    };
+    let unconfirmed =
+        |place: &str, failure: Failure| in_doubt(place, &format!("the cluster cannot be asked ({})", failure.message));
+    if system.spec.floating {
+        // The lease says where it runs, if the log that has granted the lease is still the cluster's.
+        return check_no_takeover(client).await.map_err(|failure| unconfirmed("on another node", failure));
+    }
+    let from_copy = "from its replica or backup on another node";
+    let Some(copies) = copies(client, system, disks).await.map_err(|failure| unconfirmed(from_copy, failure))? else {
+        return Ok(());
+    };
+    let has_left = async {
         check_no_takeover(client).await?;
         disks::are_others(client, system.uid).await
     };
-    match confirmed.await {
+    match has_left.await {
         Ok(false) => Ok(()),
         Ok(true) => Err(Failure::unavailable(format!("system {name} is on another node by now"))),
-        Err(failure) => Err(Failure::unavailable(format!(
-            "it may be running {}on another node, and the cluster cannot be asked ({}); if it is not: \
-             acpctl system start {name}",
-            if system.spec.floating { "" } else { "from its replica or backup " },
-            failure.message
-        ))),
+        // The takeover of a system without volumes fetches nothing, and so leaves no record in a repository.
+        Err(failure) if copies == Copies::Replicas || !system.spec.has_volumes() => {
+            Err(unconfirmed(from_copy, failure))
+        }
+        Err(_no_quorum) => {
+            let request = CheckNotTakenOverRequest { system: system.uid };
+            let checked = client.service("backup").call::<CheckNotTakenOver>(request).await;
+            let reason = |failure: Failure| format!("no quorum can confirm its node: {}", failure.message);
+            checked.map(drop).map_err(|failure| in_doubt("on another node", &reason(failure)))
+        }
     }
 }
 
@@ -99,7 +120,18 @@ fn is_promoted(spec: &SystemSpec) -> bool {
     })
 }
 
-/// Returns whether another node may have a replica or can read a backup: by the record, the restore points, a promotion, or a schedule.
+/// Returns the copies from which another node may continue a system.
+async fn copies(client: &Client, system: &Subject, disks: &[OpenDisk]) -> Result<Option<Copies>, Failure> {
+    if may_have_replica(client, system, disks).await? {
+        return Ok(Some(Copies::Replicas));
+    }
+    let request =
+        ListRequest { kind: Some(Kind::Repository), selectors: Vec::new(), min_index: None, local: Some(true) };
+    let has_backups = system.replicas.contains(&BACKUPS) && !client.service("cluster").list(request).await?.is_empty();
+    Ok(has_backups.then_some(Copies::OnlyBackups))
+}
+
+/// Returns whether another node may have a replica: by the record, the restore points, a promotion, or a schedule.
 async fn may_have_replica(client: &Client, system: &Subject, disks: &[OpenDisk]) -> Result<bool, Failure> {
     if is_promoted(&system.spec) {
         return Ok(true);
@@ -107,9 +139,6 @@ async fn may_have_replica(client: &Client, system: &Subject, disks: &[OpenDisk])
     let cluster = client.service("cluster");
     let list =
         |kind, selectors| cluster.list(ListRequest { kind: Some(kind), selectors, min_index: None, local: Some(true) });
-    if system.replicas.contains(&BACKUPS) && !list(Kind::Repository, Vec::new()).await?.is_empty() {
-        return Ok(true);
-    }
     let nodes = system.replicas.iter().filter(|node| **node != BACKUPS);
     for base in nodes.chain(disks.iter().flat_map(|disk| &disk.bases)) {
         match cluster.call::<Get>(GetRequest { local: Some(true), ..GetRequest::of(Kind::Node, *base) }).await {

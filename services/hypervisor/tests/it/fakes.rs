@@ -25,7 +25,8 @@ use acp_core_lease::Fact;
 use acp_dev_fakes::{ClusterStandIn, FrameworkStandIn};
 use acp_io_daemon::{Context, Router, new_uid};
 use acp_wire_api::{
-    Method,
+    Empty, Method,
+    backup::CheckNotTakenOver,
     vmm::{ExtendLeaseRequest, MachineStatus},
 };
 use acp_wire_model::Kind;
@@ -75,6 +76,8 @@ pub(crate) struct State {
     /// Firmware state of all volumes, and the one that the other node has received.
     pub(crate) firmware: Vec<acp_wire_api::storage::FirmwareContent>,
     pub(crate) received_firmware: Vec<acp_wire_api::storage::FirmwareContent>,
+    /// Additions of the guest that the other node has received.
+    pub(crate) received_additions: Vec<String>,
     /// Whether the other node has lost everything that it has received.
     pub(crate) has_lost: bool,
     failing: BTreeMap<String, Failure>,
@@ -97,10 +100,19 @@ impl World {
         world.serve("storage", directory, storage::router(&world));
         world.serve("network", directory, network::router(&world));
         world.serve("hub", directory, hub::router(&world));
+        world.serve("backup", directory, world.backup());
         world.serve("agent", directory, hub::agent(directory));
         std::fs::create_dir_all(directory.join(target::NODE)).expect("a writable directory");
         world.serve("hypervisor", &directory.join(target::NODE), target::router(&world));
         world
+    }
+
+    fn backup(&self) -> Router {
+        let mut router = Router::new();
+        router.with(self).once::<CheckNotTakenOver, _>(|world, _call| async move {
+            world.called::<CheckNotTakenOver>("").await.map(|()| Empty {})
+        });
+        router
     }
 
     fn serve(&self, noun: &'static str, directory: &Path, router: Router) {

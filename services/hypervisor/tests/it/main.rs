@@ -8,6 +8,7 @@ mod moving;
 mod node;
 mod orphans;
 mod power;
+mod power_cuts;
 mod qemu;
 mod reading;
 mod records;

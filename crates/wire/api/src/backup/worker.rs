@@ -60,6 +60,8 @@ interface! {
     Once ReadSample(ReadSampleRequest) -> Empty, Internal, ["backup"];
     /// Records the result of a test in the repository.
     Once RecordTest(RecordTestRequest) -> Empty, Internal, ["backup"];
+    /// Records in the repository that this node takes a system over from a backup.
+    Once RecordTakeover(Takeover) -> Empty, Internal, ["backup"];
     /// Limits the data that backups send per second, also a running one.
     Once SetRate(SetRateRequest) -> Empty, Internal, ["backup"];
     /// Extends the locks of all files of an immutable repository, if that is due.
@@ -136,6 +138,20 @@ pub struct ListReply {
     /// Time until which all files are locked, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locked_until_ms: Option<u64>,
+    /// In the last reply: the takeovers from this repository.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub takeovers: Vec<Takeover>,
+}
+
+/// The record that a node has begun to take a system over from a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct Takeover {
+    /// Id of the system.
+    pub system: Uid,
+    /// Version of its spec before the takeover.
+    pub version: u64,
+    /// The node that takes it over.
+    pub node: Name,
 }
 
 /// A complete backup in a repository.
