@@ -33,6 +33,9 @@ const BLOCK_MIB: u64 = 128;
 const LARGE_BLOCK_MIB: u64 = 2 << 10;
 const LARGE_FROM_MIB: u64 = 62 << 10;
 
+/// ID that stands for [`Additions::has_no_write_zeroes`].
+const NO_WRITE_ZEROES: &str = "no-write-zeroes";
+
 /// The devices that were added to a machine since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Additions {
@@ -49,6 +52,8 @@ pub struct Additions {
     pub has_one_thread: bool,
     /// See [`crate::data_path::has_io_thread`].
     pub has_io_thread: bool,
+    /// Whether the disks offer no writes of zeros. That is decided when the guest boots, because it cannot lose a feature later.
+    pub has_no_write_zeroes: bool,
 }
 
 impl Additions {
@@ -62,6 +67,7 @@ impl Additions {
         ids.into_iter().fold(Self::default(), |mut found, id| {
             found.cores.extend(id.strip_prefix("cpu").and_then(|core| core.parse::<u8>().ok()).map(u32::from));
             found.modules.extend(module(id));
+            found.has_no_write_zeroes |= id == NO_WRITE_ZEROES;
             found
         })
     }
@@ -71,10 +77,11 @@ impl Additions {
         Self::from_ids(has.devices.iter().map(|device| &device.id))
     }
 
-    /// Returns the IDs of the devices.
+    /// Returns the IDs from which another QEMU builds the same machine.
     pub fn ids(&self) -> Vec<String> {
         let modules = self.modules.iter().map(|(from, to)| module_id(*from, *to));
-        self.cores.iter().map(|core| core_id(*core)).chain(modules).collect()
+        let disks = self.has_no_write_zeroes.then(|| NO_WRITE_ZEROES.to_owned());
+        self.cores.iter().map(|core| core_id(*core)).chain(modules).chain(disks).collect()
     }
 
     /// Returns the number of all processors, if any was added.

@@ -20,7 +20,7 @@ use acp_wire_model::{
 };
 use serde_json::{Value, json};
 
-pub use self::discards::boot_arguments;
+pub use self::discards::frees_zeroed_clusters;
 use crate::additions::Additions;
 
 /// Size of TCG's translation buffer. QEMU's default is 1 GiB, which would exceed the memory limit of every small guest.
@@ -276,6 +276,9 @@ pub fn arguments(machine: &Machine<'_>) -> Vec<String> {
     }
     if machine.spec.vm.watchdog {
         line.option("-device", format!("i6300esb,id=watchdog0,addr={SLOT_WATCHDOG:#04x}"));
+    }
+    if machine.additions.has_no_write_zeroes {
+        discards::NO_WRITE_ZEROES.into_iter().for_each(|property| line.option("-global", property));
     }
     line.disks(machine, &mut fdset);
     if machine.spec.is_seeded() {

@@ -58,7 +58,7 @@ interface! {
     /// be read until the caller ends the call, or until the call fails because something else needs the system. If
     /// the guest is paused and has not changed since the newest base, that one may serve instead of a new one.
     Stream TakeRestorePoint(TakeRestorePointRequest) -> TakeRestorePointReply, Internal, ["backup"], system name;
-    /// Records whether a system has a replica on another node, or a backup. Such a system needs a quorum to start by itself.
+    /// Records whether a system has a replica on another node, or a backup. Before such a system starts by itself, a takeover must be excluded.
     Once RecordReplica(RecordReplicaRequest) -> Empty, Internal, ["backup"];
     /// Makes a running system copy the data that its disks still read from a backup, and reports the progress. The last
     /// reply says that all data is on disk.
@@ -390,7 +390,7 @@ pub struct ReceiveSystemRequest {
     /// Nodes that may have a replica after the migration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<Uid>,
-    /// Ids of the processors and memory modules that were hot-plugged into the running guest.
+    /// Ids of the processors and memory modules that were hot-plugged into the running guest, and of features that its disks lack.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub additions: Vec<String>,
     /// Last generation of the power intent that the source has followed.

@@ -7,11 +7,16 @@
 use std::{fs, path::PathBuf};
 
 use acp_base::Failure;
-use acp_core_system::{additions::Additions, command_line::Accelerator, cpu};
+use acp_core_system::{
+    additions::Additions,
+    command_line::{Accelerator, frees_zeroed_clusters},
+    cpu,
+};
 use acp_io_rpc::Client;
 use acp_wire_api::{
     cluster::{ListRequest, Update, UpdateRequest},
     hypervisor::MachineHost,
+    vmm::Hardware,
 };
 use acp_wire_model::{Kind, cpu_model::CpuModel, node::NodeStatus};
 use serde::{Deserialize, Serialize};
@@ -31,6 +36,9 @@ struct Identity {
     /// Whether the last QEMU was started with an I/O thread. The installed one may be newer.
     #[serde(default)]
     has_io_thread: bool,
+    /// See [`Additions::has_no_write_zeroes`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_no_write_zeroes: bool,
 }
 
 fn path(system: &Subject) -> PathBuf {
@@ -65,6 +73,13 @@ pub(crate) async fn of_guest(system: &Subject) -> Result<MachineHost, Failure> {
     Ok(MachineHost { cpu_features, disk_generation, ..accelerator::machine_host(&system.verdict, &system.spec).await? })
 }
 
+/// Returns the IDs of the additions of the running guest, which has this hardware.
+pub(crate) fn addition_ids(system: &Subject, hardware: &Hardware) -> Result<Vec<String>, Failure> {
+    let mut additions = Additions::of(hardware);
+    additions.has_no_write_zeroes = read(system)?.has_no_write_zeroes;
+    Ok(additions.ids())
+}
+
 /// Completes the additions of a QEMU that is about to start, and records them. If it continues a guest, `cpu_flags` has the names of
 /// the features of that guest.
 pub(crate) async fn prepare(
@@ -88,12 +103,15 @@ pub(crate) async fn prepare(
     }
     additions.has_one_thread = acp_core_system::migrate::misses_writes(&node.accelerator, &node.qemu);
     additions.has_io_thread = acp_core_system::data_path::has_io_thread(&node.qemu);
+    if !continues {
+        additions.has_no_write_zeroes = frees_zeroed_clusters(&node.qemu);
+    }
     let is_plain = model == CpuModel::Host && !continues;
     additions.cpu_flags =
         if is_plain { Vec::new() } else { cpu::exact_flags(model, &cpu_features, &node.cpu_features) };
     additions.disk_generation = additions.disk_generation.max(read(system)?.disk_generation);
-    let Additions { disk_generation, has_io_thread, .. } = *additions;
-    write(system, &Identity { cpu_features, disk_generation, has_io_thread })
+    let Additions { disk_generation, has_io_thread, has_no_write_zeroes, .. } = *additions;
+    write(system, &Identity { cpu_features, disk_generation, has_io_thread, has_no_write_zeroes })
 }
 
 /// Returns the optional features of all nodes to which the running guest could migrate.

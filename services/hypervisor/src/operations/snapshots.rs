@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
 
 use acp_base::{BootInstant, Change, Code, Failure, Name, Uid, WallTime};
 use acp_core_lease::Timing;
-use acp_core_system::{additions::Additions, freeze, migrate, schedule};
+use acp_core_system::{freeze, migrate, schedule};
 use acp_io_daemon::{boot_now, new_uid, wall_now};
 use acp_io_failpoint::point;
 use acp_io_rpc::{Client, ServiceClient};
@@ -211,7 +211,8 @@ impl DiskChains {
             SavedMachine::new(&self.system.spec, crate::guest::identity::of_guest(&self.system).await?),
             self.monitor().await?,
         );
-        machine.additions = Additions::of(&self.while_guest_runs(vmm.call::<Inspect>(Empty {})).await?).ids();
+        let hardware = self.while_guest_runs(vmm.call::<Inspect>(Empty {})).await?;
+        machine.additions = crate::guest::identity::addition_ids(&self.system, &hardware)?;
         Ok(machine)
     }
 

@@ -42,6 +42,18 @@ async fn a_migrated_guest_leaves_nothing_on_its_source_node() {
 }
 
 #[tokio::test]
+async fn the_target_offers_writes_of_zeros_only_if_the_source_has() {
+    let node = Node::start().await;
+    let (_uid, job) = leaving(&node).await;
+    node.world.release();
+    node.wait_for_job(job).await.expect("it gets there");
+    let state = node.world.lock();
+    let source = state.spawned.iter().find(|request| request.template == "qemu").expect("it has run");
+    let is_off = source.arguments.iter().any(|argument| argument == "virtio-blk-device.write-zeroes=off");
+    assert_eq!(acp_core_system::additions::Additions::from_ids(&state.received_additions).has_no_write_zeroes, is_off);
+}
+
+#[tokio::test]
 async fn a_guest_is_paused_while_a_mirror_begins_that_would_miss_its_writes() {
     let node = Node::start().await;
     let uid = node.create().await;

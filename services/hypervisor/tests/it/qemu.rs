@@ -121,11 +121,11 @@ async fn a_real_qemu_takes_the_command_line() {
         accelerator: Accelerator::Tcg,
         qemu: "",
         local_time: None,
-        additions: &acp_core_system::additions::Additions::default(),
+        additions: &acp_core_system::additions::Additions::from_ids([&"no-write-zeroes".to_owned()]),
         disks: &(1..=DISKS).map(disk).collect::<Vec<_>>(),
         nics: &[],
     };
-    let mut arguments = [command_line::arguments(&machine), command_line::boot_arguments("")].concat();
+    let mut arguments = command_line::arguments(&machine);
     let mut command = Command::new("qemu-system-x86_64").args(TEMPLATE);
     for (name, fd) in fds {
         let number = command.inherit(fd).to_string();

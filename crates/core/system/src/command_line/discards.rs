@@ -8,12 +8,12 @@ pub(super) fn of_qcow2(io: LayerIo, qemu: &str) -> &'static str {
     if io == LayerIo::ThickDevice || corrupts_files(qemu) { "ignore" } else { "unmap" }
 }
 
-/// Returns further arguments for a guest that boots. Before 9.1, QEMU also frees clusters for a write of zeros, in spite of
-/// `discard=ignore`, so the disks do not offer such writes. A guest that arrives with its memory may use them already.
-pub fn boot_arguments(qemu: &str) -> Vec<String> {
-    let properties = ["virtio-blk-device.write-zeroes=off", "scsi-hd.discard_granularity=0"];
-    let needed = properties.into_iter().filter(|_| release(qemu).is_none_or(|release| release < (9, 1)));
-    needed.flat_map(|property| ["-global", property]).map(str::to_owned).collect()
+/// Properties with which disks offer their guest no write of zeros that may free space.
+pub(super) const NO_WRITE_ZEROES: [&str; 2] = ["virtio-blk-device.write-zeroes=off", "scsi-hd.discard_granularity=0"];
+
+/// Returns whether this QEMU frees clusters for a write of zeros, in spite of `discard=ignore`.
+pub fn frees_zeroed_clusters(qemu: &str) -> bool {
+    release(qemu).is_none_or(|release| release < (9, 1))
 }
 
 /// Returns whether this QEMU frees a cluster for a discard while a write to it is in flight. The cluster then stays in use
@@ -35,7 +35,6 @@ mod tests {
             assert_eq!(of_qcow2(LayerIo::Direct, qemu), "unmap", "{qemu}");
             assert_eq!(of_qcow2(LayerIo::ThickDevice, qemu), "ignore", "{qemu}");
         }
-        assert!(boot_arguments("7.2.22").contains(&"virtio-blk-device.write-zeroes=off".to_owned()));
-        assert!(boot_arguments("10.0.2").is_empty());
+        assert_eq!(["", "7.2.22", "9.0.2", "9.1.0"].map(frees_zeroed_clusters), [true, true, true, false]);
     }
 }

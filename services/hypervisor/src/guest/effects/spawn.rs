@@ -79,8 +79,6 @@ impl StepContext {
         }
         if saved.is_some() {
             request.arguments.extend(command_line::INCOMING.map(str::to_owned));
-        } else if self.purpose == Purpose::Run && !self.system.spec.is_container() {
-            request.arguments.extend(command_line::boot_arguments(&self.qemu_version().await));
         }
         if is_whole && !self.system.spec.is_container() {
             for (name, share) in &self.system.spec.shares.0 {

@@ -99,12 +99,9 @@ impl OutgoingMigration {
         let has_earlier_parts = !frozen.is_empty() || !firmware.is_empty();
         let bases = self.skip_replicated(&mut frozen).await;
         let sizes = self.sizes(&has)?;
+        let additions = crate::guest::identity::addition_ids(&self.journey.system, &has)?;
         let (mut receiving, reply) = loop {
-            match self
-                .journey
-                .ask(Some(sizes.clone()), has_earlier_parts, bases.clone(), Additions::of(&has).ids())
-                .await
-            {
+            match self.journey.ask(Some(sizes.clone()), has_earlier_parts, bases.clone(), additions.clone()).await {
                 // Several nodes may be drained at the same time. The wait ends, because each of their migrations does.
                 Err(failure) if failure.busy_with.as_deref() == Some(BUSY_RECEIVING) => {
                     self.job.step(&format!("reserving space on {} after other migrations", self.journey.to), None);

@@ -43,6 +43,7 @@ async fn receive(
     sink: Sink<ReceiveSystem>,
 ) -> Result<ReceiveSystemReply, Failure> {
     world.called::<ReceiveSystem>("").await?;
+    world.change(|state| state.received_additions.clone_from(&request.additions));
     let reply = ReceiveSystemReply { obstacles: Vec::new(), is_ready: request.disks.is_some() };
     if !reply.is_ready {
         return Ok(reply);
