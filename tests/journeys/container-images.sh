@@ -100,13 +100,13 @@ run at router ss --kill --tcp sport = :5000
 run at router tc qdisc delete dev n1 root
 run wait $fetching
 
-step "Pruning keeps the images of systems, of rollbacks and of the recycle bin"
+step "Pruning keeps the images of systems, of rollbacks and of the recycle bin, and built ones"
 run acpctl system create rolled --image base --command 'sleep 999' --start
 run acpctl system update rolled --image stage
 run acpctl system create binned --image again --command true
 run acpctl --yes system delete binned
 run prints '^image large is deleted' acpctl image prune --plan
 run acpctl --yes image prune
-run test "$(acpctl image list | awk 'NR > 1 { print $1 }' | sort | xargs)" = 'again app base demo stage'
+run test "$(acpctl image list | awk 'NR > 1 { print $1 }' | sort | xargs)" = 'again app bare base demo stage'
 eventually not prints large find lab/n1/state/containers/images -size +50M
 run acpctl --yes system update rolled --rollback

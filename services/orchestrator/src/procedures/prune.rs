@@ -1,4 +1,4 @@
-//! Deletes container images that nothing needs.
+//! Deletes container images that nothing needs, and that can be downloaded again.
 
 use acp_base::{ByteSize, Code, Failure, Name};
 use acp_client::Connection;
@@ -28,8 +28,26 @@ fn is_kept<T>(result: Result<T, Failure>) -> Result<bool, Failure> {
     }
 }
 
+/// Returns the unused images to delete, and the plan. The cluster may have the only copy of a built or uploaded image.
+fn choose(unused: Vec<(Name, ImageSpec)>) -> (Vec<Name>, Plan) {
+    let (mut deleted, mut plan) = (Vec::new(), Plan::default());
+    for (name, spec) in unused {
+        if is_downloadable(&spec.source) {
+            let size = ByteSize::mib(spec.size_bytes.0.div_ceil(1 << 20));
+            plan.effects.push(format!("image {name} is deleted ({size})"));
+            deleted.push(name);
+        } else {
+            plan.warnings.push(format!(
+                "image {name} is unused but stays, because it was built or uploaded and cannot be downloaded again; to \
+                 delete it: acpctl image delete {name}"
+            ));
+        }
+    }
+    (deleted, plan)
+}
+
 pub(crate) async fn prepare(acp: Connection, _all: Empty) -> Result<Procedure, Failure> {
-    let (systems, mut unused, mut plan) = (acp.systems().list().await?, Vec::new(), Plan::default());
+    let (systems, mut unused) = (acp.systems().list().await?, Vec::new());
     for image in acp.objects().list(Kind::Image, Vec::new()).await?.iter().filter(|image| image.spec["format"] == "oci")
     {
         let name = to_name(&image.name)?;
@@ -38,14 +56,11 @@ pub(crate) async fn prepare(acp: Connection, _all: Empty) -> Result<Procedure, F
             && systems.iter().flat_map(|system| &system.runtime.rollbacks).all(|rollback| rollback.image != image.uid)
             && !is_kept(acp.service(STORAGE)?.plan::<DeleteImage>(ImageRequest { name: name.clone() }).await)?
         {
-            let size = ByteSize::mib(image.spec["size_bytes"].as_u64().unwrap_or_default().div_ceil(1 << 20));
-            let has_source = image.spec_as::<ImageSpec>().is_ok_and(|spec| is_downloadable(&spec.source));
-            let loss = if has_source { "" } else { "; it was built or uploaded, and cannot be fetched again" };
-            plan.effects.push(format!("image {name} is deleted ({size}){loss}"));
-            unused.push(name);
+            unused.extend(image.spec_as::<ImageSpec>().ok().map(|spec| (name, spec)));
         }
     }
-    let steps = Vec::from_iter((!unused.is_empty()).then_some(Step::PruneImages(unused)));
+    let (deleted, plan) = choose(unused);
+    let steps = Vec::from_iter((!deleted.is_empty()).then_some(Step::PruneImages(deleted)));
     Ok(Procedure {
         verb: "image-prune",
         object: (Kind::Image, "unused".to_owned()),
@@ -65,4 +80,24 @@ pub(crate) async fn run(calls: &StepCalls<'_>, images: &[Name]) -> Result<(), Fa
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn built_and_uploaded_images_stay() {
+        let image = |(name, source): (&str, &str)| {
+            let spec = serde_json::json!({
+                "pool": "default", "format": "oci", "size_bytes": 1, "virtual_size_bytes": 1, "sha256": "", "source": source,
+            });
+            (to_name(name).expect("a name"), serde_json::from_value(spec).expect("a spec"))
+        };
+        let all =
+            [("built", "build 1"), ("uploaded", "app.tar"), ("local", "file:///app.tar"), ("db", "docker://db:1")];
+        let (deleted, plan) = choose(all.map(image).into());
+        assert_eq!(deleted, [to_name("db").expect("a name")]);
+        assert_eq!((plan.effects.len(), plan.warnings.len()), (1, 3), "{plan:?}");
+    }
 }

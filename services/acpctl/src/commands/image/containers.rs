@@ -58,7 +58,8 @@ pub(super) async fn prune(session: &mut Session) -> Result<u8, Failure> {
     if session.is_plan() {
         return Err(plan.into_interruption());
     } else if plan.effects.is_empty() {
-        return session.out.done("there is no unused container image", &plan).map(|()| crate::DONE);
+        plan.warnings.iter().for_each(|warning| crate::error::say(&format!("note: {warning}")));
+        return session.out.done("there is no container image to prune", &plan).map(|()| crate::DONE);
     } else if !session.is_agreed() {
         plan.effects.iter().for_each(|effect| crate::error::say(effect));
         session.confirm("delete these unused images")?;
