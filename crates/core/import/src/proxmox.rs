@@ -23,6 +23,9 @@ const BUSES: [&str; 4] = ["ide", "scsi", "virtio", "sata"];
 const TEXTS: [&str; 9] =
     ["args", "cipassword", "description", "hotplug", "meta", "name", "sshkeys", "tags", "affinity"];
 
+/// Maximum number of snapshots that a plan names.
+const SNAPSHOTS_NAMED_MAX: usize = 10;
+
 /// Returns the comments and the settings of a configuration.
 pub(crate) fn parse(text: &str) -> (Vec<&str>, Key) {
     // Sections describe snapshots and pending changes, not the present machine.
@@ -44,7 +47,21 @@ pub(crate) fn read(text: &str) -> Option<Result<Machine, ImportError>> {
     // A backup adds comments with the places of the disks.
     let comments = comments.iter().filter(|line| !line.starts_with("#qmdump#")).map(|line| &line[1..]);
     let description = comments.collect::<Vec<_>>().join("\n") + root.take("description");
-    root.children.iter().any(is_drive).then(|| machine(&root, &unescape(&description, '%')))
+    root.children.iter().any(is_drive).then(|| {
+        let mut machine = machine(&root, &unescape(&description, '%'))?;
+        let snapshots = snapshots(text);
+        if !snapshots.is_empty() {
+            let names = acp_base::listed(&snapshots, SNAPSHOTS_NAMED_MAX);
+            machine.omit(format!("the snapshots {names}, which stay in Proxmox VE"));
+        }
+        Ok(machine)
+    })
+}
+
+/// Lists the names of the snapshots. `PENDING` and `special:...` are the only other sections.
+fn snapshots(text: &str) -> Vec<&str> {
+    let sections = text.lines().filter_map(|line| line.trim_end().strip_prefix('[')?.strip_suffix(']'));
+    sections.filter(|name| !name.eq_ignore_ascii_case("pending") && !name.starts_with("special:")).collect()
 }
 
 /// Splits a value like `a,b=1` into the value `a` and the child `b`.

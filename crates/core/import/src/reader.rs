@@ -51,6 +51,20 @@ pub struct Survey {
     pub drivers: Drivers,
 }
 
+impl Survey {
+    /// Records that the snapshots inside of a disk file are not imported, if it has any. `head` is the beginning of the file.
+    pub fn omit_snapshots(&mut self, disk: &str, head: &[u8]) {
+        // Only qcow2 has snapshots in the same file. Its header has their number at byte 60.
+        let field = head.get(60..).and_then(<[u8]>::first_chunk).filter(|_field| head.starts_with(b"QFI\xfb"));
+        let snapshots = match field.map_or(0, |field| u32::from_be_bytes(*field)) {
+            0 => return,
+            1 => "the snapshot".to_owned(),
+            count => format!("the {count} snapshots"),
+        };
+        self.omitted.push(format!("{snapshots} inside of disk {disk}; keep its file to return to an earlier state"));
+    }
+}
+
 /// The guests for which a reader can install virtio drivers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Drivers {

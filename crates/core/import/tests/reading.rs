@@ -354,3 +354,26 @@ fn a_guest_with_only_sata_disks_gets_the_drivers_that_the_reader_has() {
         assert_eq!(json!([spec["disks"]["root"]["bus"], spec["nics"]["b"]["model"]]), expected);
     }
 }
+
+#[test]
+fn the_plan_names_the_snapshots_inside_of_a_disk() {
+    let omitted = |magic: &[u8], count: u8| {
+        let mut head = [magic, &[0; 100]].concat();
+        head[63] = count;
+        let mut survey = acp_core_import::reader::Survey { name: "box".to_owned(), ..Default::default() };
+        survey.omit_snapshots("vda", &head);
+        plan::plan(&survey, &Default::default(), "n1".parse().expect("a name")).expect("a plan").omitted
+    };
+    assert_eq!(
+        omitted(b"QFI\xfb", 2),
+        ["the 2 snapshots inside of disk vda; keep its file to return to an earlier state"]
+    );
+    assert!(omitted(b"QFI\xfb", 0).is_empty() && omitted(b"KDMV", 2).is_empty());
+}
+
+#[test]
+fn pending_changes_of_proxmox_are_no_snapshots() {
+    let text = "scsi0: local:1/a.qcow2\n[PENDING]\ncores: 2\n[special:cloudinit]\nname: a\n[monday]\ncores: 1\n";
+    let machines = read_description(text.as_bytes()).expect("a machine");
+    assert_eq!(machines[0].omitted, ["the snapshots monday, which stay in Proxmox VE"]);
+}

@@ -91,6 +91,11 @@ impl Image {
         Ok(image)
     }
 
+    /// Returns the header of its file; nothing for a raw disk, whose guest controls those bytes.
+    pub(crate) fn header(&self) -> Result<Vec<u8>, Failure> {
+        if self.driver == "raw" { Ok(Vec::new()) } else { self.part.head() }
+    }
+
     /// Lists the names of its files.
     pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.part.name.as_str()).chain(self.extents.iter().map(|(_extent, part)| part.name.as_str()))

@@ -13,7 +13,7 @@ use crate::{
     drivers,
     files::{Location, Part, Scratch},
     guest,
-    source::{Content, Source},
+    source::{Content, Source, header_of},
 };
 
 /// A machine whose files are open.
@@ -26,8 +26,17 @@ pub struct OpenMachine {
     windows_drivers: Option<PathBuf>,
 }
 
+/// Returns what the first part of an upload says.
+pub(crate) fn describe_beginning(source: &Source) -> Result<Survey, Failure> {
+    let mut survey = describe(source);
+    if let (Some(part), Some(disk)) = (&source.bare_disk, source.machine.disks.first()) {
+        survey.omit_snapshots(&disk.id, &header_of(part)?);
+    }
+    Ok(survey)
+}
+
 /// Returns what the description alone says.
-pub(crate) fn describe(source: &Source) -> Survey {
+fn describe(source: &Source) -> Survey {
     let mut survey = Survey {
         has_guestfish: guest::is_installed("guestfish"),
         drivers: drivers::available(),
@@ -101,6 +110,9 @@ impl OpenMachine {
                 }
                 Err(failure) => surveyed.problem = Some(failure.message),
             }
+        }
+        for (id, content) in &contents {
+            survey.omit_snapshots(id, &content.header()?);
         }
         if let (None, Some((id, Content::Image(image)))) = (survey.firmware, contents.first()) {
             survey.firmware =

@@ -73,6 +73,15 @@ impl Content {
         }
     }
 
+    /// Returns the beginning of its disk file; nothing for a raw disk.
+    pub(crate) fn header(&self) -> Result<Vec<u8>, Failure> {
+        match self {
+            Self::Image(image) => image.header(),
+            Self::Packed(PackedImage { parts, is_raw: false, .. }) => parts.first().map_or(Ok(Vec::new()), header_of),
+            Self::Empty(_) | Self::Device { .. } | Self::Packed(_) => Ok(Vec::new()),
+        }
+    }
+
     /// Opens a file that the user has named. Its extension takes precedence over the format in the description.
     pub(crate) async fn of_file(path: &Path, is_raw: bool, scratch: &Scratch) -> Result<Self, Failure> {
         let part = Part::open(path)?;
@@ -338,6 +347,15 @@ impl Source {
             }
         }
         Ok(())
+    }
+}
+
+/// Returns the beginning of a disk file that may be compressed; nothing if its name says that it is raw.
+pub(crate) fn header_of(part: &Part) -> Result<Vec<u8>, Failure> {
+    match part.compression(false)? {
+        Some(program) => Ok(unpacked_head(program, part)?.0),
+        None if has_extension(&part.name, &["raw"]) => Ok(Vec::new()),
+        None => part.head(),
     }
 }
 

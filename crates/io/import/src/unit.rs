@@ -18,7 +18,7 @@ use acp_core_import::{
 
 use crate::{
     files::{Part, Scratch, unreadable},
-    reading::{OpenMachine, describe},
+    reading::{OpenMachine, describe_beginning},
     source::Source,
 };
 
@@ -62,7 +62,7 @@ async fn work(file: &Path, disks: &[PathBuf]) -> Result<ReaderMessage, Failure> 
     let scratch = Scratch::open(&std::env::temp_dir(), Box::new(NoProgress))?;
     let source = Source::open_upload(part, order.is_complete, &scratch)?.select(order.only.as_deref())?;
     if !order.is_complete {
-        return Ok(ReaderMessage::Surveyed(describe(&source)));
+        return Ok(ReaderMessage::Surveyed(describe_beginning(&source)?));
     }
     let given: Vec<_> = order.without_disks.into_iter().map(|id| (id, None)).collect();
     let machine = OpenMachine::survey(source, &given, &scratch).await?;
