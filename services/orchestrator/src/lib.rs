@@ -5,6 +5,7 @@ pub mod compose;
 mod config;
 mod containers;
 mod handlers;
+mod left_off;
 mod procedures;
 mod service;
 mod steps;

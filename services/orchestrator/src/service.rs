@@ -23,7 +23,7 @@ use acp_wire_api::{
 use acp_wire_model::job::{Job, procedure_request_id};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{calls::StepCalls, procedures::Procedure, steps::Step, uploads::Uploads};
+use crate::{calls::StepCalls, left_off, procedures::Procedure, steps::Step, uploads::Uploads};
 
 /// Time limit of a call. Snapshots and reverts reply when they are done.
 const CALL_LIMIT: Duration = Duration::from_secs(180);
@@ -101,7 +101,12 @@ impl Service {
     fn run(&self, job: InterruptedJob, active: ActiveJob) {
         let (commands, received) = mpsc::channel(1);
         self.active.lock().insert(active.1, Some(commands));
-        let executor = JobExecutor { service: self.clone(), client: Client::new(&self.context.paths.run) };
+        let executor = JobExecutor {
+            service: self.clone(),
+            client: Client::new(&self.context.paths.run),
+            to_start: left_off::to_start(&job.1),
+            undo_access: Mutex::default(),
+        };
         self.context.spawn("job", async move {
             steps::run(&executor, job, received).await;
             drop(active);
@@ -172,6 +177,10 @@ struct JobExecutor {
     service: Service,
     /// Client of this job alone, so that its connections end with it.
     client: Client,
+    /// Systems that the job is to start.
+    to_start: Vec<Name>,
+    /// Rights with which the job has last undone a step. Every failure and cancellation undoes at least one.
+    undo_access: Mutex<Option<JobAccess>>,
 }
 
 impl JobExecutor {
@@ -189,6 +198,7 @@ impl Executor for JobExecutor {
     }
 
     async fn undo(&self, step: &Step, run: &StepRun) -> Result<bool, Failure> {
+        *self.undo_access.lock() = Some(run.access);
         step.undo(&self.calls(run)).await
     }
 
@@ -203,6 +213,14 @@ impl Executor for JobExecutor {
     }
 
     async fn release(&self, job: Uid) {
+        let undo_access = *self.undo_access.lock();
+        if let Some((access, failed)) = undo_access.zip(self.service.jobs.get(job)) {
+            let client = self.client.for_job(access).with_request_id(&procedure_request_id(job));
+            let acp = Connection::delegated(client, left_off::CALL_LIMIT);
+            if let Err(failure) = left_off::report(&acp, &failed, &self.to_start).await {
+                tracing::warn!(%job, %failure, "cannot report the systems that a failed job leaves off");
+            }
+        }
         self.service.end_delegation(job).await;
     }
 }

@@ -17,7 +17,7 @@ use acp_wire_api::{
     plan::Plan,
     vmm,
 };
-use acp_wire_model::{Kind, resource::Resource, system::SystemSpec};
+use acp_wire_model::{Kind, job::procedure_of, resource::Resource, system::SystemSpec};
 
 use super::Handlers;
 use crate::{
@@ -81,6 +81,10 @@ impl Handlers {
         caller: Caller,
         context: CallContext,
     ) -> PreparedJob {
+        if context.is_plan && acp_io_rpc::current_request().is_some_and(|id| procedure_of(&id).is_some()) {
+            // A procedure that has failed plans the starts that it will not make, so that `health` finds these systems.
+            self.note_request(&name, task).await?;
+        }
         let change = self.hold_change(&name, hold, task != Task::Start, &caller).await?;
         // The other checks of the owner task depend on the hold, which it does not have yet.
         let check = if change.is_some() && context.is_plan { Check::Work(task.into()) } else { Check::Task(task) };

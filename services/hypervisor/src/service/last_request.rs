@@ -1,4 +1,4 @@
-//! Remembers which request has stopped a system, so that `health` finds the systems that a failed job has left off.
+//! Remembers which request has stopped a system or was to start it, so that `health` finds the systems that a failed job has left off.
 
 use acp_base::Name;
 use acp_core_system::{Task, Verdict};
@@ -20,6 +20,13 @@ impl Owner {
             Task::Delete => return,
         };
         match entry.system.admit(task) {
+            // No task may follow that would store it.
+            Verdict::Begin { .. } | Verdict::Wait | Verdict::Refuse(_)
+                if task == Task::Start && procedure_of(&request_id).is_some() && !entry.system.has_guest() =>
+            {
+                entry.last_request = Some(PowerRequest { request_id, intent });
+                self.save_now(uid);
+            }
             Verdict::Begin { .. } | Verdict::Wait => entry.last_request = Some(PowerRequest { request_id, intent }),
             // A user who stops a stopped system confirms that it should be off.
             Verdict::Nothing if intent == PowerIntent::Off && procedure_of(&request_id).is_none() => {

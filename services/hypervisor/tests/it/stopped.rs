@@ -69,3 +69,20 @@ async fn the_job_that_has_stopped_a_system_is_known_until_a_user_stops_it() {
     node.begin::<StopSystem>().await.expect("it is off already");
     node.wait_for_status(uid, |status| status.last_request.is_none()).await;
 }
+
+#[tokio::test]
+async fn a_start_that_a_job_has_only_planned_is_known_until_the_system_runs() {
+    let mut node = Node::start().await;
+    let uid = node.create().await;
+    let request_id = procedure_request_id(Uid::from_u128(7));
+    let hypervisor = node.client.with_request_id(&request_id).service("hypervisor");
+    hypervisor.plan::<StartSystem>(name().into()).await.expect("it could start");
+    node.client.service("hypervisor").plan::<StartSystem>(name().into()).await.expect("a user's plan leaves no trace");
+    node.die().await;
+    node.world.cluster.forget_reports();
+    node.revive().await;
+    let status = node.wait_for_state(uid, SystemState::Stopped).await;
+    assert_eq!(status.last_request, Some(PowerRequest { request_id, intent: PowerIntent::On }));
+    node.act::<StartSystem>().await.expect("it starts");
+    node.wait_for_status(uid, |status| status.last_request.is_none()).await;
+}

@@ -258,6 +258,10 @@ impl Containers {
         Ok(Self { groups: in_order(systems.into_iter().map(entry).collect::<Result<_, Failure>>()?), timeout_ms })
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Name> {
+        self.groups.iter().flatten().map(|(name, _uid)| name)
+    }
+
     async fn stop(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         for group in self.groups.iter().rev() {
             join_all(group.iter().map(|(_name, uid)| calls.stop(*uid)))
