@@ -159,6 +159,22 @@ fn only_forwarded_ports_and_replies_enter_a_network() {
     });
 }
 
+/// Checks that a client gets a fragmented answer from its server, and nothing from another port of that host.
+fn ask_by_udp(client: &Space, (host, address): (&Space, IpAddr)) {
+    let bind = |space: &Space, address: SocketAddr| {
+        let socket = inside(space, || UdpSocket::bind(address)).expect("the port is free");
+        socket.set_read_timeout(Some(LIMIT)).expect("a valid time");
+        socket
+    };
+    let [server, stranger] = [53, 54].map(|port| bind(host, (address, port).into()));
+    let client = bind(client, "[::]:0".parse().expect("an address"));
+    client.send_to(b"query", (address, 53)).expect("it is sent");
+    let (_length, sender) = server.recv_from(&mut [0; 8]).expect("the query arrives");
+    stranger.send_to(b"row", sender).expect("it is sent");
+    server.send_to(&[7; 3_000], sender).expect("it is sent");
+    assert_eq!(client.recv(&mut [0; 4_000]).expect("the answer arrives"), 3_000, "{address}");
+}
+
 #[test]
 #[ignore = "needs root; run `cargo xtask test`"]
 fn a_container_on_trial_accepts_only_the_others_of_its_update() {
@@ -188,7 +204,7 @@ fn a_container_on_trial_accepts_only_the_others_of_its_update() {
         expect(&cases(false)).await;
         let as_ingress = TcpStream::connect_timeout(&SocketAddr::from(([10, 77, 0, 5], 80)), SILENCE);
         as_ingress.expect_err("the node is a client too");
-        for port in [514, 51820] {
+        for port in [514, 40000, 51820] {
             let server = inside(&db, || UdpSocket::bind(("0.0.0.0", port))).expect("the port is free");
             server.set_read_timeout(Some(LIMIT)).expect("a valid time");
             for from in [&other, &web] {
@@ -196,6 +212,9 @@ fn a_container_on_trial_accepts_only_the_others_of_its_update() {
                     .expect("it is sent");
             }
             assert_eq!(server.recv_from(&mut [0; 4]).expect("it arrives").1.ip(), Guest(77, 6).addresses()[0]);
+        }
+        for server in [STRANGER, Guest(77, 7)].into_iter().zip([&site, &other]) {
+            server.0.addresses().into_iter().for_each(|address| ask_by_udp(&db, (server.1, address)));
         }
         set_trial(Value::Null);
         expect(&cases(true)).await;
@@ -230,6 +249,29 @@ fn a_node_routes_for_a_bridge_of_the_host_but_not_between_its_cards() {
         node.start();
         node.delete("net77").await;
         expect(&cases).await;
+    });
+}
+
+#[test]
+#[ignore = "needs root; run `cargo xtask test`"]
+fn a_host_that_was_a_router_before_routes_nothing_into_a_network() {
+    on_node(|node| async move {
+        for sysctl in ["ipv4/ip_forward", "ipv6/conf/all/forwarding"] {
+            std::fs::write(format!("/proc/sys/net/{sysctl}"), "1").expect("root may");
+        }
+        let site = site();
+        network(&node, 77, json!({})).await;
+        network(&node, 78, json!({ "nat": false })).await;
+        let (web, inner) = (guest(&node, 77, 5, json!({})), guest(&node, 78, 5, json!({})));
+        let _servers = [&site, &web, &inner].map(|space| inside(space, || listen(&[80])));
+        expect(&[
+            (&web, STRANGER, 80, true),
+            (&inner, STRANGER, 80, false),
+            (&web, Guest(78, 5), 80, false),
+            (&site, Guest(77, 5), 80, false),
+            (&site, Guest(78, 5), 80, false),
+        ])
+        .await;
     });
 }
 
