@@ -62,8 +62,13 @@ pub(crate) fn complete(
     if let Some(Spec::System(before)) = old.map(|old| &old.spec) {
         follow_disk_moves(&new.name, before, spec, runtime)?;
         let is_update = patch.is_some_and(|patch| patch.get("rollbacks").is_some());
-        if !runtime.rollbacks.is_empty() && !is_update && outdates_rollbacks(before, spec) {
-            runtime.rollbacks.iter_mut().for_each(|rollback| rollback.is_outdated = true);
+        let earlier = old.map_or(&[][..], |old| &old.runtime.rollbacks);
+        let is_change = !runtime.rollbacks.is_empty()
+            && !is_update
+            && outdates_rollbacks(before, spec, reverted_image(state, runtime));
+        for rollback in &mut runtime.rollbacks {
+            // A job writes the list as it has read it, which may have been before a change.
+            rollback.is_outdated |= is_change || earlier.iter().any(|one| one.job == rollback.job && one.is_outdated);
         }
         if before.node != spec.node {
             runtime.power = runtime.power.map(|power| state.in_epoch(power.after_failover()));
@@ -90,13 +95,22 @@ pub(crate) fn complete(
     Ok(new)
 }
 
-/// Returns whether a container differs in more than where and when it runs, and where and how large its disks are.
-fn outdates_rollbacks(before: &SystemSpec, after: &SystemSpec) -> bool {
+/// Returns the image that a container on trial gets when the job reverts its disks.
+fn reverted_image<'a>(state: &'a State, runtime: &Runtime) -> Option<&'a Name> {
+    let rollback = runtime.trial.as_ref().and(runtime.rollbacks.last())?;
+    state.get(rollback.image).map(|image| &image.name)
+}
+
+/// Returns whether a container differs in more than where and when it runs, where and how large its disks are, and a
+/// return to the image `reverted`.
+fn outdates_rollbacks(before: &SystemSpec, after: &SystemSpec, reverted: Option<&Name>) -> bool {
+    let is_reverted = reverted.is_some() && after.image() == reverted;
     let program = |spec: &SystemSpec| {
         let mut spec = SystemSpec { node: before.node.clone(), placement: before.placement.clone(), ..spec.clone() };
         (spec.autostart, spec.start_order, spec.floating, spec.copies, spec.partner) = Default::default();
         for disk in spec.disks.0.values_mut() {
             (disk.pool, disk.moving_to, disk.size_bytes) = Default::default();
+            disk.image.take_if(|_image| is_reverted);
         }
         spec
     };

@@ -71,6 +71,29 @@ fn a_change_after_an_update_outdates_its_rollback() {
     }
 }
 
+#[test]
+fn a_failed_update_keeps_the_earlier_rollback_unless_somebody_has_changed_the_container() {
+    for (change, is_outdated) in [(json!({}), false), (json!({"container": {"env": {"A": "b"}}}), true)] {
+        let mut world = World::furnished();
+        for name in ["debian", "broken"] {
+            world.create(Kind::Image, name, with(image("default"), "format", json!("oci"))).expect("an image");
+        }
+        let set_image = |image: &str| json!({"disks": {"root": {"image": image}}});
+        world.create(Kind::System, "web", container(json!({}))).expect("a container");
+        let (web, debian) = (world.uid_of(Kind::System, "web"), world.uid_of(Kind::Image, "debian"));
+        world.update(Kind::System, web, set_image("broken")).expect("the new image");
+        let [earlier, own] = [1, 2]
+            .map(|job| json!({"job": uid(job), "image": debian, "snapshot": "s", "taken_ms": 5, "containers": 1}));
+        let trial = json!({"job": uid(2), "since_ms": 5, "peers": []});
+        world.change_runtime(web, json!({"rollbacks": [earlier, own], "trial": trial})).expect("an update");
+        world.update(Kind::System, web, change.clone()).expect("a change");
+        world.update(Kind::System, web, set_image("debian")).expect("the revert");
+        world.change_runtime(web, json!({"rollbacks": [earlier]})).expect("the undo");
+        let found = &world.state().get(web).expect("it exists").runtime.rollbacks[0];
+        assert_eq!(found.is_outdated, is_outdated, "{change}");
+    }
+}
+
 fn container(own: serde_json::Value) -> serde_json::Value {
     json!({"node": "n1", "type": "container", "disks": {"root": {"image": "debian"}}, "container": own})
 }
