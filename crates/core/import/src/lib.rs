@@ -9,6 +9,7 @@
 
 mod disk_file;
 mod error;
+mod exposure;
 mod firmware;
 pub mod guest_network;
 mod libvirt;
@@ -27,6 +28,7 @@ mod xml;
 
 pub use disk_file::{DiskFile, VmdkExtent, check_extent_file, firmware_of, recognise_disk};
 pub use error::ImportError;
+pub use exposure::Exposure;
 pub use firmware::read_firmware;
 pub use machine::{Disk, DiskSource, FileReference, Machine, Nic, to_name};
 pub use manifest::{Algorithm, ManifestEntry, read_manifest};

@@ -24,7 +24,7 @@ use acp_wire_model::{Kind, Object, snapshot::SnapshotStatus, system::SystemSpec}
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::{BLOCK_BYTES, IMAGE, SUMS, SYSTEM, disk_member, firmware_member, hex};
+use super::{BLOCK_BYTES, IMAGE, NETWORKS, SUMS, SYSTEM, disk_member, firmware_member, hex, networks};
 use crate::{
     args::ExportArgs,
     commands::{guest, summary},
@@ -218,6 +218,10 @@ impl Writer<'_> {
             SYSTEM,
             yaml::render(&json!({ "kind": Kind::System, "name": system.name, "spec": described })).as_bytes(),
         )?;
+        let exposures = networks::exposures(session, &system.name, spec).await?;
+        if !exposures.is_empty() {
+            self.bytes(NETWORKS, format!("{:#}\n", json!(exposures)).as_bytes())?;
+        }
         if let Some(image) = spec.image().filter(|_| spec.is_container()) {
             let (reply, stream) = storage.upgrade::<ExportImage>(ImageRequest { name: image.clone() }).await?;
             self.stream(IMAGE, reply.file_bytes.0, stream, &progress).await?;

@@ -28,7 +28,10 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::io::AsyncReadExt;
 
-use super::{IMAGE, SUMS, SYSTEM, disk_member, firmware_member, hex};
+use super::{
+    IMAGE, NETWORKS, SUMS, SYSTEM, disk_member, firmware_member, hex,
+    networks::{self, Exposures},
+};
 use crate::{
     args::ImportArgs,
     commands::{apply::files, image, procedure, run::free_name},
@@ -63,6 +66,7 @@ struct Archive {
     name: Name,
     given: Value,
     spec: SystemSpec,
+    exposures: Exposures,
 }
 
 pub(crate) async fn run(session: &mut Session, args: ImportArgs) -> Result<u8, Failure> {
@@ -103,7 +107,9 @@ async fn import_archive(session: &mut Session, args: &ImportArgs) -> Result<u8, 
             format!("there is already a system {name}; give another name: acpctl import {} NAME", args.file.display());
         return Err(Failure::new(acp_base::Code::AlreadyExists, text));
     }
-    super::networks::choose(&mut archive.given, &options.networks);
+    let here = networks::exposures(session, name.as_str(), &archive.spec).await?;
+    networks::check(&archive.spec, &archive.exposures, &here, &options.networks)?;
+    networks::choose(&mut archive.given, &options.networks);
     let new_image = archive.send_image(session, args).await?;
     let request = ImportArchiveRequest {
         name,
@@ -208,7 +214,11 @@ impl Archive {
         };
         let spec = serde_json::from_value(without_notes(&given).into_owned())
             .map_err(|error| format!("{SYSTEM}: spec: {error}"))?;
-        let archive = Self { file, members, name, given, spec };
+        let exposures = match members.contains_key(NETWORKS) {
+            true => serde_json::from_str(&text(NETWORKS)?).map_err(|error| format!("{NETWORKS}: {error}"))?,
+            false => Exposures::new(),
+        };
+        let archive = Self { file, members, name, given, spec, exposures };
         archive.check_members().map(|()| archive)
     }
 
@@ -228,7 +238,7 @@ impl Archive {
         }
         for (name, member) in &self.members {
             let is_disk = name.starts_with("disks/");
-            if !needed.contains(name) && !firmware.contains(name) {
+            if !needed.contains(name) && !firmware.contains(name) && name != NETWORKS {
                 return Err(format!("the archive contains {name:?}, which is no part of its system"));
             } else if !is_disk && name != IMAGE && member.length > FIRMWARE_FILE_BYTES_MAX as u64 {
                 return Err(format!("{name} is too large"));
