@@ -1,6 +1,8 @@
-//! Users and groups in an LDAP directory or in Active Directory. Debian's `ldapsearch` talks to the server.
+//! Users and groups in an LDAP directory or in Active Directory. Debian's `ldapsearch` and `ldapcompare` talk to the server.
 //!
 //! **Invariants**: no password is on a command line or is sent without TLS. No text of a caller changes the meaning of a filter.
+
+mod locks;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,13 +11,12 @@ use std::{
 };
 
 use acp_base::{Failure, WallTime, from_hex, to_hex};
-use acp_io_command::Command;
+use acp_io_command::{Command, Output};
 use acp_wire_model::{provider::ProviderSpec, resource::Secret};
 use data_encoding::BASE64;
 use serde_json::json;
 
 use crate::{
-    app::denied,
     oidc::{Claims, printable},
     vault::sha256,
 };
@@ -31,6 +32,9 @@ const INVALID_CREDENTIALS: i32 = 49;
 const LOGINS: [&str; 2] = ["sAMAccountName", "uid"];
 const ATTRIBUTES: &str = "cn displayName entryUUID objectGUID userAccountControl accountExpires pwdAccountLockedTime nsAccountLock \
     shadowExpire pwdEndTime";
+
+/// Value of `pwdAccountLockedTime` with which an administrator locks an account.
+const LOCKED_FOR_GOOD: &str = "000001010000Z";
 
 /// Selects groups. Users who may change their own entry must not make a group of it.
 const GROUP: &str = "(|(objectClass=groupOfNames)(objectClass=groupOfUniqueNames)(objectClass=groupOfMembers)\
@@ -59,19 +63,8 @@ impl Entry {
             || number("shadowExpire").is_some_and(|day| day != 0 && day <= now_ms / 86_400_000)
             || self.text("pwdEndTime").is_some_and(|end| *end < *WallTime(now_ms).to_string().replace(['-', 'T', ':'], ""))
             // Other values follow wrong passwords, with which anybody could end the sessions of a user.
-            || self.text("pwdAccountLockedTime") == Some("000001010000Z")
+            || self.text("pwdAccountLockedTime") == Some(LOCKED_FOR_GOOD)
             || self.text("nsAccountLock").is_some_and(|text| text.eq_ignore_ascii_case("true"))
-    }
-
-    /// Refuses an account of Active Directory that may be disabled. A server omits an attribute that ACP may not read.
-    fn check_state_is_known(&self) -> Result<(), Failure> {
-        if self.0.contains_key("objectguid") && self.text("userAccountControl").is_none() {
-            return Err(denied(
-                "ACP cannot tell whether the account is disabled, because its bind_user may not read userAccountControl; in \
-                 Active Directory, give that user the right \"Read account restrictions\" on user objects",
-            ));
-        }
-        Ok(())
     }
 }
 
@@ -117,37 +110,46 @@ fn with_login(login: &str) -> String {
 pub(crate) struct Directory<'a> {
     spec: &'a ProviderSpec,
     authorities: PathBuf,
-    /// The program `ldapsearch`.
-    program: PathBuf,
+    /// Directory of the client programs; empty for the search path.
+    programs: PathBuf,
 }
 
 impl<'a> Directory<'a> {
     /// Stores its certificate authority in the directory `state`, because `ldapsearch` needs a file.
     pub(crate) fn new(spec: &'a ProviderSpec, state: &Path) -> Result<Self, Failure> {
-        let program = PathBuf::from("ldapsearch");
+        let programs = PathBuf::new();
         let Some(text) = &spec.ca else {
-            return Ok(Self { spec, authorities: "/etc/ssl/certs/ca-certificates.crt".into(), program });
+            return Ok(Self { spec, authorities: "/etc/ssl/certs/ca-certificates.crt".into(), programs });
         };
         let authorities = state.join(format!("ldap-{}.pem", to_hex(&sha256(text))));
         if std::fs::read_to_string(&authorities).ok().as_ref() != Some(text) {
             std::fs::write(&authorities, text)
                 .map_err(|error| Failure::unavailable(format!("cannot store its authority: {error}")))?;
         }
-        Ok(Self { spec, authorities, program })
+        Ok(Self { spec, authorities, programs })
     }
 
-    /// Runs a search. Returns `None` if the server refuses the login.
-    async fn ask(&self, login: Option<(&str, &Secret)>, arguments: &[&str]) -> Result<Option<Vec<Entry>>, Failure> {
+    /// Runs a client program, whatever its exit status is.
+    async fn run(&self, program: &str, login: Option<(&str, &Secret)>, arguments: &[&str]) -> Result<Output, Failure> {
         let url = self.spec.ldap.as_deref().unwrap_or_default();
-        let mut command = Command::new(&self.program).args(["-x", "-LLL", "-o", "ldif-wrap=no", "-H", url]);
+        let mut command = Command::new(self.programs.join(program)).args(["-x", "-H", url]);
         command = command.args(url.starts_with("ldap:").then_some("-ZZ")).env("LDAPTLS_CACERT", &self.authorities);
         if let Some((user, password)) = login {
             command = command.args(["-D", user, "-y", "/dev/stdin"]).stdin(password.reveal());
         }
         let command = command.env("LDAPTLS_REQCERT", "demand").args(arguments);
         let output = command.stdout_bytes_max(OUTPUT_BYTES_MAX).time_limit(REQUEST_LIMIT).run().await;
-        let output = output
-            .map_err(|error| Failure::precondition(format!("cannot ask {url}: {}", acp_base::sentence(&error))))?;
+        output.map_err(|error| Failure::precondition(format!("cannot ask {url}: {}", acp_base::sentence(&error))))
+    }
+
+    fn bind_login(&self) -> Option<(&str, &Secret)> {
+        self.spec.bind_user.as_deref().zip(self.spec.bind_password.as_ref())
+    }
+
+    /// Runs a search. Returns `None` if the server refuses the login.
+    async fn ask(&self, login: Option<(&str, &Secret)>, arguments: &[&str]) -> Result<Option<Vec<Entry>>, Failure> {
+        let url = self.spec.ldap.as_deref().unwrap_or_default();
+        let output = self.run("ldapsearch", login, &[&["-LLL", "-o", "ldif-wrap=no"], arguments].concat()).await?;
         match output.status.code() {
             Some(0) => Ok(Some(entries(&output.text()))),
             Some(INVALID_CREDENTIALS) => Ok(None),
@@ -162,9 +164,9 @@ impl<'a> Directory<'a> {
     }
 
     async fn search(&self, depth: &str, filter: &str, attributes: &[&str]) -> Result<Vec<Entry>, Failure> {
-        let ProviderSpec { base, bind_user, bind_password, .. } = self.spec;
-        let arguments = [&["-b", base.as_deref().unwrap_or_default(), "-s", depth, filter], attributes].concat();
-        let found = self.ask(bind_user.as_deref().zip(bind_password.as_ref()), &arguments).await?;
+        let arguments =
+            [&["-b", self.spec.base.as_deref().unwrap_or_default(), "-s", depth, filter], attributes].concat();
+        let found = self.ask(self.bind_login(), &arguments).await?;
         found.ok_or_else(|| Failure::precondition("the directory refuses bind_user or bind_password"))
     }
 
@@ -204,6 +206,9 @@ impl<'a> Directory<'a> {
     }
 
     /// Returns the claims of a known user, unless the account is deleted or disabled.
+    ///
+    /// # Errors
+    /// `PermissionDenied` if the directory hides whether it is disabled.
     pub(crate) async fn find(&self, subject: &str) -> Result<Option<Claims>, Failure> {
         let filter = match from_hex(subject) {
             Some(bytes) => format!("(objectGUID={})", escaped(&bytes)),
@@ -230,7 +235,7 @@ impl<'a> Directory<'a> {
     }
 
     async fn claims(&self, user: &Entry) -> Result<Claims, Failure> {
-        user.check_state_is_known()?;
+        self.check_state_is_known(user).await?;
         let (guid, dn) = (user.0.get("objectguid"), escaped(user.text("dn").unwrap_or_default().as_bytes()));
         let subject = guid.map(|bytes| to_hex(bytes)).or_else(|| user.text("entryUUID").map(str::to_owned));
         let subject =
@@ -289,18 +294,52 @@ mod tests {
         assert_eq!((found[0].text("uid"), escaped(b"a*)(\\").as_str()), (Some("a"), r"a\2a\29\28\5c"));
     }
 
+    /// Looks a user up with two shell scripts in place of the client programs.
+    async fn find_with(search: &str, compare: &str) -> Result<Option<Claims>, Failure> {
+        let (state, spec) = (tempfile::tempdir().expect("a directory"), ProviderSpec::default());
+        for (program, cases) in [("ldapsearch", search), ("ldapcompare", compare)] {
+            let script = format!("#!/bin/sh\ncase \"$*\" in {cases} esac\n");
+            // A file that this process writes could still be open in the child of another test.
+            let install = Command::new("install").arg("/dev/stdin").arg(state.path().join(program));
+            assert!(install.stdin(script.as_str()).run().await.expect("it runs").status.success());
+        }
+        Directory { spec: &spec, authorities: PathBuf::new(), programs: state.path().into() }.find("some-id").await
+    }
+
     /// Looks a user up in a directory that answers each search for users, for the user's groups, and for groups by name.
     async fn find_in(user: &str, own_groups: &str, groups_by_name: &str) -> Result<Option<Claims>, Failure> {
-        let state = tempfile::tempdir().expect("a directory");
-        let (spec, program) = (ProviderSpec::default(), state.path().join("ldapsearch"));
-        let script = format!(
-            "#!/bin/sh\ncase \"$*\" in *'(member'*) echo '{own_groups}';; *'(cn='*) echo '{groups_by_name}';; \
-             *'=group)'*) ;; *) echo '{user}';; esac\n"
+        let search = format!(
+            "*'(member'*) echo '{own_groups}';; *'(cn='*) echo '{groups_by_name}';; *'=group)'*) ;; *) echo '{user}';;"
         );
-        // A file that this process writes could still be open in the child of another test.
-        let install = Command::new("install").arg("/dev/stdin").arg(&program).stdin(script.as_str());
-        assert!(install.run().await.expect("it runs").status.success());
-        Directory { spec: &spec, authorities: PathBuf::new(), program }.find("some-id").await
+        find_with(&search, "*) exit 16;;").await
+    }
+
+    /// The exit statuses are those of `ldapcompare` with OpenLDAP 2.5.
+    #[tokio::test]
+    async fn an_account_of_openldap_whose_lock_is_hidden_is_not_confirmed() {
+        let search = "*'(member'*) ;; *) echo 'dn: uid=eve\nentryUUID: 7\nuid: eve';;";
+        for (case, answers, hidden) in [
+            ("nothing is hidden", "", None),
+            ("no access", "*pwdAccountLockedTime*) exit 50;;", Some("pwdAccountLockedTime")),
+            ("a lock that is not readable", "*pwdAccountLockedTime*) exit 6;;", Some("pwdAccountLockedTime")),
+            ("a lockout after wrong passwords", "*pwdAccountLockedTime*) exit 5;;", None),
+            ("an end that is not readable", "*pwdEndTime*) exit 5;;", Some("pwdEndTime")),
+            ("a shadow account", "*shadowExpire*) exit 50;; *shadowAccount) exit 6;;", Some("shadowExpire")),
+            ("no shadow account", "*shadowExpire*) exit 50;; *shadowAccount) exit 5;;", None),
+            ("another server", "*) exit 50;;", None),
+        ] {
+            let compare = format!("{answers} *acpUnknown*|*nsAccountLock*) exit 17;; *) exit 16;;");
+            match (find_with(search, &compare).await, hidden) {
+                (Ok(found), None) => assert!(found.is_some(), "{case}"),
+                (Err(failure), Some(attribute)) => {
+                    assert!(
+                        failure.code == acp_base::Code::PermissionDenied && failure.message.contains(attribute),
+                        "{case}"
+                    );
+                }
+                (found, _) => panic!("{case}: {:?}", found.map(drop)),
+            }
+        }
     }
 
     #[tokio::test]

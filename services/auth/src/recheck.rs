@@ -202,13 +202,18 @@ async fn check_directory(app: &App, provider: &DeclaredObject<ProviderSpec>) -> 
     directory.check().await?;
     let mut result = Ok(());
     for user in app.users().await?.iter().filter(|user| user.spec.provider.as_ref() == Some(&provider.name)) {
-        let Some(known) = user.account.identity.as_ref().filter(|_| user.account.confirmed_ms.is_some()) else {
-            continue;
+        let Some(known) = &user.account.identity else { continue };
+        let is_open = user.account.confirmed_ms.is_some();
+        let close = async || {
+            let change = AccountChange::Closed { sign_in: known.sign_in };
+            if is_open { app.change(user.access.uid, &checker(app), &change).await } else { Ok(()) }
         };
+        // Closed accounts are looked up too, so that a hidden state stays in the provider's status until it is readable.
         let checked = match directory.find(&known.subject).await {
-            Ok(None) => {
-                app.change(user.access.uid, &checker(app), &AccountChange::Closed { sign_in: known.sign_in }).await
-            }
+            Ok(None) => close().await,
+            // The grace period is for a directory that does not answer. This one does, and the account may be disabled.
+            Err(hidden) if hidden.code == Code::PermissionDenied => close().await.and(Err(hidden)),
+            Ok(Some(_claims)) if !is_open => Ok(()),
             Ok(claims) => confirm(app, provider, user, claims).await,
             // If the whole directory has failed, the others are not asked.
             Err(failure) => directory.check().await.map(|()| Err(failure))?,
