@@ -65,10 +65,13 @@ pub fn share_coverage<'a>(system: &Object, shares: &'a [Object], systems: &'a [O
 /// Returns the other containers whose volumes the members of a stack write to, each once. `systems` are those of the cluster.
 pub fn outside_holders(members: &[Object], shares: &[Object], systems: &[Object]) -> Vec<Object> {
     let mut holders: Vec<Object> = Vec::new();
+    let node_of = |system: &Object| system.spec_as::<SystemSpec>().ok().map(|spec| spec.node);
+    let systems: Vec<_> = systems.iter().map(|system| (node_of(system), system)).collect();
     for member in members {
         // Local pools of different nodes can have volumes of the same name.
-        let is_near = |system: &&Object| system.spec["node"] == member.spec["node"];
-        let near: Vec<Object> = systems.iter().filter(is_near).cloned().collect();
+        let home = node_of(member);
+        let near = systems.iter().filter(|(node, _system)| *node == home);
+        let near: Vec<Object> = near.map(|(_node, system)| Object::clone(system)).collect();
         for source in share_coverage(member, shares, &near).stored {
             if source.kind == Kind::System && members.iter().chain(&holders).all(|known| known.uid != source.uid) {
                 holders.push(source.clone());

@@ -10,7 +10,12 @@ use acp_wire_api::{
         stack::{StackSource, UpStackRequest},
     },
 };
-use acp_wire_model::{Kind, Object, notes::NOTES, stack::STACK_TAG};
+use acp_wire_model::{
+    Kind, Object,
+    notes::{NOTES, without_notes},
+    stack::{STACK_TAG, StackSpec},
+};
+use serde_json::Value;
 
 use super::{Procedure, batch::BatchStep};
 use crate::{
@@ -66,15 +71,17 @@ pub(crate) async fn prepare(
 async fn earlier_source(acp: &Connection, stack: &Object, mut index: u64) -> Result<StackSource, Failure> {
     let refuse =
         |reason: &str| Failure::precondition(format!("stack {} {reason}; change its compose file instead", stack.name));
-    let (cluster, present) = (acp.service(CLUSTER)?, &stack.spec["source"]);
+    let source_of = |spec: &Value| acp_base::lenient::read::<StackSpec>(&without_notes(spec)).ok()?.source;
+    let (cluster, present) = (acp.service(CLUSTER)?, source_of(&stack.spec));
     for step in 0..VERSIONS_MAX {
         let request = GetAtRequest { kind: Kind::Stack, name: None, uid: Some(stack.uid), node: None, index };
         let Some(past) = optional(cluster.call::<GetAt>(request).await)? else { break };
-        if past.spec["source"] == *present {
+        let stored = source_of(&past.spec);
+        if stored == present {
             index = past.version.saturating_sub(1);
         } else if step == 0 {
             return Err(refuse("was changed again since then"));
-        } else if let Ok(source) = serde_json::from_str::<StackSource>(past.spec["source"].as_str().unwrap_or_default())
+        } else if let Ok(source) = serde_json::from_str::<StackSource>(stored.unwrap_or_default().reveal())
             // The files that are only stored for a recovery lack the variables and the options.
             && source.keep
         {

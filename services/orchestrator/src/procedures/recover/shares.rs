@@ -11,6 +11,7 @@ use acp_wire_api::cluster::{Get, GetRequest};
 use acp_wire_model::{
     Kind, Object,
     notes::{NOTES, Notes},
+    pool::PoolSpec,
     repository::{NO_BACKUP, RESTORED},
     share::ShareSpec,
     stack::STACK_TAG,
@@ -72,8 +73,11 @@ impl Share {
 
     /// Returns whether its files are lost with a node, and are in no backup of a container.
     pub(crate) async fn has_own_files(&self, acp: &Connection) -> Result<bool, Failure> {
-        let pool = acp.objects().get(Kind::Pool, self.spec.pool.as_str());
-        Ok(self.spec.path.is_some() || (self.spec.volume.is_none() && pool.await?.spec["shared"] != true))
+        if self.spec.path.is_some() || self.spec.volume.is_some() {
+            return Ok(self.spec.path.is_some());
+        }
+        let pool = acp.objects().get(Kind::Pool, self.spec.pool.as_str()).await?;
+        Ok(!pool.spec_as::<PoolSpec>().is_ok_and(|pool| pool.shared))
     }
 
     pub(crate) fn is_on(&self, node: &Name) -> bool {

@@ -17,7 +17,8 @@ use acp_wire_model::{
     Object,
     notes::NOTES,
     repository::{BackupKind, NO_BACKUP},
-    share::disk_with,
+    share::{ShareSpec, disk_with},
+    stack::StackSpec,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -188,15 +189,16 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
             "stack {name} runs; add --restart, or first: acpctl stack stop {name}"
         )));
     }
-    let directory = stack.object.as_ref().and_then(|stack| stack.spec["directory"].as_str()).unwrap_or_default();
+    let directory = stack.object.as_ref().and_then(|stack| stack.spec_as::<StackSpec>().ok());
+    let directory = directory.map(|stack| stack.directory).unwrap_or_default();
     let granted = |transfer: &Transfer| {
         let is_it =
             |(share, _node): &&(&Object, _)| transfer.of.kind.is_some() && share.name == transfer.of.system.as_str();
-        shares.iter().find(is_it).map(|(share, _node)| share.spec["path"].as_str())
+        shares.iter().find(is_it).map(|(share, _node)| share.spec_as::<ShareSpec>().ok()?.path)
     };
     all.retain(|transfer| {
         // The directory of the project has the user's own work.
-        let Some(granted) = granted(transfer).flatten().filter(|granted| Path::new(directory).starts_with(granted)) else {
+        let Some(granted) = granted(transfer).flatten().filter(|granted| Path::new(&directory).starts_with(granted)) else {
             return true;
         };
         let path = transfer.path();
@@ -211,7 +213,7 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
     for (transfer, found) in &mut all {
         let (path, is_container) = (transfer.path(), transfer.of.kind.is_none() && transfer.disk.is_none());
         let kept = granted(transfer).map(|granted| {
-            format!("; the present files in {} are kept as a backup for a week", granted.unwrap_or("it"))
+            format!("; the present files in {} are kept as a backup for a week", granted.as_deref().unwrap_or("it"))
         });
         effects.push(format!("{path} gets the data of {}{}", WallTime(found.state.taken_ms), kept.unwrap_or_default()));
         transfer.restores = Some(found.id.clone());
