@@ -57,7 +57,16 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<Prepared
     let is_placed = call.request.kind == Kind::System && call.request.spec["node"].is_null();
     let (action, conflicts) = app.complete_new(call.request.clone(), super::writers::is_limited(&call.caller)).await?;
     let is_open = is_placed && !app.peers.borrow().is_alone();
-    let prepared = app.prepare(call, action, |_caller, written| write_reply(written)).await?;
+    // A restore and the import of an archive create a container as it was.
+    let is_new = call.caller.daemon().is_none() && call.caller.node().is_none() && !call.request.reassign;
+    let new = (is_new && call.request.kind == Kind::System).then(|| action.clone());
+    let prepared = Arc::clone(&app).prepare(call, action, |_caller, written| write_reply(written)).await?;
+    // The log refuses what is invalid.
+    if let Some(action) = new
+        && let Ok(Some(preview)) = app.database.look(move |state| state.preview(&action)).await?
+    {
+        preview.check_container_files()?;
+    }
     let prepared = prepared.map_plan(|plan| acp_wire_api::plan::Plan { warnings: conflicts, ..plan });
     Ok(if is_open { prepared.map_plan(super::plan::without_node) } else { prepared })
 }

@@ -164,6 +164,9 @@ impl App {
         if caller.is_direct() {
             self.check_direct(action).await?;
         }
+        if caller.is_direct() && caller.node().is_none() {
+            preview.check_container_files()?;
+        }
         let asked = step.spec.as_ref().filter(|asked| kind == Kind::System && asked["node"].is_null());
         let placed = asked.filter(|_| step.action == PlanAction::Create && !self.peers.borrow().is_alone());
         if placed.is_none() {
@@ -252,6 +255,12 @@ impl App {
         if runs && systems.is_some_and(|(old, new)| new.is_container() && old.wants_mirror() != new.wants_mirror()) {
             warnings.push(format!("{name} restarts once, because its files move"));
         }
+        if systems.is_some_and(|(old, new)| sets_files_aside(old, new)) {
+            warnings.push(format!(
+                "with another image, {name} starts without the files that it has written outside its volumes; they come back \
+                 with the previous image for 7 days, and are then deleted"
+            ));
+        }
         if let (Kind::Provider, Some(old), Some(new)) = (kind, before, after) {
             data_loss.extend(self.database.look(move |state| unlinked(state, &old, &new)).await?);
         }
@@ -303,6 +312,12 @@ fn detached(old: &SystemSpec, new: &SystemSpec) -> Vec<String> {
     let places = old.disks.0.iter().filter_map(|(name, disk)| Some((name, disk.place()?)));
     let gone = places.filter(|(_name, place)| new.disks.0.values().all(|disk| disk.place() != Some(*place)));
     gone.map(|(name, (pool, volume))| format!("disk {name}, whose data stays in volume {pool}/{volume}")).collect()
+}
+
+/// Returns whether a container that can write to the files of its image gets another image.
+fn sets_files_aside(old: &SystemSpec, new: &SystemSpec) -> bool {
+    let image = |spec: &SystemSpec| spec.disks.0.values().find_map(|disk| disk.image.clone());
+    old.is_container() && !old.container.read_only && image(old) != image(new)
 }
 
 /// Describes the users who lose their access because their provider gets another issuer.

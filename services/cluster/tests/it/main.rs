@@ -1,6 +1,7 @@
 //! Integration tests of the daemon with its real store and socket.
 
 mod cluster;
+mod containers;
 mod damage;
 mod first_start;
 mod history;

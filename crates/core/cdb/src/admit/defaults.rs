@@ -9,10 +9,12 @@ use acp_wire_model::{
     Kind,
     cidr::Cidr,
     image::{ImageFormat, ImageSpec},
+    notes::Notes,
+    repository::NO_BACKUP,
 };
 use serde_json::{Value, json};
 
-use crate::{Refusal, Spec, State};
+use crate::{Preview, Refusal, Spec, State};
 
 /// Size from which a disk image is taken to contain a general operating system. Smaller ones are appliances.
 const CLOUD_IMAGE_MIN: ByteSize = ByteSize::mib(128);
@@ -129,6 +131,25 @@ impl State {
             subnets.find(|subnet| !used.iter().any(|other| other.overlaps(subnet))).ok_or_else(full)?.to_string()
         );
         Ok(())
+    }
+}
+
+impl Preview {
+    /// Checks that a new container has the disk that the defaults would give it, unless a tag says that its files do not matter.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if no backup, snapshot or clone would contain the files that it writes.
+    pub fn check_container_files(&self) -> Result<(), Refusal> {
+        let Some(new) = self.after.as_ref().filter(|_new| self.before.is_none()) else { return Ok(()) };
+        let Spec::System(system) = &new.spec else { return Ok(()) };
+        let is_disposable = Notes::of(&new.value).tags.0.keys().any(|tag| tag.as_str() == NO_BACKUP);
+        if !system.is_container() || system.container.read_only || system.has_own_disk() || is_disposable {
+            return Ok(());
+        }
+        Err(Refusal::invalid(format!(
+            "disks: there is no disk at /, and a container needs one for its own files, or no backup, snapshot or clone contains \
+             them; add `own: {{size_bytes: 10GiB, mount: /}}`, or give it the tag {NO_BACKUP}"
+        )))
     }
 }
 

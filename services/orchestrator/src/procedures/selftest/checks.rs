@@ -16,7 +16,7 @@ use acp_wire_api::{
     jobs::StartedJob,
     network::ProbeHostFirewall,
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, notes::NOTES, repository::NO_BACKUP};
 use serde_json::{Value, json};
 use tokio::time::{Instant, interval, timeout};
 
@@ -265,7 +265,13 @@ impl Checks<'_> {
              echo selftest page ${{answer:-no}} .; exec busybox sleep 600"
         );
         let container = json!({ "command": format!("/bin/busybox sh -c '{script}'") });
-        let spec = json!({ "type": "container", "disks": { "root": { "image": name } }, "nics": { "default": {} }, "container": container });
+        let spec = json!({
+            "type": "container",
+            "disks": { "root": { "image": name } },
+            "nics": { "default": {} },
+            "container": container,
+            NOTES: { "tags": { NO_BACKUP: "" } },
+        });
         self.launch(&name, spec).await?;
         match self.value(&name, "page").await?.as_str() {
             "yes" => Ok(Outcome::Pass("a container fetched the web page of the virtual machine".to_owned())),

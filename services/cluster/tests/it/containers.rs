@@ -1,0 +1,76 @@
+//! Tests of the checks that protect the files of containers.
+
+use acp_base::Code;
+use acp_io_varlink::CallContext;
+use acp_wire_api::{Scope, cluster as api};
+use acp_wire_model::Kind;
+use serde_json::{Value, json};
+
+use crate::{
+    node::{Node, directory, valid},
+    secrets::acting,
+};
+
+async fn add_images(node: &Node) {
+    node.create(Kind::Pool, "default", json!({ "driver": "directory" })).await.expect("a pool");
+    for (name, digit) in [("one", "1"), ("two", "2")] {
+        let spec = json!({
+            "pool": "default", "format": "oci", "size_bytes": 1000, "virtual_size_bytes": 1000, "sha256": digit.repeat(64),
+        });
+        node.create(Kind::Image, name, spec).await.expect("an image");
+    }
+}
+
+fn with_disk() -> Value {
+    json!({ "disks": { "root": { "image": "one" }, "own": { "size_bytes": 1 << 30, "mount": "/" } } })
+}
+
+fn plan(action: api::PlanAction, spec: Value) -> api::PlanRequest {
+    let step = api::PlanStep::new(action, Kind::System, valid("db"));
+    api::PlanRequest { steps: vec![api::PlanStep { spec: Some(spec), ..step }] }
+}
+
+#[tokio::test]
+async fn a_new_container_needs_a_disk_for_its_files() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    add_images(&node).await;
+    let mut admin = acting(&node, Scope::Admin).await;
+    let create = |name: &str, spec| api::CreateRequest::new(Kind::System, valid(name), None, spec);
+    let disks = json!({ "root": { "image": "one" } });
+    let bare = json!({ "node": "test", "disks": disks });
+    for refused in [
+        admin.call::<api::Create>(&create("db", bare.clone()), CallContext::default()).await.expect_err("created"),
+        admin
+            .call::<api::Plan>(&plan(api::PlanAction::Create, bare.clone()), CallContext::default())
+            .await
+            .expect_err("planned"),
+    ] {
+        assert!(refused.code == Code::InvalidArgument && refused.message.contains("no disk at /"), "{refused}");
+    }
+    for request in [
+        create("db", with_disk()),
+        create("cache", json!({ "disks": disks, "notes": { "tags": { "no-backup": "" } } })),
+        create("proxy", json!({ "disks": disks, "container": { "read_only": true } })),
+        api::CreateRequest { defaults: true, ..create("typed", bare.clone()) },
+        api::CreateRequest { reassign: true, ..create("imported", bare) },
+    ] {
+        admin.call::<api::Create>(&request, CallContext::default()).await.expect("created");
+    }
+}
+
+#[tokio::test]
+async fn the_plan_of_another_image_names_the_files_that_it_hides() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    add_images(&node).await;
+    node.create(Kind::System, "db", with_disk()).await.expect("a container");
+    let mut admin = acting(&node, Scope::Admin).await;
+    for (patch, is_named) in [(json!({ "disks": { "root": { "image": "two" } } }), true), (json!({ "cpus": 2 }), false)]
+    {
+        let request = plan(api::PlanAction::Update, patch);
+        let warnings =
+            admin.call::<api::Plan>(&request, CallContext::default()).await.expect("a plan").plans.remove(0).warnings;
+        assert_eq!(warnings.concat().contains("starts without the files"), is_named, "{warnings:?}");
+    }
+}
