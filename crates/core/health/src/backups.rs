@@ -12,6 +12,7 @@ use acp_wire_model::{
     notes::NOTES,
     object::Facet,
     repository::{BackupTestResult, KIT_EXPORTED, NO_BACKUP},
+    system::SystemSpec,
     volume::VolumeStatus,
 };
 
@@ -52,6 +53,8 @@ pub(crate) struct Data {
     pub(crate) needs_backup: bool,
     /// Whether it is an image with a URL.
     pub(crate) is_downloadable: bool,
+    /// Whether it is a container that writes files outside its disks, where no backup finds them.
+    pub(crate) has_loose_files: bool,
     /// The shares and images that a system needs to start.
     pub(crate) needs: Vec<(Kind, String)>,
     /// Time since which the data has not changed; absent: it can change now.
@@ -78,6 +81,10 @@ impl Data {
             name: object.name.clone(),
             needs_backup: spec[NOTES]["tags"][NO_BACKUP].is_null(),
             is_downloadable: spec["source"].as_str().is_some_and(is_downloadable),
+            has_loose_files: object.kind == Kind::System
+                && object
+                    .spec_as::<SystemSpec>()
+                    .is_ok_and(|spec| spec.is_container() && !spec.container.read_only && !spec.has_own_disk()),
             needs: images.chain(shares).collect(),
             unchanged_ms: status.and_then(|status| status["unchanged_since_ms"].as_u64()),
         }

@@ -118,6 +118,7 @@ impl Backups {
                 };
                 // The first backup is expected from the time at which both exist.
                 let found = entry.judge(now, schedule, since_ms.max(created_ms(*id)), unchanged_ms);
+                let found = found.or_else(|| data.filter(|data| data.has_loose_files).map(loose_files));
                 entries.push(found.map_or_else(
                     || entry.clone(),
                     |(problem, reason)| Entry { problem: Some(problem), reason, ..entry.clone() },
@@ -126,6 +127,14 @@ impl Backups {
         }
         entries
     }
+}
+
+fn loose_files(Data { name, .. }: &Data) -> (Problem, String) {
+    let text = format!(
+        "it has no disk at /, so its backups lack the files that it writes outside its disks; to move them to one: acpctl set \
+         {name} --disk own,size=10GiB,mount=/ && acpctl restart {name}"
+    );
+    (Problem::Partial, text)
 }
 
 impl Entry<'_> {

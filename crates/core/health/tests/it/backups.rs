@@ -282,3 +282,21 @@ fn data_that_no_backup_contains_is_named() {
     world.second += HOUR;
     assert!(world.says(60).contains("acpctl backup create nas/cluster/config"), "the stored configuration is outdated");
 }
+
+#[test]
+fn a_container_without_a_disk_for_its_files_has_partial_backups() {
+    let own = json!({"pool": "bulk", "volume": "web-own", "mount": "/"});
+    for (disks, is_partial) in
+        [(json!({"root": {"image": "box"}}), true), (json!({"root": {"image": "box"}, "own": own}), false)]
+    {
+        let mut world = World::new(1);
+        repository(&mut world, true);
+        schedule(&mut world, "*");
+        let spec = json!({"node": "n1", "type": "container", "cpus": 1, "memory_bytes": 1 << 28, "disks": disks});
+        let status = json!({"state": "running", "intent": "on", "reason": "", "node": "n1", "observed": 7});
+        world.put(Kind::System, created(START, 9), "web", spec, "hypervisor@n1", status);
+        backup(&mut world, 0, "");
+        let said = world.says(700);
+        assert_eq!(said.contains("acpctl set web --disk own,size=10GiB,mount=/"), is_partial, "{said}");
+    }
+}
