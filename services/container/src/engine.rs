@@ -30,7 +30,7 @@ use crate::{
     error::{ContainerError, ErrorContext as _, or_not},
     layer, links,
     options::{self, CONMON_PID, FIRST_PID, INIT, NAME, OUTPUT, SECCOMP},
-    paths::{DIRECTORY, ENGINE, HOSTNAME, HOSTS, ROOT},
+    paths::{DIRECTORY, ENGINE, HOSTNAME, HOSTS, OWN, ROOT},
     podman::{self, CALL_MAX},
     processes::ProcessHandle,
     runc, runtime, seccomp,
@@ -85,6 +85,8 @@ impl PreparedContainer {
         console: &Console,
     ) -> Result<Self, ContainerError> {
         let (spec, settings) = (&container.spec, &image.settings);
+        layer::move_to_disk(Path::new(OWN), Path::new(&disks.own), children::check)
+            .trying("move its files to its new disk at /")?;
         let layer = layer::select(
             Path::new(&disks.own),
             [&image.id, spec.container.revision.as_deref().unwrap_or_default()].concat().as_bytes(),

@@ -7,11 +7,12 @@ use std::{
     fs::{self, File},
     io::{self, Read as _, Write as _},
     path::{Path, PathBuf},
+    process::Command,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use acp_wire_model::container::LAYER_DIRECTORY;
-use rustix::fs::{Mode, OFlags, open};
+use acp_wire_model::container::{LAYER_DIRECTORY, VOLUMES_DIRECTORY};
+use rustix::fs::{Mode, OFlags, open, syncfs};
 
 use crate::disks::{ensure_directory, is_directory, remove_leftover};
 
@@ -50,6 +51,34 @@ pub(crate) fn select(own: &Path, image: &[u8], now: SystemTime, say: impl Fn(&st
     }
     ["written", "work"].into_iter().try_for_each(|part| ensure_directory(&current.join(part)))?;
     Ok(current)
+}
+
+/// Moves the layers and the image's volumes from `node`, where a container without a disk at `/` has them, to its new disk. A disk
+/// that was in use keeps its own. `run` runs a program.
+pub(crate) fn move_to_disk(node: &Path, disk: &Path, run: impl Fn(Command) -> io::Result<()>) -> io::Result<()> {
+    if !is_directory(&node.join(LAYER_DIRECTORY))? || is_directory(&disk.join(LAYER_DIRECTORY))? {
+        return Ok(());
+    }
+    let mut sources: Vec<PathBuf> = earlier_layers(node)?.into_iter().map(|(_since, layer)| layer).collect();
+    // The current layer comes last, so the next start continues an interrupted move.
+    sources.extend([VOLUMES_DIRECTORY, LAYER_DIRECTORY].map(|name| node.join(name)));
+    let new = disk.join(format!("{LAYER_DIRECTORY}.new"));
+    let mut copied = Vec::new();
+    for source in sources {
+        let target = disk.join(source.file_name().unwrap_or_default());
+        if !is_directory(&source)? || is_directory(&target)? {
+            continue;
+        }
+        remove_leftover(&new)?;
+        let mut copy = Command::new("cp");
+        copy.arg("--archive").args([&source, &new]);
+        run(copy)?;
+        syncfs(File::open(disk)?)?;
+        fs::rename(&new, target)?;
+        copied.push(source);
+    }
+    File::open(disk)?.sync_all()?;
+    copied.iter().rev().try_for_each(fs::remove_dir_all)
 }
 
 /// Lists the layers of earlier images, with the times at which they were set aside.
@@ -116,5 +145,26 @@ mod tests {
             symlink(host.path(), own.path().join(link)).expect("a link");
             assert!(select().expect_err(link).to_string().contains("not a directory"));
         }
+    }
+
+    #[test]
+    fn a_new_disk_gets_the_files_from_the_node_and_a_used_one_keeps_its_own() {
+        let [node, new, used] = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));
+        let file =
+            |own: &Path| select(own, b"one", SystemTime::now(), |_text| ()).expect("a layer").join("written/file");
+        crate::children::reap();
+        let run = crate::children::check;
+        fs::write(file(node.path()), "from the node").expect("written");
+        fs::create_dir(node.path().join(VOLUMES_DIRECTORY)).expect("made");
+        fs::write(node.path().join(VOLUMES_DIRECTORY).join("rows"), "rows").expect("written");
+        fs::write(file(used.path()), "its own").expect("written");
+        move_to_disk(node.path(), used.path(), run).expect("nothing to do");
+        assert_eq!(fs::read_to_string(file(used.path())).expect("kept"), "its own");
+
+        move_to_disk(node.path(), new.path(), |_command| Err(io::Error::other("full"))).expect_err("the disk is full");
+        move_to_disk(node.path(), new.path(), run).expect("moved");
+        assert_eq!(fs::read_to_string(file(new.path())).expect("moved"), "from the node");
+        assert!(new.path().join(VOLUMES_DIRECTORY).join("rows").exists());
+        assert_eq!(fs::read_dir(node.path()).expect("there").count(), 0);
     }
 }
