@@ -234,7 +234,10 @@ pub enum WorkerError {
     )]
     NoCopy,
     /// The image has errors.
-    #[error("the qcow2 image is damaged or incomplete: qemu-img check reports {0} errors")]
+    #[error(
+        "the qcow2 image is damaged or incomplete: qemu-img check reports {0} errors; copy it again while its machine is off, or \
+         accept the loss and repair it with qemu-img check -r all"
+    )]
     Damaged(u64),
     /// The file exceeds the limit for imports.
     #[error("the file is larger than {0}, the maximum for an import")]

@@ -228,24 +228,6 @@ pub(super) async fn check(staged: &StagedFile, limit: Duration) -> Result<(), Wo
     }
 }
 
-/// Repairs the reference counts of a qcow2 file. Returns whether it is free of errors afterwards. Missing data cannot be restored.
-pub(super) async fn repair(staged: &StagedFile, limit: Duration) -> Result<bool, WorkerError> {
-    let run = async |arguments: &[&str]| {
-        let mut command = Command::new(PROGRAM).time_limit(limit);
-        let target = path(command.inherit(staged.descriptor()?));
-        let run = command.args(["check", "-q", "-f", "qcow2"]).args(arguments).arg(target).run().await;
-        run.map_err(|error| failed("repairing the image", error))
-    };
-    if run(&[]).await?.stderr.contains(BEYOND_END) {
-        return Ok(false);
-    }
-    run(&["-r", "all"]).await?;
-    Ok(matches!(run(&[]).await?.status.code(), Some(0 | 3)))
-}
-
-/// Message about a file whose end is missing.
-const BEYOND_END: &str = "exceeding the end of the file";
-
 /// Reads the archive of a container image to its end.
 pub(super) async fn check_archive(staged: &StagedFile, limit: Duration) -> Result<(), WorkerError> {
     let mut command = Command::new("tar").time_limit(limit);

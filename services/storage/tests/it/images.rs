@@ -229,7 +229,7 @@ async fn a_truncated_image_is_rejected_in_every_compression() {
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
-async fn a_disk_copied_from_a_running_machine_is_repaired() {
+async fn a_disk_copied_from_a_running_machine_is_refused_until_its_owner_repairs_it() {
     let rig = Rig::start();
     let file = rig.outside("a.qcow2");
     make_image(&file);
@@ -238,10 +238,10 @@ async fn a_disk_copied_from_a_running_machine_is_repaired() {
     disk.write_all_at(&[0; 8], 0x2_0000 + 2 * 6).expect("written");
     let damaged = std::process::Command::new("qemu-img").args(["check", "-q"]).arg(&file).output().expect("runs");
     assert_eq!(damaged.status.code(), Some(2), "{damaged:?}");
-    let imported = rig.import(1, Source::File(&file)).await.expect("repaired");
-    let copy = rig.file(&image_path(1, "qcow2"));
-    run("qemu-img", &["check", "-q", copy.to_str().expect("UTF-8")]);
-    assert_eq!(imported.sha256.expect("a sum"), sha256(&copy), "other nodes know it by what it is now");
+    let refused = rig.import(1, Source::File(&file)).await.expect_err("its data may be lost");
+    assert!(refused.message.contains("qemu-img check -r all"), "{refused}");
+    run("qemu-img", &["check", "-q", "-r", "all", file.to_str().expect("UTF-8")]);
+    rig.import(1, Source::File(&file)).await.expect("repaired");
 }
 
 #[tokio::test]

@@ -4,8 +4,8 @@ use std::{fs::File, io::Read as _, os::fd::OwnedFd};
 
 use acp_base::{ByteSize, Failure};
 use acp_core_storage::{
-    Algorithm, Checksum, Content, DISK_BYTES_MAX, HEAD_BYTES, HeaderError, InspectError, PoolFile, RawKind, Source,
-    TABLE_BYTES, check_extent, firmware, inspect, listed, unpacker,
+    Algorithm, Checksum, Content, DISK_BYTES_MAX, HEAD_BYTES, PoolFile, RawKind, Source, TABLE_BYTES, check_extent,
+    firmware, inspect, listed, unpacker,
 };
 use acp_io_command::{Command, ProcessError};
 use acp_io_daemon::Sink;
@@ -263,7 +263,7 @@ impl Worker {
         measure(staged, retrieval).await
     }
 
-    /// Checks and prepares a file from an external source. Truncated files are rejected, qcow2 files are repaired if possible, and archives
+    /// Checks and prepares a file from an external source. Truncated and damaged files are rejected, and archives
     /// of containers are rewritten to a uniform layout.
     async fn accept(
         &self,
@@ -288,15 +288,6 @@ impl Worker {
                 let beginning = self.beginning(&staged, &found.content, HEAD_BYTES).await?;
                 check_extent(&beginning, found.content.virtual_size())?;
                 return Ok((staged, retrieved, found));
-            }
-            Err(
-                error @ (WorkerError::Damaged(_) | WorkerError::Inspect(InspectError::Header(HeaderError::Corrupt))),
-            ) => {
-                if !tool::repair(&staged, self.config.check_limit()).await? {
-                    return Err(error);
-                }
-                tracing::info!("repaired a damaged image; it was probably copied while its system ran");
-                measure(staged, retrieval).await?
             }
             Err(error) => return Err(error),
         };
