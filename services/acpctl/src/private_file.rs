@@ -35,6 +35,21 @@ pub(crate) fn write(path: &Path, content: &[u8], existing: IfExists) -> io::Resu
     sync_directory(directory)
 }
 
+/// Takes the access of other users away if standard output is a new file. Call it before a secret is printed: the shell has
+/// created the file with the user's umask. A file that has content is a log, whose mode is not ours to change.
+pub(crate) fn restrict_stdout() {
+    #[cfg(unix)]
+    {
+        use std::os::fd::AsFd as _;
+        let Ok(file) = io::stdout().as_fd().try_clone_to_owned().map(fs::File::from) else { return };
+        if file.metadata().is_ok_and(|found| found.is_file() && found.len() == 0)
+            && let Err(error) = acp_io_platform::set_mode(&file, 0o600)
+        {
+            crate::error::say(&format!("note: other users may be able to read the output: {error}"));
+        }
+    }
+}
+
 /// Returns the path of the temporary file.
 fn temporary_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);

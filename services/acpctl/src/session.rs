@@ -72,6 +72,9 @@ impl Session {
         let format = global.output;
         let acp = if global.trace { acp.tracing(move |call| trace::say(format, &call)) } else { acp };
         let acp = if global.is_plan { acp.planning() } else { acp };
+        if global.secrets {
+            crate::private_file::restrict_stdout();
+        }
         let out = Output::new(format);
         let mut session = Self {
             acp,

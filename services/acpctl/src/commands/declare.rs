@@ -9,7 +9,8 @@ use acp_wire_api::cluster::{Delete, DeleteRequest, PlanAction, PlanStep, WriteRe
 use acp_wire_model::{
     Kind,
     provider::LOCAL,
-    resource::{KindInfo, secret_pointers},
+    repository::RepositorySpec,
+    resource::{KindInfo, Resource as _, secret_pointers},
 };
 use serde_json::{Value, json};
 
@@ -133,6 +134,12 @@ pub(super) async fn change(
             }
         }
     }
+    if kind == Kind::System && patch.pointer("/disks/root/image").is_some() {
+        let step = PlanStep { spec: Some(patch.clone()), ..PlanStep::new(PlanAction::Update, kind, name.clone()) };
+        // If the plan fails, so does the change, which then says why.
+        let plans = session.acp().objects().plan(vec![step]).await.unwrap_or_default();
+        plans.iter().flat_map(|plan| &plan.warnings).for_each(|warning| crate::error::say(&format!("note: {warning}")));
+    }
     let written = session.acp().objects().change(kind, object.uid, patch, None).await?;
     // An unchanged spec creates no new version to wait for.
     let (version, done) = match written.spec == object.spec {
@@ -158,6 +165,16 @@ pub(super) fn fields(name: &Name, written: &WriteReply) -> Value {
     json!({ "name": name, "uid": written.uid, "version": written.index, "spec": written.spec })
 }
 
+/// Ends the question before a deletion. The backups of a repository stay, but its key may be the only one.
+fn consequence(kind: Kind, leaves: &str) -> String {
+    match kind {
+        Kind::Repository => {
+            format!(" with {}; to save that first: acpctl repository kit NAME > FILE", RepositorySpec::DATA_LOSS)
+        }
+        _ => leaves.to_owned(),
+    }
+}
+
 async fn delete(session: &mut Session, kind: Kind, names: Vec<Name>) -> Result<u8, Failure> {
     let leaves = KindInfo::of(kind).map_or("", |about| about.leaves);
     let leaves = if leaves.is_empty() { String::new() } else { format!("; {leaves}") };
@@ -178,7 +195,7 @@ async fn delete(session: &mut Session, kind: Kind, names: Vec<Name>) -> Result<u
         })?;
     }
     let keys = if kind == Kind::User { user::lost_keys(session, &names).await? } else { String::new() };
-    session.confirm(&format!("delete {kind} {all}{leaves}{keys}"))?;
+    session.confirm(&format!("delete {kind} {all}{}{keys}", consequence(kind, &leaves)))?;
     let delete = async |session: &mut Session, name: &Name| {
         let uid = session.get(kind, name.as_str()).await?.uid;
         session.acp().objects().delete(kind, uid).await?;
@@ -237,4 +254,13 @@ fn check_unset(spec: &Value, patch: &Value) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_question_before_deleting_a_repository_names_its_key() {
+        let said = super::consequence(acp_wire_model::Kind::Repository, "; its backups stay");
+        assert!(said.contains("its key, without which nobody can read") && said.contains("repository kit"), "{said}");
+    }
 }

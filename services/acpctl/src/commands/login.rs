@@ -235,5 +235,6 @@ async fn credentials(global: &Global, out: &mut Output) -> Result<(), Failure> {
     drop(first.connect().await?);
     servers.sort_by_key(|server| Some(&server.address) != first.address().as_ref());
     let all = json!({ "context": contexts::name(global)?, "servers": servers, "secret": secret });
+    crate::private_file::restrict_stdout();
     out.writer().text(&format!("{all}\n"))
 }

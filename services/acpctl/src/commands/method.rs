@@ -272,6 +272,7 @@ async fn conclude(
         return Ok(crate::DONE);
     }
     if let Some(secret) = reply["secret"].as_str() {
+        crate::private_file::restrict_stdout();
         session.out.done(secret, &reply)?;
         if session.out.is_for_people() {
             error::say("this secret is shown only once");

@@ -35,6 +35,11 @@ use crate::{
 /// Exit status of a plan that cannot be carried out, the same as that of the operation itself.
 const CANNOT: u8 = Code::FailedPrecondition.exit_status();
 
+/// The objects that a node does not keep when it leaves, and the worst consequence.
+const OF_THE_CLUSTER: &str =
+    "schedules, users, keys, tokens, roles, projects, registries, issuers, alarm rules and windows";
+const NO_BACKUPS: &str = "nothing backs up its systems until you create a schedule there";
+
 pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<u8, Failure> {
     match verb {
         NodeVerb::List(arguments) => list(session, *arguments).await,
@@ -87,8 +92,11 @@ async fn leave(session: &mut Session, force: bool) -> Result<u8, Failure> {
         return Err(Failure::precondition(format!("node {} is in no cluster", status.name)));
     };
     let nodes = session.call::<ListMembers>(AGENT, Empty {}).await?.nodes;
-    let end = if nodes.len() == 1 { ", which ends with it: keys, tokens and roles are gone" } else { "" };
-    session.confirm(&format!("take node {} out of cluster {}{end}", status.name, cluster.name))?;
+    let loss = match nodes.len() {
+        1 => format!(", which ends with it, and delete its {OF_THE_CLUSTER}"),
+        _ => format!(", and leave it without the stored compose files, {OF_THE_CLUSTER}"),
+    };
+    session.confirm(&format!("take node {} out of cluster {}{loss}; {NO_BACKUPS}", status.name, cluster.name))?;
     let left = session.acp().nodes().leave(&status.name, force).await;
     left.map_err(|failure| hint(failure, force))?;
     if is_root_here(session) {

@@ -48,6 +48,7 @@ pub(super) async fn run(session: &mut Session, verb: RepositoryVerb) -> Result<u
             let denied =
                 || Failure::new(Code::PermissionDenied, "only root and keys with the scope admin can read this key");
             let key = object.spec["key"].as_str().filter(|key| *key != CONCEALED).ok_or_else(denied)?;
+            crate::private_file::restrict_stdout();
             session.out.done(key, &json!({ "name": name, "key": key }))?;
         }
     }
@@ -70,6 +71,7 @@ pub(super) async fn set_up(session: &mut Session, mut request: SetUpBackupsReque
 async fn export_kit(session: &mut Session, name: Name) -> Result<(), Failure> {
     let object = session.acp().objects().get_consistent(Kind::Repository, name.as_str()).await?;
     let kit = session.call::<ExportKit>("hub", ExportKitRequest { name }).await?;
+    crate::private_file::restrict_stdout();
     session
         .out
         .done(&serde_json::to_string_pretty(&kit).map_err(|error| Failure::internal(error.to_string()))?, &kit)?;

@@ -81,7 +81,10 @@ pub(super) async fn run(session: &mut Session, verb: StackVerb) -> Result<u8, Fa
             Some(CONCEALED) | None => {
                 Err(Failure::precondition("the file contains secrets, so reading it needs the scope admin"))
             }
-            Some(text) => session.out.value(&serde_json::from_str(text).unwrap_or_default()).map(|()| crate::DONE),
+            Some(text) => {
+                crate::private_file::restrict_stdout();
+                session.out.value(&serde_json::from_str(text).unwrap_or_default()).map(|()| crate::DONE)
+            }
         },
     }
 }

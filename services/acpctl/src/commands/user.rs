@@ -41,6 +41,7 @@ async fn link(session: &Session, name: &Name) -> Result<String, Failure> {
         origin = origin.replace("localhost", &acp_io_platform::host_name());
     }
     let reply = session.call::<ResetUser>(AUTH, ResetUserRequest { name: name.clone(), second_factor: false }).await?;
+    crate::private_file::restrict_stdout();
     Ok(format!("{origin}/#setup={}", reply.secret.reveal()))
 }
 

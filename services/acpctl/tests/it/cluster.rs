@@ -269,3 +269,31 @@ async fn keys_and_tokens_are_listed_and_revoked() {
         [(hub::RevokeKey::NAME, json!({ "name": "root@n1" })), (hub::RevokeToken::NAME, json!({ "uid": id }))]
     );
 }
+
+#[tokio::test]
+async fn leave_says_that_the_backups_of_the_node_stop() {
+    let bench = Bench::new(Cluster::Here, true);
+    let run = bench.run("node leave").await;
+    assert!(run.status == Some(64) && run.err.contains("nothing backs up its systems"), "{run:?}");
+}
+
+#[tokio::test]
+async fn a_secret_that_is_redirected_to_a_new_file_is_private() {
+    let bench = Bench::new(Cluster::Here, true);
+    for (content, mode) in [("", 0o600), ("a log\n", 0o644)] {
+        let path = bench.node.folder().join("output");
+        std::fs::write(&path, content).expect("written");
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).expect("set");
+        let file = std::fs::File::options().append(true).open(&path).expect("opened");
+        let mut child = bench
+            .node
+            .command("key create ci --scope read")
+            .stdout(file)
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("acpctl runs");
+        assert!(timeout(LIMIT, child.wait()).await.expect("it ends").expect("it ran").success());
+        assert_eq!(std::fs::read_to_string(&path).expect("read"), format!("{content}acpk.77\n"));
+        assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, mode);
+    }
+}

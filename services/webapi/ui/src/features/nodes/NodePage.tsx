@@ -356,7 +356,12 @@ function useQuestions(member: Node, members: Node[]): (Question | false)[] {
     members.length > 1 &&
       isOn && {
         title: "Remove from cluster",
-        about: <Removal node={name} />,
+        about: (
+          <>
+            <Removal node={name} />
+            <p>The node keeps no schedules and no users. Nothing backs up its systems until you create a schedule there.</p>
+          </>
+        ),
         make: () => actions.leave(name),
         danger: true,
       },
