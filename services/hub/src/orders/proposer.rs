@@ -201,7 +201,8 @@ impl Proposer {
             let no_epoch = || OrderError::Failed(Failure::precondition("this node's hub has no cluster log"));
             let epoch = draft.epoch.or(current).ok_or_else(no_epoch)?;
             let Draft { actor, request, action, .. } = draft.clone();
-            let (entry, _outcome) = trial.rule_on(Entry { index, epoch, time, actor, request, action, ruling: None });
+            let (entry, _outcome) =
+                trial.rule_on_proposal(Entry { index, epoch, time, actor, request, action, ruling: None });
             bytes += entry.len();
             entries.push(Blob(entry));
             if bytes > RULED_BYTES_MAX {

@@ -9,6 +9,7 @@ use acp_wire_model::{
     merge,
     notes::NOTES,
     stack::{STACK_TAG, StackSpec},
+    system::SystemSpec,
 };
 use serde_json::{Value, json};
 
@@ -17,6 +18,10 @@ use crate::{Refusal, Spec, admit::USERS_NAMED_MAX};
 
 /// Kinds of the objects that a stack has.
 const PARTS: [Kind; 4] = [Kind::System, Kind::Share, Kind::Network, Kind::Mapping];
+
+const fn system(record: &Record) -> Option<&SystemSpec> {
+    if let Spec::System(spec) = &record.spec { Some(spec) } else { None }
+}
 
 /// Returns the stack that an object is tagged with.
 fn stack_tag(record: &Record) -> Option<&str> {
@@ -40,6 +45,48 @@ impl State {
                 listed(&names, USERS_NAMED_MAX)
             )
         })
+    }
+
+    /// Refuses to give a system a share in a local pool whose systems are all on other nodes. A recovery does so for the system of
+    /// a lost node, before it moves that system.
+    pub(super) fn check_share_split(&self, action: &Action) -> Result<(), Refusal> {
+        let (Action::Create { kind: Kind::System, spec, .. } | Action::Update { kind: Kind::System, patch: spec, .. }) =
+            action
+        else {
+            return Ok(());
+        };
+        // The rules refuse what is invalid.
+        let Some(preview) = spec.get("shares").and_then(|_shares| self.preview(action).ok()?) else { return Ok(()) };
+        let Some((record, new)) = preview.after.as_deref().and_then(|record| Some((record, system(record)?))) else {
+            return Ok(());
+        };
+        if self.find(Kind::Node, new.node.as_str()).is_none_or(|node| self.verdict(node.uid) != NodeVerdict::Online) {
+            return Ok(());
+        }
+        let old = preview.before.as_deref().and_then(system);
+        let is_added = |share: &&Name| old.is_none_or(|old| !old.shares.0.contains_key(*share));
+        for share in new.shares.0.keys().filter(is_added).filter(|share| self.is_local_directory(share)) {
+            let users =
+                self.objects(Kind::System).filter(|other| !other.is_deleted()).filter_map(|other| system(other));
+            let homes: Vec<&Name> =
+                users.filter(|user| user.shares.0.contains_key(share)).map(|user| &user.node).collect();
+            if let Some(home) = homes.first().filter(|_home| !homes.contains(&&new.node)) {
+                return Err(Refusal::precondition(format!(
+                    "system {} cannot be on {}: share {share} is in a local pool, and has just got a system on {home}; \
+                     create the system there, or use a share in a shared pool",
+                    record.name, new.node
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a share is a directory of a pool in which each node has its own files.
+    fn is_local_directory(&self, share: &Name) -> bool {
+        let spec = |kind, name: &Name| self.find(kind, name.as_str()).map(|record| &record.spec);
+        let Some(Spec::Share(share)) = spec(Kind::Share, share) else { return false };
+        let is_local = matches!(spec(Kind::Pool, &share.pool), Some(Spec::Pool(pool)) if !pool.shared);
+        is_local && share.path.is_none() && share.volume.is_none()
     }
 
     /// Checks an action that a user makes directly, not through a job.

@@ -8,7 +8,7 @@ use std::{collections::VecDeque, mem};
 use acp_base::{Name, Uid};
 use acp_wire_model::{
     Kind,
-    entry::Entry,
+    entry::{Action, Entry},
     merge,
     ruling::{Admission, Delta, Ruling},
     runtime::Runtime,
@@ -122,6 +122,22 @@ impl State {
         };
         let bytes = encode(&entry);
         self.header.hash = before.link(&bytes);
+        (bytes, outcome)
+    }
+
+    /// Does the same for a new proposal, with the checks that two nodes can pass at the same time. Only the leader sees
+    /// both proposals.
+    pub fn rule_on_proposal(&mut self, mut entry: Entry) -> (Vec<u8>, Outcome) {
+        let Err(Refusal { code, message }) = self.check_share_split(&entry.action) else { return self.rule_on(entry) };
+        // Nodes of format 2 ignore the ruling, so their rules must refuse the action too.
+        match &mut entry.action {
+            Action::Create { spec, .. } => *spec = Value::Null,
+            Action::Update { if_version, .. } => *if_version = Some(0),
+            _ => return self.rule_on(entry),
+        }
+        entry.ruling = Some(Ruling::Refused { code, message });
+        let bytes = encode(&entry);
+        let outcome = self.apply(&bytes);
         (bytes, outcome)
     }
 

@@ -119,3 +119,34 @@ fn a_system_is_not_deleted_while_a_job_works_on_it() {
     world.command(Command::EndDelegation { job: uid(0x70B) }).expect("it ends");
     check(&world, &trash).expect("the job has ended");
 }
+
+#[test]
+fn the_leader_lets_only_one_of_two_nodes_have_an_empty_local_share() {
+    use acp_core_cdb::{Outcome, decode, encode};
+    let mut world = World::of_two_with(json!({}));
+    world.create(Kind::Share, "docs", json!({})).expect("free");
+    let plain = world.create(Kind::System, "plain", json!({"node": "n2"})).expect("free").record.uid;
+    let shares = json!({"docs": {}});
+    let create = |number, system: &str, node: &str| {
+        let spec = json!({"node": node, "shares": shares});
+        Action::Create { kind: Kind::System, name: name(system), uid: uid(number), spec }
+    };
+    let patch = json!({"shares": shares});
+    let attach = Action::Update { kind: Kind::System, uid: plain, patch, runtime: None, if_version: None };
+    let [mut leader, mut follower, mut without_rulings] = [(); 3].map(|()| world.state().clone());
+    let actions = [
+        (create(900, "a", "n1"), true),
+        (create(901, "b", "n2"), false),
+        (attach, false),
+        (create(902, "c", "n1"), true),
+    ];
+    for (action, is_accepted) in actions {
+        let entry = decode(&crate::world::entry(leader.index() + 1, action), 0).expect("an entry");
+        let (ruled, outcome) = leader.rule_on_proposal(entry);
+        assert_eq!(matches!(outcome, Outcome::Done(_)), is_accepted, "{outcome:?}");
+        assert!(follower.apply(&ruled) == outcome && follower == leader);
+        let mut entry = decode(&ruled, 0).expect("an entry");
+        entry.ruling = None;
+        assert_eq!(matches!(without_rulings.apply(&encode(&entry)), Outcome::Done(_)), is_accepted);
+    }
+}
