@@ -5,6 +5,7 @@
 
 mod container;
 mod guestfish;
+mod hidden;
 mod mounting;
 
 use crate::repository::Repository;
@@ -42,6 +43,8 @@ struct OpenPath {
     path: String,
     is_directory: bool,
     notes: Vec<String>,
+    /// Mount points below it whose file systems are not read, each with the wildcard for the files that it hides.
+    hidden: Vec<(String, String)>,
 }
 
 /// Lists a directory.
@@ -49,7 +52,7 @@ pub(crate) async fn list(api: Api, request: FilesRequest) -> Result<ListFilesRep
     if let Some((repository, request)) = in_share(&api, &request).await? {
         return repository.worker().call::<ListTree>(request).await;
     }
-    let OpenPath { mut fish, path, mut notes, is_directory } = open(&api, &request).await?;
+    let OpenPath { mut fish, path, mut notes, is_directory, .. } = open(&api, &request).await?;
     let mut lines = fish.ask(&format!("ll {path}")).await?;
     lines.retain(|line| !line.is_empty());
     if fish.has_cut() {
@@ -76,9 +79,15 @@ pub(crate) async fn read(api: Api, request: FilesRequest) -> Result<(ReadFilesRe
             Box::new(|mut to| Box::pin(async move { drop(tokio::io::copy(&mut from, &mut to).await) })),
         ));
     }
-    let OpenPath { fish, path, is_directory, notes } = open(&api, &request).await?;
+    let OpenPath { fish, path, is_directory, mut notes, hidden } = open(&api, &request).await?;
+    let (mounts, patterns): (Vec<String>, Vec<String>) = hidden.into_iter().filter(|_| is_directory).unzip();
+    let mut excludes = String::new();
+    if !mounts.is_empty() {
+        notes.push(format!("the archive lacks what the guest mounts at {}", mounts.join(", ")));
+        excludes = format!(" {}", quoted(&format!("excludes:{}", patterns.join(" "))));
+    }
     let command = match is_directory {
-        true => format!("tar-out {path} - numericowner:true xattrs:true acls:true"),
+        true => format!("tar-out {path} - numericowner:true xattrs:true acls:true{excludes}"),
         false => format!("download {path} -"),
     };
     let rest = move |stream: UpgradedStream| -> Pin<Box<dyn Future<Output = ()> + Send>> {
@@ -161,9 +170,17 @@ async fn open(api: &Api, request: &FilesRequest) -> Result<OpenPath, Failure> {
             let hints: String = notes.iter().map(|note| format!("; {note}")).collect();
             return Err(Failure::not_found(format!("{} does not exist; {choices}{hints}", request.path)));
         };
+        // A container can also mount single files.
+        let own = if is_mapped { container::mount_points(&spec) } else { Vec::new() };
+        let (below, content) = match is_mapped {
+            true => (hidden::below(&request.path, own.iter().map(String::as_str)), ""),
+            false => (hidden::below(&path, mounts.missing()), "/*"),
+        };
+        let hidden =
+            below.iter().map(|(at, relative)| ((*at).to_owned(), hidden::pattern(relative) + content)).collect();
         let path = quoted(&path);
         let is_directory = fish.ask(&format!("is-dir {path}")).await? == ["true"];
-        Ok(OpenPath { fish, path, is_directory, notes })
+        Ok(OpenPath { fish, path, is_directory, notes, hidden })
     };
     let late = |_elapsed| Failure::unavailable(format!("the disks were not opened within {} s", OPEN_LIMIT.as_secs()));
     timeout(OPEN_LIMIT, found).await.map_err(late)?

@@ -41,6 +41,12 @@ pub(super) fn locate<'a>(spec: &'a SystemSpec, path: &str) -> Result<Location<'a
     Ok(Location { disk, paths, note })
 }
 
+/// Lists the mount points of all disks and shares.
+pub(super) fn mount_points(spec: &SystemSpec) -> Vec<String> {
+    let shares = spec.shares.0.values().flat_map(|share| share.mounts()).map(|one| one.mount);
+    spec.disks.0.values().filter_map(|disk| disk.mount.clone()).chain(shares).collect()
+}
+
 /// Refuses a path in a share that is mounted below the disk at `disk_mount`. That disk may have outdated files there.
 fn check_shares(spec: &SystemSpec, path: &str, disk_mount: &str) -> Result<(), Failure> {
     let all = spec.shares.0.iter().flat_map(|(share, used)| used.mounts().into_iter().map(move |one| (share, one)));

@@ -21,6 +21,11 @@ pub(super) struct Mounts {
 }
 
 impl Mounts {
+    /// Lists the mount points of the missing file systems.
+    pub(super) fn missing(&self) -> impl Iterator<Item = &str> {
+        self.missing.iter().map(|entry| entry.path.as_str())
+    }
+
     /// Refuses a path in a missing file system. The files at that path are those that it hides in the guest.
     pub(super) fn check(&self, path: &str) -> Result<(), Failure> {
         self.missing.iter().find(|entry| entry.contains(path)).map_or(Ok(()), |Entry { source, path: at, .. }| {
