@@ -1,7 +1,7 @@
 //! The program in the unit `backup-files@`. The share is mounted at `/mnt`, and the standard input is the connection to the worker.
 //!
 //! **Invariants**: it sees no file but those of the share, so no link of a guest leads anywhere else. A restore changes no file of
-//! the share before all new ones are complete.
+//! the share before all new ones are complete. A share that is one file is overwritten, after its backup was read once.
 
 use std::{
     error::Error,
@@ -265,7 +265,7 @@ fn names(directory: &Path) -> io::Result<Vec<OsString>> {
 fn restore(repository: Repository<OpenStatus>, root: &Path, request: &RestoreTreeRequest) -> Outcome<Message> {
     let share =
         Entry::open(repository.to_indexed()?, &TreeRequest { backup: request.backup.clone(), path: String::new() })?;
-    if let Some(result) = super::single::restore(&share, root)? {
+    if let Some(result) = super::single::restore(&share, root, request.if_empty)? {
         return Ok(result);
     }
     let (Entry { repository, node }, is_content) = (&share, |name: &OsString| !is_internal(&name.to_string_lossy()));
@@ -294,7 +294,13 @@ fn restore(repository: Repository<OpenStatus>, root: &Path, request: &RestoreTre
             .symlink_metadata()
             .map_err(|error| format!("{} was not restored: {error}", path.display()))?;
         if node.meta.uid.is_some_and(|uid| uid != found.uid() && uid != NOBODY) {
-            return Err(format!("the owner of {} cannot be set in the pool of this share", path.display()).into());
+            fs::remove_dir_all(&new)?;
+            return Err(format!(
+                "the share is unchanged, because its file system refuses to set the owner of {}, as NFS and SMB do; to restore \
+                 into a share of a local pool, add --as NAME --pool POOL",
+                path.display()
+            )
+            .into());
         }
     }
     rustix::fs::syncfs(File::open(root)?)?;

@@ -33,33 +33,52 @@ pub(crate) fn check(
     Ok(SingleFileReply { is_file: file.is_some_and(|file| Path::new(path).file_name() == Some(&*file.name())) })
 }
 
-/// Restores the file, if the share is one. A mount point cannot be replaced, so only an empty file is written.
-pub(super) fn restore(share: &Entry, root: &Path) -> Outcome<Option<Message>> {
+/// Restores the file, if the share is one. A mount point cannot be replaced, so the file is overwritten.
+pub(super) fn restore(share: &Entry, root: &Path, if_empty: bool) -> Outcome<Option<Message>> {
     let Some(node) = only_file(share)? else { return Ok(None) };
     let (path, directory) = (root.join(&*node.name()), root.metadata()?);
     let is_mounted = |found: &std::fs::Metadata| found.is_file() && found.dev() != directory.dev();
-    let Some(found) = path.symlink_metadata().ok().filter(is_mounted) else { return Ok(None) };
-    if found.len() > 0 {
-        let mut comparison = Comparison { file: File::open(&path)?, is_same: found.len() == node.meta.size };
-        share.repository.dump(&node, &mut comparison)?;
-        return match comparison.is_same {
-            true => Ok(Some(Message::Restored)),
-            false => {
-                Err(format!("the file {} of the node has other content; move it away, and repeat this", node.name)
-                    .into())
-            }
-        };
+    if !path.symlink_metadata().is_ok_and(|found| is_mounted(&found)) {
+        return Ok(None);
     }
-    let mut file = File::options().write(true).open(&path)?;
-    if let Err(error) = share.repository.dump(&node, &mut file) {
-        file.set_len(0)?;
-        return Err(error.into());
-    }
+    let dump = |mut to: &mut dyn Write| Ok(share.repository.dump(&node, &mut to)?);
+    let Some(file) = write(&path, node.meta.size, if_empty, dump)? else { return Ok(Some(Message::Restored)) };
     let [uid, gid] = [node.meta.uid, node.meta.gid].map(|id| id.filter(|id| *id != NOBODY));
     fchown(&file, uid, gid)?;
     file.set_permissions(Permissions::from_mode(node.meta.mode.unwrap_or(0o600) & 0o777))?;
     file.sync_all()?;
     Ok(Some(Message::Restored))
+}
+
+/// Gives a file the content that `dump` writes. Returns the file, unless `if_empty` is set and it has that content.
+fn write(
+    path: &Path,
+    bytes: u64,
+    if_empty: bool,
+    dump: impl Fn(&mut dyn Write) -> Outcome<()>,
+) -> Outcome<Option<File>> {
+    let (present_bytes, name) = (path.metadata()?.len(), path.file_name().unwrap_or_default().display());
+    if present_bytes > 0 {
+        // This also finds damage in the backup, before the file changes.
+        let mut comparison = Comparison { file: File::open(path)?, is_same: present_bytes == bytes };
+        dump(&mut comparison)?;
+        match (comparison.is_same, if_empty) {
+            (true, true) => return Ok(None),
+            (true, false) => return Ok(Some(comparison.file)),
+            (false, true) => {
+                return Err(
+                    format!("the file {name} of the node has other content; move it away, and repeat this").into()
+                );
+            }
+            (false, false) => {}
+        }
+    }
+    let mut file = File::options().write(true).truncate(true).open(path)?;
+    if let Err(error) = dump(&mut file) {
+        file.set_len(0)?;
+        return Err(format!("the file {name} is empty now: {error}; repeat the restore").into());
+    }
+    Ok(Some(file))
 }
 
 /// Compares the bytes that it gets with those of a file.
@@ -77,5 +96,25 @@ impl Write for Comparison {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn a_changed_file_is_overwritten_only_on_request_and_from_an_intact_backup() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("app.conf");
+        fs::write(&path, "a longer, later text").expect("written");
+        let dump = |to: &mut dyn Write| Ok(to.write_all(b"old")?);
+        write(&path, 3, true, dump).expect_err("a recovery replaces nothing");
+        write(&path, 3, false, |_to| Err("damaged".into())).expect_err("the backup cannot be read");
+        assert_eq!(fs::read_to_string(&path).expect("read"), "a longer, later text");
+        write(&path, 3, false, dump).expect("restored");
+        assert_eq!(fs::read_to_string(&path).expect("read"), "old");
     }
 }
