@@ -2,16 +2,16 @@
 //!
 //! **Invariant**: a reset deletes nothing. It only lets a pool begin again where a new one could.
 
-use acp_base::Failure;
+use acp_base::{Failure, Name};
 use acp_io_daemon::PreparedCall;
 use acp_wire_api::{
     Empty,
     plan::Plan,
     storage::{ListVolumesReply, PoolRequest},
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, system::SystemSpec};
 
-use crate::{api::Api, view::Status};
+use crate::{api::Api, view::Status, volumes::user_of};
 
 /// Lists the volumes that a pool has now.
 pub(crate) async fn list_volumes(api: Api, PoolRequest { name }: PoolRequest) -> Result<ListVolumesReply, Failure> {
@@ -19,6 +19,21 @@ pub(crate) async fn list_volumes(api: Api, PoolRequest { name }: PoolRequest) ->
     let files = pool.status.files().iter().filter(|info| info.file.kind == Kind::Volume);
     // The name of a frozen layer is no valid name.
     Ok(ListVolumesReply { volumes: files.filter_map(|info| info.file.name.parse().ok()).collect() })
+}
+
+/// Adds the remedies to the failure of a start for which a volume is missing.
+pub(crate) async fn explain_lost_disk(api: &Api, (pool, volume): (&Name, &Name), failure: Failure) -> Failure {
+    let Ok(Some(system)) = user_of(api, pool, volume).await else { return failure };
+    let disks = system.spec_as::<SystemSpec>().map(|spec| spec.disks.0).unwrap_or_default();
+    let Some((disk, _spec)) = disks.iter().find(|(_name, disk)| disk.volume.as_ref() == Some(volume)) else {
+        return failure;
+    };
+    let message = format!(
+        "{}; if disk {disk} has a backup: acpctl backup restore REPOSITORY/{1} --disk {disk}; otherwise remove the disk, and \
+         add an empty one: acpctl system set {1} --unset disk.{disk}",
+        failure.message, system.name
+    );
+    Failure { message, ..failure }
 }
 
 /// Lets a failed pool begin empty.

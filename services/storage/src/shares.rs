@@ -19,7 +19,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind, Object,
     object::{DeclaredObject, Facet},
-    share::{HostPath, OpenedShare, ShareSpec, ShareStatus},
+    share::{HostPath, OpenedShare, ShareSpec, ShareStatus, check_not_lost},
     system::SystemSpec,
 };
 
@@ -107,6 +107,10 @@ pub(crate) async fn open_share(api: Api, call: Call<OpenShare>) -> Result<(Opene
     let ShareRequest { share } = call.request;
     let request = GetRequest { local: Some(true), uids: true, ..GetRequest::named(Kind::Share, &share) };
     let found = find_declared(&api.cluster(), request).await?.object;
+    // A restore brings the files back.
+    if call.caller.daemon() != Some("backup") {
+        check_not_lost(&found)?;
+    }
     let spec = found.spec_as::<ShareSpec>();
     let spec = spec.map_err(|error| Failure::internal(format!("the spec of share {share} cannot be read: {error}")))?;
     api.share_opened.notify_one();

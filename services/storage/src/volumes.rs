@@ -395,10 +395,17 @@ pub(crate) async fn open(api: Api, call: Call<OpenVolume>) -> Result<(OpenVolume
     let OpenVolumeRequest { is_incoming, created_for, owner, .. } = request;
     let is_shared = owner.as_ref().is_some_and(|owner| owner.has_files)
         && crate::shares::has_volume(&api, &request.pool, &request.volume).await?;
+    let is_for_guest = owner.is_some() && !is_incoming;
     let order =
         worker_api::OpenRequest { file: volume_file(&request.volume), is_incoming, is_shared, created_for, owner };
     let worker = api.worker(&request.pool);
-    let (opened, fds) = api.await_reply(&request.pool, worker.call_fds::<worker_api::Open>(order, Vec::new())).await?;
+    let (opened, fds) =
+        match api.await_reply(&request.pool, worker.call_fds::<worker_api::Open>(order, Vec::new())).await {
+            Err(failure) if failure.code == Code::NotFound && is_for_guest => {
+                return Err(crate::lost_pools::explain_lost_disk(&api, (&request.pool, &request.volume), failure).await);
+            }
+            opened => opened?,
+        };
     Ok((OpenVolumeReply { bases: opened.bases, layers: opened.layers }, fds))
 }
 

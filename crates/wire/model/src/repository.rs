@@ -26,8 +26,20 @@ pub const CONFIGURATION: &str = "config";
 /// Tag of a share, an image or a system that needs no backup.
 pub const NO_BACKUP: &str = "no-backup";
 
-/// Tag of a share whose path a recovery could not fill. Its guests do not start while the path is missing.
+/// Tag of a share that a recovery could not fill. Its guests do not start while its path is missing, or while a share in a pool
+/// has the tag.
 pub const MUST_EXIST: &str = "must-exist";
+
+/// Tag of a restored system that had two copies, until it has them again.
+pub const LOST_COPY: &str = "lost-copy";
+
+/// Tag of a restored system whose pools were too full for its reservations. The value lists these disks, with commas between them.
+pub const LOST_RESERVE: &str = "lost-reserve";
+
+/// Returns the patch that gives a restored system its second copy again.
+pub fn second_copy_patch() -> serde_json::Value {
+    serde_json::json!({ "copies": 2, crate::notes::NOTES: { "tags": { LOST_COPY: null } } })
+}
 
 /// Tag of a share whose path a recovery has filled. Its value has the IDs of the node and of the backup.
 pub const RESTORED: &str = "restored";

@@ -103,3 +103,16 @@ async fn a_container_gets_a_file_system_for_a_disk_that_its_backup_has_left_out(
     node.client().call::<api::CreateVolume>(request).await.expect("created");
     run("e2fsck", &["-n", node.pool_file("volumes/web-cache.raw").to_str().expect("UTF-8")]);
 }
+
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn the_start_of_a_system_whose_volume_is_lost_names_the_remedies() {
+    let node = Node::with_pool().await;
+    let spec = json!({"node": "test", "disks": {"data": {"size_bytes": 8 << 20}}});
+    let system = node.cluster.declare(Kind::System, "web", spec).uid;
+    let owner = Some(acp_wire_model::system::VolumeOwner::new(system, None, None));
+    let (pool, volume) = (name("default"), name("web-data"));
+    let request = api::OpenVolumeRequest { pool, volume, is_incoming: false, created_for: None, owner };
+    let failure = node.client().call_fds::<api::OpenVolume>(request, Vec::new()).await.expect_err("it is lost");
+    assert!(failure.message.ends_with("acpctl system set web --unset disk.data"), "{failure}");
+}

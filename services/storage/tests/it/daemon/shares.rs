@@ -5,7 +5,7 @@ use std::fs;
 use acp_dev_fakes::name;
 use acp_wire_api::{
     hypervisor::SystemRequest,
-    storage::{CheckExport, ExportVolume, ExportVolumeRequest},
+    storage::{CheckExport, ExportVolume, ExportVolumeRequest, OpenShare, ShareRequest},
 };
 use acp_wire_model::Kind;
 use serde_json::json;
@@ -31,4 +31,16 @@ async fn a_written_share_prevents_an_export_and_is_reported_when_its_system_is_g
     fs::write(node.pool_file(&format!("shares/{share}/note")), "kept").expect("written");
     node.cluster.delete(Kind::System, "web");
     node.wait_statuses(Kind::Share, |all| all["docs"]["has_files"] == true).await;
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn no_guest_gets_a_share_that_has_lost_its_files_until_an_operator_accepts_it() {
+    let node = Node::with_pool().await;
+    node.cluster.declare(Kind::Share, "docs", json!({"notes": {"tags": {"must-exist": ""}}}));
+    let open = async || node.client().call_fds::<OpenShare>(ShareRequest { share: name("docs") }, Vec::new()).await;
+    let failure = open().await.expect_err("it would be empty");
+    assert!(failure.message.ends_with("acpctl share set docs --unset tag.must-exist"), "{failure}");
+    node.cluster.change(Kind::Share, "docs", |spec| spec["notes"]["tags"] = json!({}));
+    open().await.expect("it may be empty");
 }
