@@ -2,6 +2,8 @@
 //!
 //! **Invariant**: the system is declared when all of its disks are in the pools, or are marked as being restored. No existing volume is changed.
 
+pub(crate) mod protection;
+
 use crate::data_restore;
 use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
 
@@ -145,8 +147,7 @@ pub(crate) async fn draft(
         give_up_taken(api, &mut spec).await?;
     }
     (spec.node, spec.identity) = (api.context.node(), new.identity);
-    // The new pool may be unable to allocate space in advance.
-    spec.disks.0.values_mut().for_each(|disk| disk.reserve = false);
+    spec.disks.0.values_mut().for_each(|disk| disk.reserve &= !new.is_isolated);
     // A backup must also be restorable on older hardware. The system then gets its CPU model like a new one.
     let node = api.find(Kind::Node, spec.node.as_str()).await?;
     if let Some(NodeStatus { cpu_model: Some(best), cpu_features, .. }) = node.and_then(|node| node.status_as()) {
@@ -180,6 +181,9 @@ pub(crate) async fn draft(
         left_out.extend(survivor.map(|survivor| leave_survivor(&placed, disk, &survivor, shares)).transpose()?);
         disks.push(placed);
     }
+    let unreserved = protection::fit_reservations(api, &mut spec, &disks, backup).await?;
+    let had_mirror = object.spec_as::<SystemSpec>().is_ok_and(|original| original.wants_mirror());
+    protection::tag_lacks(&mut notes, new, had_mirror, &unreserved);
     let data = references::data_of(repository, backup, &stored);
     give_up_missing_images(api, &mut spec, &data).await?;
     if let Ok(original) = object.spec_as::<SystemSpec>()

@@ -150,7 +150,8 @@ pub(crate) async fn run(api: Api, job: JobHandle, order: JobDetail) {
         _ if order.is_takeover => takeover::release(&api, order.repository, order.system).await,
         (Err(_), Some(new)) => new_system::discard(&api, &order, new).await,
         (Err(_), None) => in_place::discard(&api, &order).await,
-        (Ok(()), _) => {}
+        (Ok(()), Some(new)) => new_system::protection::add_second_copy(&api, new, &order.by).await,
+        (Ok(()), None) => {}
     }
     job.finish(result);
 }

@@ -18,7 +18,10 @@ use acp_wire_api::{
     remedy::{Request, abandon_job, cancel_job, restart_system, resume_job, view},
     storage::DeleteVolume,
 };
-use acp_wire_model::{Kind, repository::NO_BACKUP};
+use acp_wire_model::{
+    Kind,
+    repository::{LOST_COPY, LOST_RESERVE, NO_BACKUP, second_copy_patch},
+};
 use serde_json::{Value, json};
 
 /// Returns the remedies that a service may suggest for its own object. A report only selects among them, because it can
@@ -182,6 +185,25 @@ pub(crate) fn add_schedule(schedule: &str, systems: &str, repository: &str) -> R
 pub(crate) fn accept_no_backup(kind: Kind, name: &str) -> Remedy {
     let patch = json!({ "notes": { "tags": { NO_BACKUP: "" } } });
     Request::patch(kind, name, patch, &format!("--tag {NO_BACKUP}")).remedy("Needs no backup", Risk::Destructive)
+}
+
+/// Gives a restored system its second copy, or accepts that it has one. A container restarts for the former.
+pub(crate) fn regain_copy(system: &str) -> [Remedy; 2] {
+    let options = format!("--copies 2 --unset tag.{LOST_COPY}");
+    let request = Request::patch(Kind::System, system, second_copy_patch(), &options);
+    [request.remedy("Add second copy", Risk::Disruptive), accept_loss(system, LOST_COPY, "Keep one copy")]
+}
+
+/// Reserves the space of a restored disk, or accepts that it is not reserved.
+pub(crate) fn regain_reserve(system: &str, disk: &Name) -> [Remedy; 2] {
+    let patch = json!({ "disks": { disk.as_str(): { "reserve": true } } });
+    let request = Request::patch(Kind::System, system, patch, &format!("--disk {disk},reserve=yes"));
+    [request.remedy("Reserve space", Risk::Safe), accept_loss(system, LOST_RESERVE, "Keep it thin")]
+}
+
+fn accept_loss(system: &str, tag: &str, label: &str) -> Remedy {
+    let patch = json!({ "notes": { "tags": { tag: null } } });
+    Request::patch(Kind::System, system, patch, &format!("--unset tag.{tag}")).remedy(label, Risk::Disruptive)
 }
 
 pub(crate) fn add_repository() -> Remedy {
@@ -425,6 +447,7 @@ pub fn examples() -> Vec<Remedy> {
             .chain(run_schedule("nightly", true))
             .chain(sync_replica("n2", "web")),
     );
+    all.extend(regain_copy("web").into_iter().chain(regain_reserve("web", &node)));
     let job = Uid::from_u128(7).to_string();
     let subjects =
         [(Kind::Job, job.as_str()), (Kind::System, "web"), (Kind::Service, "storage"), (Kind::Schedule, "nightly")];

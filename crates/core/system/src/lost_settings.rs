@@ -8,7 +8,11 @@ use acp_wire_model::system::{NicSpec, SystemSpec};
 pub fn lost_settings(stored: &SystemSpec, restored: &SystemSpec, is_copy: bool) -> Vec<String> {
     let mut lost = Vec::new();
     if stored.copies.is_some_and(|copies| copies.get() > 1) && restored.copies != stored.copies {
-        lost.push("it has one copy instead of two, and does not fail over until you set --copies 2".to_owned());
+        let text = match is_copy {
+            true => "it has one copy instead of two, and does not fail over until you set --copies 2",
+            false => "it has one copy at first, and then gets the second one if another server can take it",
+        };
+        lost.push(text.to_owned());
     }
     for (name, disk) in &restored.disks.0 {
         if !disk.reserve && stored.disks.0.get(name).is_some_and(|old| old.reserve) {

@@ -126,3 +126,17 @@ async fn a_restore_needs_space_for_all_its_disks_and_frees_it_after_a_failure() 
     assert_eq!(world.restore_web(&older).await.expect_err("the second disk fails").message, "the disk has failed");
     assert_eq!(world.fakes.layers(), layers, "only the base of the next backup stays");
 }
+
+#[tokio::test]
+async fn a_deleted_system_keeps_its_reservation_if_its_pool_has_the_space() {
+    let world = World::with_data_disk(json!({"reserve": true})).await;
+    world.cluster.change(Kind::System, "web", |spec| spec["disks"]["data"]["size_bytes"] = json!(1 << 30));
+    world.back_up().await.expect("a backup");
+    world.cluster.delete(Kind::System, "web");
+    assert_eq!(world.plan_restore(&newest()).await.expect("a plan").notes, [""; 0]);
+    let pool = (Kind::Pool, "default", world.cluster.object(Kind::Pool, "default").uid);
+    let stats = json!(PoolStats { free_bytes: 500 << 20, ..PoolStats::default() });
+    world.cluster.publish_as("storage@test", pool, Facet::Stats, stats);
+    let notes = world.plan_restore(&newest()).await.expect("its data fits").notes;
+    assert!(matches!(&notes[..], [note] if note.contains("disk data is not reserved")), "{notes:?}");
+}

@@ -10,6 +10,8 @@ use acp_core_storage::mirror::{MirrorRecord, MirrorState, status::MirroredSystem
 use acp_wire_model::{
     Kind,
     mirror::{MOUNT_POINTS, MirrorPhase, SystemMirror},
+    notes::Notes,
+    repository::LOST_COPY,
     system::SystemSpec,
 };
 use serde_json::json;
@@ -219,12 +221,19 @@ impl State {
             .collect();
         let mut changes = Vec::new();
         for (record, MirroredSystem { name, spec, mirror }) in all {
+            let was_wanted = spec.wants_mirror();
             let mut new =
                 record.changed(self.header.index, |old| *old = Spec::System(spec.without_mirror(Some(&mirror))));
             (new.runtime.mirror, new.runtime.created_volumes, new.runtime.stale_copies) = Default::default();
-            self.insert(new);
+            let has_room = Notes::of(&new.value).tags.0.len() < crate::limits::TAGS_MAX;
+            let tag = (LOST_COPY, (was_wanted && has_room).then(String::new));
+            self.insert(if tag.1.is_some() { super::site::with_tags(new, &[tag]) } else { new });
             self.get(mirror.uid).cloned().inspect(|pool| self.remove(pool));
-            changes.push(format!("system {name} has one copy; for a second one: acpctl system set {name} --copies 2"));
+            changes.extend(was_wanted.then(|| {
+                format!(
+                    "system {name} has one copy, and gets the second one after its recovery if another host can take it"
+                )
+            }));
         }
         changes
     }

@@ -201,7 +201,7 @@ fn adapt_network(name: &Name, network: &mut NetworkSpec, site: &NewSite) -> Resu
 }
 
 /// Sets or removes tags.
-fn with_tags(record: Record, tags: &[(&str, Option<String>)]) -> Record {
+pub(super) fn with_tags(record: Record, tags: &[(&str, Option<String>)]) -> Record {
     let mut value = Value::clone(&record.value);
     for (tag, text) in tags {
         match text {

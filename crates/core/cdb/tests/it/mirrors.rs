@@ -214,3 +214,17 @@ fn bad_input_is_refused_with_the_reason() {
     assert!(site.world.update(Kind::Pool, site.mirror().uid, json!({"nodes": ["n1"]})).is_err());
     assert!(site.world.delete(Kind::Pool, site.mirror().uid).is_err());
 }
+
+#[test]
+fn a_new_site_remembers_that_a_system_had_two_copies() {
+    let mut world = Site::protected().world;
+    world.create(Kind::Repository, "far", json!({"location": "/srv/far", "key": "the key of a test"})).expect("free");
+    let key = serde_json::from_value(json!("the key of a test")).expect("a secret");
+    let (links, pools, uplinks) = Default::default();
+    let repository = (name("far"), "/srv/far".to_owned(), None, key);
+    let site = acp_core_cdb::NewSite { node: name("n1"), links, pools, uplinks, repository, is_drill: false };
+    let mut state = world.state().clone();
+    state.adapt_to_site(&site, uid(1)).expect("it fits");
+    let spec = &state.find(Kind::System, "db").expect("it stays").value;
+    assert_eq!((&spec["copies"], &spec["notes"]["tags"]), (&Value::Null, &json!({"lost-copy": ""})));
+}

@@ -1,5 +1,7 @@
 //! Backups: the problems that [`crate::coverage`] finds, damaged backups, and repositories that would not help after a fire.
 
+mod restored;
+
 use super::rule;
 use crate::coverage::{Entry, Problem};
 use acp_base::{Uid, WallTime};
@@ -35,6 +37,7 @@ pub(super) fn backups(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
     found.extend(super::replicas::late(now, known));
     found.extend(unprotected(known, &entries));
     found.extend(super::omitted::detached(known, &entries));
+    found.extend(restored::lacks(known));
     found.extend(damaged(known));
     found.extend(repositories(known));
     found

@@ -4,6 +4,8 @@ use acp_base::{Name, Uid};
 use acp_wire_model::{
     Kind, Object,
     job::{Job, JobState, PowerRequest},
+    notes::Notes,
+    repository::{LOST_COPY, LOST_RESERVE},
     system::{ExitReason, Phase, PowerIntent, SystemSpec, SystemState, SystemStatus},
 };
 
@@ -20,6 +22,10 @@ pub(crate) struct SystemFacts {
     pub(crate) closed_by: Option<(Uid, Name)>,
     pub(crate) anti_affinity: Option<Name>,
     pub(crate) affinity: Option<Name>,
+    /// Whether it had two copies before its restore, and has only one.
+    pub(crate) lacks_copy: bool,
+    /// Disks that were reserved before its restore, and are not.
+    pub(crate) unreserved: Vec<Name>,
 }
 
 impl SystemFacts {
@@ -32,7 +38,14 @@ impl SystemFacts {
         let is_off = status.intent == PowerIntent::Off && status.phase != Some(Phase::Completed);
         let off_after = status.last_request.filter(|_request| is_off);
         let was_to_start = off_after.as_ref().is_some_and(|request| request.intent == PowerIntent::On);
+        let tags = Notes::of(&object.spec).tags.0;
+        let tag = |wanted: &str| tags.iter().find(|(tag, _value)| tag.as_str() == wanted).map(|(_tag, value)| value);
+        let was_reserved =
+            |disk: &Name| tag(LOST_RESERVE).is_some_and(|all| all.split(',').any(|one| one == disk.as_str()));
+        let unreserved = spec.disks.0.iter().filter(|(name, disk)| !disk.reserve && was_reserved(name));
         Some(Self {
+            lacks_copy: tag(LOST_COPY).is_some() && !spec.wants_mirror(),
+            unreserved: unreserved.map(|(name, _disk)| name.clone()).collect(),
             is_ready: status.state == SystemState::Running
                 && (!spec.is_container() || status.phase == Some(Phase::Ready)),
             off_after,

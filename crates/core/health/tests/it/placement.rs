@@ -111,3 +111,21 @@ fn a_local_share_with_systems_on_several_nodes_is_reported() {
     assert!(!says(false, ["n1", "n1"]).contains("different files"));
     assert!(!says(true, ["n1", "n2"]).contains("different files"));
 }
+
+#[test]
+fn a_restored_system_is_reported_while_it_lacks_its_second_copy_or_a_reservation() {
+    let says = |mut spec: serde_json::Value, tags| {
+        let mut world = World::new(3);
+        (spec["node"], spec["notes"]) = (json!("n2"), json!({"tags": tags}));
+        let status = json!({"state": "running", "intent": "on", "reason": "", "node": "n2", "since_ms": 1});
+        world.put(Kind::System, 50, "db", spec, "hypervisor@n2", status);
+        world.says(310)
+    };
+    let said = says(json!({}), json!({"lost-copy": ""}));
+    assert!(said.contains("acpctl system set db --copies 2 --unset tag.lost-copy"), "{said}");
+    assert!(!says(json!({"copies": 2}), json!({"lost-copy": ""})).contains("restore"));
+    let disks = |reserve| json!({"disks": {"data": {"reserve": reserve}, "root": {}}});
+    let said = says(disks(false), json!({"lost-reserve": "data"}));
+    assert!(said.contains("acpctl system set db --disk data,reserve=yes"), "{said}");
+    assert!(!says(disks(true), json!({"lost-reserve": "data"})).contains("restore"));
+}
