@@ -9,7 +9,11 @@ use acp_wire_api::{
     jobs::StartedJob,
     plan::Plan,
 };
-use acp_wire_model::{Kind, Object, repository::BackupKind};
+use acp_wire_model::{
+    Kind, Object,
+    notes::NOTES,
+    repository::{BackupKind, MUST_EXIST},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -18,7 +22,11 @@ use crate::{
     images,
     repository::Repository,
     selection::{backups, find},
-    shares, volumes,
+    shares::{
+        self,
+        host_path::{Outcome, Purpose},
+    },
+    volumes,
 };
 
 pub(crate) const VERB: &str = "backup-restore-data";
@@ -98,6 +106,11 @@ fn restored_kind(request: &RestoreBackupRequest) -> Result<Kind, Failure> {
     Ok(kind)
 }
 
+fn restored_name(request: &RestoreBackupRequest, backup: &StoredBackup) -> Name {
+    let is_id = request.system.as_str().parse::<Uid>().is_ok();
+    request.r#as.as_ref().unwrap_or(if is_id { &backup.state.system_name } else { &request.system }).clone()
+}
+
 pub(crate) async fn prepare(
     api: Api,
     request: RestoreBackupRequest,
@@ -106,13 +119,7 @@ pub(crate) async fn prepare(
     let kind = restored_kind(&request)?;
     let repository = api.repository(&request.repository).await?;
     let (backup, here) = (select(&api, &repository, &request).await?, api.context.node());
-    let name = request.r#as.clone().unwrap_or_else(|| {
-        if request.system.as_str().parse::<Uid>().is_ok() {
-            backup.state.system_name.clone()
-        } else {
-            request.system.clone()
-        }
-    });
+    let name = restored_name(&request, &backup);
     if kind == Kind::Share {
         shares::check_no_volume(&api, &name).await?;
     }
@@ -127,9 +134,15 @@ pub(crate) async fn prepare(
     let if_empty = request.if_empty || present.is_none() || request.r#as.is_some();
     if present.is_some() && request.pool.is_some() && kind == Kind::Share {
         return Err(Failure::invalid("pool: only a new share can be in another pool; add --as NAME"));
-    } else if let Some(share) = present.as_ref().filter(|_| kind == Kind::Share && !if_empty) {
-        check_replaceable(&api, &repository, share).await?;
+    } else if let Some(share) = present.as_ref().filter(|_| kind == Kind::Share)
+        && check_share(&api, &repository, (share, &backup), &request).await? == Outcome::Keep
+    {
+        return Ok(PreparedCall::unchanged(StartedJob::default()));
     }
+    let is_new = match kind {
+        Kind::Volume if request.if_empty => volumes::is_missing(&repository, &backup, request.pool.as_ref()).await?,
+        _ => if_empty || kind == Kind::Image,
+    };
     let effect = match kind {
         Kind::Share if !if_empty => {
             let taken = WallTime(backup.state.taken_ms);
@@ -144,7 +157,7 @@ pub(crate) async fn prepare(
         _ => format!("{kind} {name} is restored on {here}"),
     };
     let notes: Vec<String> = Some(backup.warning.clone()).filter(|warning| !warning.is_empty()).into_iter().collect();
-    let (id, taken_ms, is_new) = (backup.id.clone(), backup.state.taken_ms, if_empty || kind == Kind::Image);
+    let (id, taken_ms) = (backup.id.clone(), backup.state.taken_ms);
     let details = RestorePlan {
         backup: id,
         taken_ms,
@@ -169,6 +182,25 @@ pub(crate) async fn prepare(
         // Its backup may be running.
         api.start((VERB, Kind::Backup, &format!("{object} (restore)")), order, run)
     }))
+}
+
+/// Checks the restore into a share that exists.
+async fn check_share(
+    api: &Api,
+    repository: &Repository,
+    (share, backup): (&Object, &StoredBackup),
+    request: &RestoreBackupRequest,
+) -> Result<Outcome, Failure> {
+    let purpose = match (request.if_empty, &request.r#as) {
+        (true, _) => Purpose::Recover,
+        (false, Some(_name)) => Purpose::Fill,
+        (false, None) => Purpose::Replace,
+    };
+    let outcome = shares::check_path(repository, (share, &backup.id), purpose).await?;
+    if purpose == Purpose::Replace {
+        check_replaceable(api, repository, share).await?;
+    }
+    Ok(outcome)
 }
 
 /// Refuses to replace the files of a share if the repository cannot keep them, or while systems use them.
@@ -211,6 +243,9 @@ pub(crate) async fn perform(api: &Api, repository: &Repository, order: &JobDetai
         let original = api.find(Kind::Share, backup.state.system_name.as_str()).await?;
         let mut spec = original.and_then(|share| share.spec.as_object().cloned()).unwrap_or_default();
         spec.retain(|field, _value| !["nodes", "path", "volume", "read_only"].contains(&field.as_str()));
+        if let Some(tags) = spec.get_mut(NOTES).and_then(|notes| notes.get_mut("tags")?.as_object_mut()) {
+            tags.remove(MUST_EXIST);
+        }
         spec.extend(pool.as_ref().map(|pool| ("pool".to_owned(), json!(pool))));
         let spec = spec.into();
         api.service("cluster")

@@ -57,7 +57,7 @@ pub(crate) struct Record {
     /// ID that restic shows for the repository.
     #[serde(default)]
     pub(crate) id: String,
-    /// The backups from which shares were last restored on this node, by the ids of the shares.
+    /// The backups from which shares and volumes were last restored on this node, by the ids of the shares and of the original volumes.
     #[serde(default)]
     pub(crate) restored_shares: BTreeMap<Uid, String>,
     /// Time since which nothing has needed the backups of deleted images, by their ids.

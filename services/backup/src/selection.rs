@@ -152,9 +152,13 @@ pub(crate) async fn list_series(
             // Of objects that had the same name one after the other, the last one counts.
             let is_replaced =
                 from.is_none() && present.is_none() && objects.values().any(|(_id, other)| *other == name);
+            let first_sequence = series.backups.first().map_or(0, |first| first.state.sequence);
             if !is_replaced && !found.iter().any(|other| (other.kind, &other.name) == (kind, &name)) {
-                let first_sequence = series.backups.first().map_or(0, |first| first.state.sequence);
                 found.push(SeriesSummary { kind, name, exists: present.is_some(), first_sequence });
+            } else if kind == BackupKind::Volume {
+                // Each pool of each node can have a volume of that name. This one is listed by its ID, and its name exists.
+                let name = crate::api::to_name(&series.system.to_string())?;
+                found.push(SeriesSummary { kind, name, exists: true, first_sequence });
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Backups of shares. The unit `backup-files@` reads and writes their files, and talks to the worker of the repository.
 
+pub(crate) mod host_path;
+
 use std::os::fd::OwnedFd;
 
 use acp_base::{Code, Failure, Name, Uid};
@@ -10,19 +12,22 @@ use acp_io_rpc::{Unit, socket_pair};
 use acp_wire_api::{
     backup::BackedUpState,
     backup::worker::{BackupRequest, RestoreTree, RestoreTreeRequest},
+    cluster::{Update, UpdateRequest},
     framework::SpawnUnitRequest,
     storage::{OpenShare, ShareRequest},
 };
 use acp_wire_model::{
     Kind, Object,
+    notes::NOTES,
     object::Slot,
-    repository::{BackupKind, share_identity},
-    share::{HostPath, ShareSpec, ShareStatus},
+    repository::{BackupKind, MUST_EXIST, share_identity},
+    share::{HostPath, ShareSpec, ShareStatus, check_not_lost},
     stack::PROJECT_FILES_TAG,
     system::{SystemSpec, SystemState, SystemStatus},
 };
 use serde::Deserialize as _;
 
+use self::host_path::{Content, Outcome, Place, Purpose};
 use crate::{
     api::{Api, has_tag, to_name},
     bandwidth::AtEnd,
@@ -161,15 +166,38 @@ pub(crate) async fn check_restore(api: &Api, selection: &Selection) -> Result<Ve
     Ok(notes)
 }
 
+/// Refuses to write to a path that an admin has granted only for reading. The framework would not mount it.
+fn read_only_path(share: &str) -> Failure {
+    Failure::invalid(format!(
+        "share {share} grants its path only for reading; to restore into a new share, add --as NAME; to restore the path, allow \
+         writing until that is done: acpctl share set {share} --read-only=no"
+    ))
+}
+
+/// Checks that a backup can be restored to the path of a share, if it has one.
+pub(crate) async fn check_path(
+    repository: &Repository,
+    (share, backup): (&Object, &str),
+    purpose: Purpose,
+) -> Result<Outcome, Failure> {
+    let Ok(ShareSpec { path: Some(path), read_only, .. }) = share.spec_as() else { return Ok(Outcome::Write) };
+    let place = Place::look(&path).await?;
+    if read_only && !place.is_served {
+        return Err(read_only_path(&share.name));
+    }
+    // The answer takes long in a large repository.
+    let is_file =
+        place.content != Content::Other && crate::single_file::is_backup_of_file(repository, share, backup).await?;
+    place.decide(purpose, is_file)
+}
+
 /// The work of a helper.
 #[derive(Clone, Copy, PartialEq)]
 enum Task {
     Store,
-    Replace,
-    /// Restores a share without files. A read-only one in a pool could get them in no other way.
-    Fill,
+    Restore,
     /// Restores a share whose path is a file.
-    FillFile,
+    RestoreFile,
 }
 
 /// Starts the helper for a share. Returns the connection to it, and a value that ends it.
@@ -181,16 +209,14 @@ async fn start_helper<'a>(
     let request = ShareRequest { share: share.clone() };
     let (opened, mut fds) = api.service("storage").call_fds::<OpenShare>(request, Vec::new()).await?;
     let ((near, far), is_read_only) = (socket_pair()?, task == Task::Store);
-    if opened.read_only && !is_read_only && (task == Task::Replace || opened.host_path.is_some()) {
-        return Err(Failure::precondition(format!(
-            "share {share} is read-only; to restore its files to a new one, add --as NAME"
-        )));
+    if !is_read_only && opened.host_path.as_ref().is_some_and(|path| path.read_only) {
+        return Err(read_only_path(share.as_str()));
     }
     let directory = fds.first().map(|_fd| if is_read_only { "directory-to-read" } else { "directory" });
     let names = directory.into_iter().chain(["worker"]).map(str::to_owned).collect();
     let host_paths = opened.host_path.map(|path| HostPath { read_only: is_read_only, ..path }).into_iter().collect();
     fds.push(far);
-    let template = if task == Task::FillFile { "backup-single" } else { "backup-files" };
+    let template = if task == Task::RestoreFile { "backup-single" } else { "backup-files" };
     let unit = Unit::new(api.client(), template, acp_io_daemon::new_uid().simple());
     unit.spawn_fds(SpawnUnitRequest { fds: names, host_paths, ..SpawnUnitRequest::default() }, fds).await?;
     let end = AtEnd(move || {
@@ -205,6 +231,8 @@ async fn start_helper<'a>(
 
 /// Stores the files of the share of a job.
 pub(crate) async fn store(to: &Destination<'_>) -> Result<(), Failure> {
+    // The next recovery would take the backup of an empty share for its data.
+    check_not_lost(&find(to.api, &to.order.system.to_string()).await?)?;
     store_files(to, false).await
 }
 
@@ -228,14 +256,19 @@ pub(crate) async fn keep_present_files(
         snapshot: None,
     };
     let stored = async { store_files(&Destination::open(api, job, &order, repository).await?, true).await };
-    stored.await.map_err(|failure| Failure {
-        message: format!(
-            "share {name} is unchanged, because its present files cannot be backed up first: {}; to restore into a new \
-             share, add --as NAME",
-            failure.message
-        ),
-        ..failure
-    })
+    let Err(failure) = stored.await else { return Ok(()) };
+    let mut message = format!(
+        "share {name} is unchanged, because its present files cannot be backed up first: {}; to restore into a new share, add \
+         --as NAME",
+        failure.message
+    );
+    if let Ok(ShareSpec { path: Some(path), .. }) = share.spec_as()
+        && Place::look(&path).await.is_ok_and(|place| place.content == Content::Missing)
+    {
+        message +=
+            &format!("; to restore the missing directory, mount its file system, or create it first: mkdir -p {path}");
+    }
+    Err(Failure { message, ..failure })
 }
 
 async fn store_files(to: &Destination<'_>, is_before_restore: bool) -> Result<(), Failure> {
@@ -284,9 +317,22 @@ pub(crate) async fn restore(
     let has_it =
         may_have_it && repository.record().restored_shares.get(&share.uid).is_some_and(|restored| restored == backup);
     match replace(api, repository, (&share, name), backup, if_empty).await {
-        Err(failure) if failure.code == Code::AlreadyExists && has_it => Ok(()),
-        result => result,
+        Err(failure) if failure.code == Code::AlreadyExists && has_it => {}
+        result => result?,
     }
+    if check_not_lost(&share).is_ok() {
+        return Ok(());
+    }
+    let patch = serde_json::json!({ NOTES: { "tags": { MUST_EXIST: null } } });
+    let request = UpdateRequest { kind: Kind::Share, uid: share.uid, patch, runtime: None, if_version: None };
+    api.service("cluster").call::<Update>(request).await.map(drop).map_err(|failure| Failure {
+        message: format!(
+            "the files of share {name} are back, but it still counts as lost: {}; to end that: acpctl share set {name} --unset \
+             tag.{MUST_EXIST}",
+            failure.message
+        ),
+        ..failure
+    })
 }
 
 async fn replace(
@@ -300,9 +346,8 @@ async fn replace(
         .await
         .map_err(|failure| if if_empty { Failure::new(Code::AlreadyExists, failure.message) } else { failure })?;
     let task = match crate::single_file::is_backup_of_file(repository, share, backup).await? {
-        true => Task::FillFile,
-        false if if_empty => Task::Fill,
-        false => Task::Replace,
+        true => Task::RestoreFile,
+        false => Task::Restore,
     };
     let (helper, _end) = start_helper(api, name, task).await?;
     let request = RestoreTreeRequest { backup: backup.to_owned(), if_empty };

@@ -20,7 +20,13 @@ use acp_wire_model::{
 };
 use tokio::{io::AsyncReadExt as _, time::timeout};
 
-use crate::{api::Api, destination::BACKUP_LIMIT, files::in_memory, repository::Repository};
+use crate::{
+    api::Api,
+    destination::BACKUP_LIMIT,
+    files::in_memory,
+    repository::Repository,
+    shares::host_path::{Content, Place},
+};
 
 /// Time limit for writing a small file to disk.
 const WRITE_LIMIT: Duration = Duration::from_secs(60);
@@ -38,6 +44,15 @@ pub(crate) async fn restore_text(api: Api, request: RestoreFileRequest) -> Resul
     let (opened, _fds) = api.service("storage").call_fds::<OpenShare>(share, Vec::new()).await?;
     let path = opened.host_path.filter(|path| !path.read_only);
     let path = path.ok_or_else(|| Failure::invalid(format!("share {} grants no writable path", request.share)))?;
+    match Place::look(&path.path).await? {
+        Place { is_served: false, .. } => {}
+        Place { content: Content::Missing, path, .. } => {
+            return Err(Failure::precondition(format!("{path} is missing, and ACP does not write to NFS or SMB")));
+        }
+        Place { path, .. } => {
+            return Err(Failure::new(Code::AlreadyExists, format!("{path} is on NFS or SMB, and stays as it is")));
+        }
+    }
     write(&api, path, request).await.map(|()| Empty {})
 }
 

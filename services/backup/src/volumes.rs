@@ -162,6 +162,20 @@ pub(crate) async fn plan_restore(
     Ok(format!("volume {place} is restored on {here}"))
 }
 
+/// Returns whether a recovery still has to restore a backup on this node. Fails with `NotFound` if the volume was in another pool
+/// than this one.
+pub(crate) async fn is_missing(
+    repository: &Repository,
+    backup: &StoredBackup,
+    pool: Option<&Name>,
+) -> Result<bool, Failure> {
+    let own = description(repository, backup).await?.pool;
+    if let Some(pool) = pool.filter(|pool| **pool != own) {
+        return Err(Failure::not_found(format!("{} was in pool {own}, not in {pool}", backup.state.path())));
+    }
+    Ok(repository.record().restored_shares.get(&backup.state.system) != Some(&backup.id))
+}
+
 /// Creates a volume from a backup.
 pub(crate) async fn restore(
     api: &Api,
@@ -185,7 +199,12 @@ pub(crate) async fn restore(
     };
     let (_empty, upload) = api.service("storage").upgrade::<WriteVolume>(request).await?;
     match deliver(upload, CHECK_LIMIT, |to| send_pieces(changes, to, reply.size_bytes.0)).await {
-        Ok(end) => WriteVolumeEnd::read(&end),
+        Ok(end) => {
+            WriteVolumeEnd::read(&end)?;
+            let mut record = repository.record();
+            record.restored_shares.insert(backup.state.system, backup.id.clone());
+            repository.save(&record)
+        }
         Err(error) => {
             // The worker knows by now whether the backup is damaged.
             restore::read(repository, backup, false, &content, None).await?;

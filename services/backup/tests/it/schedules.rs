@@ -3,7 +3,7 @@
 use acp_base::Uid;
 use acp_dev_fakes::LIMIT;
 use acp_dev_wait::{seen, wait_for_async};
-use acp_wire_api::backup::worker::StoredBackup;
+use acp_wire_api::backup::{RestoreBackup, worker::StoredBackup};
 use acp_wire_model::{Kind, object::Facet, repository::BackupKind};
 use serde_json::json;
 
@@ -54,4 +54,38 @@ async fn a_schedule_for_all_systems_stores_detached_volumes() {
     let status = || world.cluster.slot(Kind::Backup, "nas/volume/spare", Facet::Status);
     let is_told = async || seen(status(), |status| status["backups"] == 1);
     wait_for_async("the backup to be reported", LIMIT, is_told).await.expect("reported");
+}
+
+#[tokio::test]
+async fn a_recovery_finds_each_of_several_volumes_with_one_name() {
+    let world = World::start().await;
+    for (uid, pool) in [(20, "default"), (21, "bulk")] {
+        let status = json!({
+            "pool": pool, "volume": "spare", "format": "raw", "size_bytes": 1, "allocated_bytes": 1, "node": "test",
+        });
+        let object = (Kind::Volume, &*format!("{pool}/spare"), Uid::from_u128(uid));
+        world.cluster.publish_as("storage@test", object, Facet::Status, status);
+    }
+    world.schedule("*");
+    world.wait_for_backups(|stored| stored.len() >= 4).await;
+    // The volumes of a lost node are unknown here.
+    world.fakes.change(|backups| {
+        for backup in backups.iter_mut().filter(|backup| backup.state.kind == BackupKind::Volume) {
+            backup.state.system = Uid::from_u128(backup.state.system.as_u128() | 0x100);
+            backup.state.identity = None;
+        }
+    });
+    let request = serde_json::from_value(json!({"name": "nas"})).expect("a request");
+    let series = world.client().call::<acp_wire_api::backup::ListSeries>(request).await.expect("listed").series;
+    for lost in [0x114, 0x115].map(|uid| Uid::from_u128(uid).to_string()) {
+        assert!(series.iter().any(|one| one.name.as_str() == lost), "{lost}: {series:?}");
+    }
+    let plan = async |pool: &str| {
+        let request = json!({
+            "repository": "nas", "kind": "volume", "system": Uid::from_u128(0x114), "as": "new", "pool": pool, "if_empty": true,
+        });
+        world.client().plan::<RestoreBackup>(serde_json::from_value(request).expect("a request")).await
+    };
+    assert!(plan("default").await.expect("its pool").details::<RestoreBackup>().expect("details").is_new);
+    assert_eq!(plan("bulk").await.expect_err("another pool").message, "volume/spare was in pool default, not in bulk");
 }

@@ -74,3 +74,28 @@ async fn a_local_share_is_backed_up_and_restored_only_on_its_node() {
         assert!(failure.message.ends_with("with --node other"), "{failure}");
     }
 }
+
+#[tokio::test]
+async fn a_lost_share_gets_no_backup_until_a_restore_has_filled_it() {
+    let world = backed_up().await;
+    world.cluster.change(Kind::Share, "uploads", |spec| spec["notes"] = json!({"tags": {"must-exist": ""}}));
+    let failure = world.back_up().await.expect_err("the share is empty");
+    assert!(failure.message.contains("share uploads has lost its files"), "{failure}");
+    restore(&world, None).await.expect("restored");
+    world.back_up().await.expect("it has its files");
+}
+
+#[tokio::test]
+async fn the_plan_refuses_a_read_only_path_with_a_remedy() {
+    let world = World::start().await;
+    world.cluster.declare(Kind::Share, "uploads", json!({"path": "/srv/uploads"}));
+    world.cluster.change(Kind::System, "web", |spec| spec["shares"] = json!({"uploads": {"read_only": true}}));
+    let request = json!({"repository": "nas", "kind": "share", "system": "uploads"});
+    let created =
+        world.client().call::<CreateBackup>(serde_json::from_value(request.clone()).expect("a request")).await;
+    world.end(created.expect("it begins").job.expect("a job")).await.expect("a backup");
+    world.cluster.change(Kind::Share, "uploads", |spec| spec["read_only"] = json!(true));
+    let planned = world.client().plan::<RestoreBackup>(serde_json::from_value(request).expect("a request")).await;
+    let failure = planned.expect_err("the framework would not mount it");
+    assert!(failure.message.ends_with("acpctl share set uploads --read-only=no"), "{failure}");
+}
