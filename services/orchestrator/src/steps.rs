@@ -62,6 +62,9 @@ pub(crate) enum Step {
     Migrate(Migration),
     Recover(Recovery),
     RecoverPool(PoolStep),
+    RecoverVolume(recover::volumes::VolumeRecovery),
+    /// Gives a recovered system its second copy again.
+    RecoverMirror(Name),
     PromoteMirror(Option<acp_wire_api::cluster::PromoteMirrorRequest>),
     RestoreRest(recover_site::Rest),
     RemoveLostNodes(Vec<Name>),
@@ -104,6 +107,8 @@ impl fmt::Display for Step {
             Self::FinishUpdate(_) | Self::FinishRecovery(_) | Self::Summarize(_) => "finish",
             Self::Recover(recovery) => return write!(f, "recover {}", recovery.row.name),
             Self::RecoverPool(step) => return step.fmt(f),
+            Self::RecoverVolume(volume) => return write!(f, "recover {}", volume.path),
+            Self::RecoverMirror(system) => return write!(f, "mirror {system}"),
             Self::RestoreRest(rest) => return write!(f, "recover {}", rest.source.path()),
             Self::PromoteMirror(_) => "take over mirror",
             Self::RemoveLostNodes(_) => "remove old nodes",
@@ -163,6 +168,8 @@ impl Step {
             Self::PromoteMirror(request) => crate::procedures::recover_mirrors::promote(calls, request.as_ref()).await,
             Self::FinishRecovery(next) => recover::finish(calls, next),
             Self::RecoverPool(step) => step.run(calls).await,
+            Self::RecoverVolume(volume) => volume.run(calls).await,
+            Self::RecoverMirror(system) => recover_site::add_second_copy(calls, system).await,
             Self::RestoreRest(rest) => rest.run(calls).await,
             Self::RemoveLostNodes(nodes) => recover_site::remove_nodes(calls, nodes).await,
             Self::RunSchedule(run) => run.run(calls).await,
@@ -213,6 +220,8 @@ impl Step {
             | Self::DeleteUpload(_)
             | Self::Recover(_)
             | Self::RecoverPool(_)
+            | Self::RecoverVolume(_)
+            | Self::RecoverMirror(_)
             | Self::PromoteMirror(_)
             | Self::RestoreRest(_)
             | Self::RemoveLostNodes(_)

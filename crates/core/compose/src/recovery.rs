@@ -1,5 +1,7 @@
 //! Decides what a recovery does for containers that depend on each other, and for the shares of a lost node.
 
+pub mod volumes;
+
 use std::collections::BTreeMap;
 
 use acp_base::Name;

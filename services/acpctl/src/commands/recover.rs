@@ -17,8 +17,13 @@ use acp_wire_api::{
 use acp_wire_api::{
     cluster::{RecoverNodeRequest, RecoveredSystem},
     orchestrator::{ORCHESTRATOR, RecoverNode},
+    plan::Plan,
 };
-use acp_wire_model::{Kind, notes::NOTES, repository::LOST_SITE};
+use acp_wire_model::{
+    Kind,
+    notes::NOTES,
+    repository::{BackupKind, LOST_SITE},
+};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -48,7 +53,7 @@ pub(super) async fn run(session: &mut Session, verb: RecoverVerb) -> Result<u8, 
     let plan = acp.service(ORCHESTRATOR)?.plan::<RecoverNode>(request.clone()).await?;
     let found = plan.details::<RecoverNode>()?;
     let mirrors = plan.effects.iter().filter(|effect| effect.contains(" from its copy on ")).cloned();
-    let lines: Vec<String> = mirrors.chain(found.systems.iter().map(describe)).collect();
+    let lines: Vec<String> = mirrors.chain(found.systems.iter().map(describe)).chain(volumes(&plan)).collect();
     plan.warnings.iter().for_each(|warning| say(&format!("note: {warning}")));
     if is_plan || lines.is_empty() {
         let text = if lines.is_empty() { format!("node {name} has no system to recover") } else { lines.join("\n") };
@@ -132,7 +137,8 @@ async fn site(session: &mut Session, arguments: SiteArgs) -> Result<u8, Failure>
         let plan = acp.service(ORCHESTRATOR)?.plan::<RecoverSite>(request).await?;
         let found = plan.details::<RecoverSite>()?;
         plan.warnings.iter().for_each(|warning| say(&format!("note: {warning}")));
-        session.out.done(&found.systems.iter().map(describe).collect::<Vec<_>>().join("\n"), &found)?;
+        let lines: Vec<String> = found.systems.iter().map(describe).chain(volumes(&plan)).collect();
+        session.out.done(&lines.join("\n"), &found)?;
         return Ok(if found.systems.iter().all(|row| row.problem.is_empty()) { crate::DONE } else { INCOMPLETE });
     } else if joined < hosts {
         let lifetime_ms = u64::try_from(JOIN_LIMIT.as_millis()).ok();
@@ -160,6 +166,11 @@ async fn site(session: &mut Session, arguments: SiteArgs) -> Result<u8, Failure>
         until(Instant::now() + JOIN_LIMIT, JOIN_PAUSE, "the other hosts", check).await?;
     }
     procedure::run::<RecoverSite>(session, &acp, request, Wait::default()).await
+}
+
+/// Returns the effects of a plan on detached volumes.
+fn volumes(plan: &Plan) -> impl Iterator<Item = String> {
+    plan.effects.iter().filter(|effect| effect.starts_with(&BackupKind::Volume.path(""))).cloned()
 }
 
 fn describe(RecoveredSystem { name, source, target, start, problem }: &RecoveredSystem) -> String {

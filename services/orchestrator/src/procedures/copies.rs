@@ -31,6 +31,9 @@ pub(crate) struct Source {
     pub(super) was_running: bool,
     /// The files that a partial backup lacks.
     pub(super) unreadable: Vec<String>,
+    /// The node that has made it, and the name of the data there. Only plans need them.
+    #[serde(skip)]
+    pub(super) origin: Option<(String, Name)>,
 }
 
 /// All repositories, up to a time.
@@ -38,6 +41,11 @@ pub(super) struct Copies<'a> {
     pub(super) acp: &'a Connection,
     pub(super) repositories: Vec<Name>,
     at: String,
+}
+
+/// Returns whether a failure leaves open what a repository contains.
+pub(super) const fn is_silence(failure: &Failure) -> bool {
+    matches!(failure.code, Code::Unavailable | Code::DeadlineExceeded | Code::Conflict | Code::Internal)
 }
 
 impl<'a> Copies<'a> {
@@ -52,6 +60,11 @@ impl<'a> Copies<'a> {
         })
     }
 
+    /// Returns the same view of one repository.
+    pub(super) fn only(&self, repository: &Name) -> Self {
+        Self { acp: self.acp, repositories: vec![repository.clone()], at: self.at.clone() }
+    }
+
     /// Lists the backups without known damage that a node can read, the newest first.
     ///
     /// # Errors
@@ -63,10 +76,7 @@ impl<'a> Copies<'a> {
                 BackupsRequest { repository: repository.clone(), system: name.clone(), from: None, kind: Some(kind) };
             let all = self.acp.on(Some(node)).call::<ListBackups>(BACKUP, request).await.map_or_else(
                 |failure| {
-                    if matches!(
-                        failure.code,
-                        Code::Unavailable | Code::DeadlineExceeded | Code::Conflict | Code::Internal
-                    ) {
+                    if is_silence(&failure) {
                         silent = Some(failure.context(format!("cannot list {repository}/{}", kind.path(name))));
                     }
                     Vec::new()
@@ -85,6 +95,7 @@ impl<'a> Copies<'a> {
                 is_empty: backup.statistics.data_bytes.0 == 0,
                 was_running: backup.state.was_running,
                 unreadable: backup.unreadable,
+                origin: Some((backup.node, backup.state.system_name)),
                 id: backup.id,
             };
             lists.push(usable.map(source).collect::<Vec<_>>());

@@ -2,9 +2,11 @@
 //!
 //! **Invariants**: a recovery is never undone. A system that fails does not stop the others; the last step names it.
 
+pub(super) mod lost_shares;
 pub(super) mod shares;
 mod stacks;
 mod start;
+pub(crate) mod volumes;
 
 use self::shares::{Share, tag};
 use crate::calls::spec_of;
@@ -67,8 +69,8 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
     let mirrored: Vec<Object> =
         systems.iter().filter(|system| system.runtime.mirror.is_some()).filter(is_paired).cloned().collect();
     systems.retain(|system| system.spec["node"] == node.as_str());
-    let has_target = on.is_some();
-    let mut found = find_copies(&acp, vec![node.clone()], &systems, on).await?;
+    let (has_target, is_whole) = (on.is_some(), filter.is_none());
+    let mut found = find_copies(&acp, vec![node.clone()], &systems, on.clone()).await?;
     if !acp.nodes().offline().await.contains(&node) {
         return Err(Failure::precondition(format!(
             "node {node} is not known to be offline; to move its systems without losing data: acpctl node drain {node}; to see what a \
@@ -85,8 +87,19 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
         )));
     }
     super::recover_mirrors::add_steps(&acp, &node, &mirrored, &mut plan, &mut steps).await?;
-    let objects =
-        add_steps(&Copies::new(&acp, None).await?, &mut found, (&systems, no_start), &mut plan, &mut steps).await?;
+    let copies = Copies::new(&acp, None).await?;
+    let objects = add_steps(&copies, &mut found, (&systems, no_start), &mut plan, &mut steps).await?;
+    let targets = match on {
+        Some(on) => vec![on],
+        None => servers(&acp, found.systems.iter().find_map(|row| row.target.as_ref())).await?,
+    };
+    let loss = volumes::Loss { node: &node, former_name: node.as_str(), pool: None, targets: &targets };
+    if is_whole {
+        steps.extend(volumes::plan(&copies, &loss, &mut plan).await?);
+    } else if !volumes::plan(&copies, &loss, &mut Plan::default()).await?.is_empty() {
+        plan.warnings
+            .push(format!("the detached volumes of {node} are left out; to restore them: acpctl recover node {node}"));
+    }
     let status = acp.call::<GetStatus>("cluster", Empty {}).await?;
     plan.warnings.extend(
         (!status.degraded.is_empty()).then(|| format!("there is no quorum, so {} becomes the only voter", status.node)),
@@ -100,6 +113,15 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
     }));
     let plan = plan.with_details::<RecoverNode>(&found).without_checking("the data in the copies");
     Ok(Procedure { verb: "node-recover", object: (Kind::Node, node.to_string()), objects, steps, undone: None, plan })
+}
+
+/// Lists the servers that are online, beginning with the preferred one.
+pub(super) async fn servers(acp: &Connection, preferred: Option<&Name>) -> Result<Vec<Name>, Failure> {
+    let (nodes, offline) = (acp.objects().list(Kind::Node, Vec::new()).await?, acp.nodes().offline().await);
+    let servers = nodes.iter().filter(|node| !node.runtime.is_witness).filter_map(|node| node.name.parse().ok());
+    let mut online: Vec<Name> = servers.filter(|node| !offline.contains(node)).collect();
+    online.sort_by_key(|node| Some(node) != preferred);
+    Ok(online)
 }
 
 pub(super) async fn find_copies(
@@ -137,14 +159,15 @@ pub(super) async fn add_steps(
     let mut stacks = stacks::plan(copies.acp, &found.systems, systems, plan).await?;
     let share_objects: Vec<Object> = shares.into_iter().map(|share| share.object).collect();
     let (mut objects, mut front, mut waiting) = (Vec::new(), steps.len(), Vec::new());
-    for (at, system, lost, Sources { backups, data, around, effects }) in all {
+    for (at, system, lost, Sources { backups, data, around, lost_shares, effects }) in all {
         let row = found.systems[at].clone();
         plan.effects.extend(row.target.is_some().then(|| format!("system {} {}", row.name, describe(&row))));
         plan.effects.extend(effects);
         objects.push(system.uid);
         let after = awaited(&specs[&row.name], &found.systems);
         let (stack, is_waiting) = (stacks.remove(&row.name), row.start && !after.is_empty());
-        let recovery = Recovery { system: system.uid, lost, row, backups, data, around, after, stack: None };
+        let recovery =
+            Recovery { system: system.uid, lost, row, backups, data, around, lost_shares, after, stack: None };
         let without_start =
             Recovery { row: RecoveredSystem { start: false, ..recovery.row.clone() }, ..recovery.clone() };
         // Its disks have to be there before another container starts with one of them.
@@ -166,6 +189,7 @@ struct Sources {
     backups: Vec<Source>,
     data: Vec<Source>,
     around: Vec<Source>,
+    lost_shares: Vec<Name>,
     /// Sentences of the plan about its images and shares.
     effects: Vec<String>,
 }
@@ -208,7 +232,7 @@ async fn sources(
         }
     }
     let effects = data.iter().map(|one| format!("{} is restored for it", one.path())).collect();
-    let mut found = Sources { backups, data, around: Vec::new(), effects };
+    let mut found = Sources { backups, data, effects, ..Sources::default() };
     let mut sorted: Vec<&Share> = shares.iter().collect();
     // A directory comes before the paths below it.
     sorted.sort_by_key(|share| &share.spec.path);
@@ -228,16 +252,14 @@ impl Sources {
         let (name, path) = (&share.object.name, share.spec.path.as_ref());
         match source {
             Some(source) => {
-                let place = path.map(|path| format!(" at {path}")).unwrap_or_default();
+                let place = path.map(|path| format!(" at {path}, unless NFS or SMB provides it")).unwrap_or_default();
                 self.effects.push(format!("{} is restored for it{place}", source.path()));
                 self.data.push(source);
             }
             None if tag(&share.object, NO_BACKUP).is_none() => {
                 row.start = false;
-                row.problem = format!(
-                    "it stays off, because share {name} has no backup; when its files are back: acpctl start {}",
-                    row.name
-                );
+                row.problem = lost_shares::without_backup(name, path.is_none(), &row.name);
+                self.lost_shares.extend(name.parse::<Name>().ok().filter(|_name| path.is_none()));
             }
             None => self.effects.push(match path {
                 Some(path) => format!("share {name} has no backup, so it only starts if its new node has {path}"),
@@ -266,6 +288,9 @@ pub(crate) struct Recovery {
     /// Backups of the directories that contain its shares. They are only restored while they are empty, so they come first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     around: Vec<Source>,
+    /// Its shares in pools that have no backup.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lost_shares: Vec<Name>,
     /// Its dependencies that this recovery starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     after: Vec<Name>,
@@ -307,6 +332,9 @@ impl Recovery {
 
     /// Restores the images and shares of the system. If the target has other files in a share, the system gets a new share.
     async fn restore_data(&self, calls: &StepCalls<'_>, target: &Name) -> Result<(), Failure> {
+        for share in &self.lost_shares {
+            lost_shares::mark(calls, share).await?;
+        }
         for source in &self.around {
             match Share::read(&calls.acp, &source.name).await?.restore(calls, source, &self.lost, target).await {
                 Err(failure) if failure.code == Code::AlreadyExists => {}
@@ -434,12 +462,11 @@ pub(crate) fn finish(calls: &StepCalls<'_>, next: &str) -> Result<(), Failure> {
     }
     let (done, all) = (recovered.len(), recovered.len() + failed.len());
     let has = |prefix: &str| recovered.iter().chain(&failed).any(|line| line.starts_with(prefix));
-    let noun = match (has("share/") || has("image/"), has("stack/")) {
-        (true, true) => "systems, stacks, shares and images",
-        (true, false) => "systems, shares and images",
-        (false, true) => "systems and stacks",
-        (false, false) => "systems",
-    };
+    let has_data = has("share/") || has("image/");
+    let others = [("stacks", has("stack/")), ("volumes", has("volume/")), ("shares", has_data), ("images", has_data)];
+    let mut others: Vec<&str> = others.into_iter().filter_map(|(noun, is_there)| is_there.then_some(noun)).collect();
+    let last = others.pop().map(|noun| format!(" and {noun}")).unwrap_or_default();
+    let noun = [&["systems"], &others[..]].concat().join(", ") + &last;
     let text = format!("{done} of {all} {noun} are back; the others are not:\n  {}\n{next}", failed.join("\n  "));
     Err(Failure { retry: Retry::Never, ..Failure::precondition(text) })
 }

@@ -30,6 +30,7 @@ use self::steps::{PoolStep, PoolUser};
 use super::{
     Procedure,
     copies::{Copies, Source},
+    recover::{lost_shares, volumes},
 };
 use crate::{
     calls::{STORAGE, optional, spec_of, to_name},
@@ -56,6 +57,9 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverPoolRequest) -> Res
         for share in survey.shares.keys().cloned().collect::<Vec<_>>() {
             survey.add_share(node, &share).await?;
         }
+        let targets = std::slice::from_ref(node);
+        let loss = volumes::Loss { node, former_name: node.as_str(), pool: Some(&name), targets };
+        survey.volumes.extend(volumes::plan(&survey.copies, &loss, &mut survey.plan).await?);
     }
     for system in acp.systems().list().await? {
         let spec = spec_of(&system)?;
@@ -117,6 +121,10 @@ struct Survey<'a> {
     replicas: Vec<ReplicaStatus>,
     plan: Plan,
     resets: Vec<PoolStep>,
+    /// Shares with which no system may start until their files are back.
+    lost_shares: BTreeSet<Name>,
+    /// Restores of detached volumes.
+    volumes: Vec<Step>,
     /// Backups of shares and images, by their paths and nodes.
     data: BTreeMap<(String, Name), Source>,
     systems: Vec<AffectedSystem>,
@@ -131,8 +139,8 @@ impl<'a> Survey<'a> {
         });
         let shares = shares.collect();
         let replicas = objects.list(Kind::Replica, Vec::new()).await?.iter().filter_map(Object::status_as).collect();
-        let (plan, resets, data, systems) = Default::default();
-        Ok(Self { copies, pool, is_shared, shares, replicas, plan, resets, data, systems })
+        let (plan, resets, lost_shares, volumes, data, systems) = Default::default();
+        Ok(Self { copies, pool, is_shared, shares, replicas, plan, resets, lost_shares, volumes, data, systems })
     }
 
     /// Adds the files of a share on a node. Returns whether they are lost, although the share should have had a backup.
@@ -196,11 +204,14 @@ impl<'a> Survey<'a> {
             false => self.choose_backup(system, &spec.node).await?,
         };
         for share in &shares {
-            if self.add_share(&spec.node, share).await? && problem.is_empty() {
-                problem = format!(
-                    "it stays off, because share {share} has no backup; when its files are back: acpctl start {name}"
-                );
+            let lacks_backup = self.add_share(&spec.node, share).await?;
+            if lacks_backup && problem.is_empty() {
+                problem = lost_shares::without_backup(share.as_str(), true, &name);
             }
+            // Its restore can fail.
+            let had_files =
+                self.data.values().any(|it| it.kind == BackupKind::Share && it.name == *share && !it.is_empty);
+            self.lost_shares.extend((has_failed && (lacks_backup || had_files)).then(|| share.clone()));
         }
         // An earlier recovery has stopped it.
         let has_run = !has_failed && backup.as_ref().is_some_and(|backup| backup.was_running);
@@ -244,7 +255,8 @@ impl<'a> Survey<'a> {
     }
 
     fn finish(self, no_start: bool, advice: String) -> Procedure {
-        let Self { pool, mut plan, resets: mut steps, data, mut systems, .. } = self;
+        let Self { pool, mut plan, resets: mut steps, lost_shares, volumes, data, mut systems, .. } = self;
+        steps.extend(lost_shares.into_iter().map(PoolStep::MarkLost));
         steps.extend(systems.iter().map(|one| PoolStep::Stop(one.user.clone())));
         for ((path, node), source) in data {
             plan.effects.push(format!("{path} gets the data of {} on {node}", WallTime(source.taken_ms)));
@@ -265,7 +277,7 @@ impl<'a> Survey<'a> {
             });
         }
         steps.extend(start_order(&systems).into_iter().map(PoolStep::Start));
-        let mut steps: Vec<Step> = steps.into_iter().map(Step::RecoverPool).collect();
+        let mut steps: Vec<Step> = steps.into_iter().map(Step::RecoverPool).chain(volumes).collect();
         steps.extend((!steps.is_empty()).then_some(Step::FinishRecovery(advice)));
         let objects = systems.iter().map(|one| one.user.system).collect();
         let details = RecoveryPlan { systems: systems.into_iter().map(|one| one.row).collect() };

@@ -19,7 +19,7 @@ use acp_wire_model::{
     Kind, Object,
     notes::NOTES,
     object::Facet,
-    repository::{BackupKind, LOST_AFTER, LOST_SITE},
+    repository::{BackupKind, LOST_AFTER, LOST_COPY, LOST_SITE, second_copy_patch},
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -63,9 +63,20 @@ pub(crate) async fn prepare(
         plan.effects.push(format!("{} is restored on {}", rest.source.path(), rest.target));
         steps.push(Step::RestoreRest(rest));
     }
+    for (node, name) in lost.iter().zip(&names) {
+        let former_name = &recover::shares::tag(node, LOST_SITE).unwrap_or_default();
+        let targets = &recover::servers(&acp, former_name.parse().ok().as_ref()).await?;
+        let loss = recover::volumes::Loss { node: name, former_name, pool: None, targets };
+        steps.extend(recover::volumes::plan(&copies, &loss, &mut plan).await?);
+    }
     if !lost.is_empty() {
         let next = "repeat the command to continue; to give up what is left on a node: acpctl node remove NODE --force";
-        steps.extend([Step::RemoveLostNodes(names), Step::FinishRecovery(next.to_owned())]);
+        steps.push(Step::RemoveLostNodes(names));
+        for system in systems.iter().filter(|system| recover::shares::tag(system, LOST_COPY).is_some()) {
+            plan.effects.push(format!("{} gets its second copy again, if another host can take it", system.name));
+            steps.push(Step::RecoverMirror(to_name(&system.name)?));
+        }
+        steps.push(Step::FinishRecovery(next.to_owned()));
     }
     let plan = plan.with_details::<RecoverSite>(&found).without_checking("the data in the copies");
     Ok(Procedure { verb: "site-recover", object: (Kind::Node, here.to_string()), objects, steps, undone: None, plan })
@@ -197,6 +208,22 @@ impl Rest {
         }
         Ok(())
     }
+}
+
+/// Gives a recovered system its second copy. If no host can take it, the system keeps its tag, which `health` reports.
+pub(crate) async fn add_second_copy(calls: &StepCalls<'_>, name: &Name) -> Result<(), Failure> {
+    let Some(result) = calls.run.output("recovered")[name.as_str()].as_str().map(str::to_owned) else { return Ok(()) };
+    let added = async {
+        let uid = calls.acp.objects().get_consistent(Kind::System, name.as_str()).await?.uid;
+        calls.acp.objects().change(Kind::System, uid, second_copy_patch(), None).await
+    };
+    let remark = match added.await {
+        Ok(_written) => "its second copy is being created".to_owned(),
+        Err(failure) if failure.code == Code::Cancelled => return Err(failure),
+        Err(failure) => format!("it has one copy: {}", failure.message),
+    };
+    recover::record(calls, name.as_str(), Ok(format!("{result}; {remark}")));
+    Ok(())
 }
 
 /// Removes the old nodes without systems. All stay if something else has failed, so that the same command finds it again.

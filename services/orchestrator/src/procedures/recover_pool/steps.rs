@@ -14,7 +14,7 @@ use crate::{
     calls::{STORAGE, StepCalls},
     procedures::{
         copies::{Source, run_job},
-        recover::record,
+        recover::{lost_shares, record},
     },
 };
 
@@ -39,6 +39,8 @@ pub(crate) enum PoolStep {
         pool: Name,
         node: Name,
     },
+    /// Keeps systems from starting with a share that is empty now.
+    MarkLost(Name),
     Stop(PoolUser),
     /// Restores a share or an image.
     RestoreData {
@@ -58,6 +60,7 @@ impl fmt::Display for PoolStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Reset { node, .. } => write!(f, "begin empty on {node}"),
+            Self::MarkLost(share) => write!(f, "mark share/{share} as lost"),
             Self::Stop(user) => write!(f, "stop {}", user.name),
             Self::RestoreData { source, .. } => write!(f, "recover {}", source.path()),
             Self::RestoreDisks { user, .. } => write!(f, "recover {}", user.name),
@@ -75,6 +78,7 @@ impl PoolStep {
                 storage.call::<ResetPool>(PoolRequest { name: pool.clone() }).await?;
                 return Ok(());
             }
+            Self::MarkLost(share) => return lost_shares::mark(calls, share).await,
             Self::Stop(user) => match calls.stop(user.system).await {
                 Ok(()) => return Ok(()),
                 Err(failure) => (user.name.to_string(), Err(failure.context("it was not stopped"))),
