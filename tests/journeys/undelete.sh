@@ -1,5 +1,5 @@
 #!/bin/bash
-# A Debian server that OpenTofu has destroyed comes back with its files, host key and TPM. A full pool purges the bin.
+# A Debian server that OpenTofu has destroyed comes back with its files, host key and TPM. A full pool keeps the bin.
 # packages: jq openssh-client e2fsprogs
 # fixtures: cloud-disk
 # programs: terraform-provider-acp
@@ -168,16 +168,19 @@ run is_healthy
 run acpctl stop web web-old --force
 
 step "A small pool has a system and a volume in the recycle bin"
-# write NAME MIB: starts a guest that writes this much to a disk in the small pool, and waits for the result.
-write() {
+# start_writer NAME MIB: starts a guest that writes this much to a disk in the small pool.
+start_writer() {
     printf '#!/bin/sh\ndd if=/dev/urandom of=/dev/vdb bs=1M count=%s conv=fsync\necho "dd ended with $?"\n' "$2" >"$1.sh"
     run acpctl run demo "$1" --disk data,pool=small,size=256MiB --user-data "$work/$1.sh"
+}
+wait_for_writer() {
     eventually prints 'dd ended with' acpctl logs "$1" >/dev/null
     run prints 'dd ended with 0' acpctl logs "$1"
 }
 install -d -o "$(stat --format %u lab/n1/state/storage)" small/pool
 run acpctl pool create small --source "$work/small/pool" --reserve 32MiB
-write oldest 160
+start_writer oldest 160
+wait_for_writer oldest
 run acpctl delete oldest --force
 head --bytes 16M /dev/urandom >newest
 qemu-img convert -O qcow2 newest newest.qcow2
@@ -186,13 +189,16 @@ run acpctl volume delete small/newest
 run is_in_bin oldest
 run is_healthy
 
-step "A guest writes more than is free: the oldest entry goes, and no write fails"
+step "A guest writes more than is free: it is paused, the bin stays, and health names its space"
 run test "$(df --block-size 1M --output=avail small | tail -n 1)" -lt 220
-write writer 220
-run not is_in_bin oldest
-run prints 'purged system oldest early, because pool small is nearly full' acpctl event list
-eventually prints 'small.*purged the recycle bin early' acpctl health
-eventually prints 'small.*purged the recycle bin early' acpctl alarm list
+start_writer writer 220
+eventually prints 'small.*recycle bin holds.*acpctl trash purge' acpctl health
+eventually prints 'writer.*paused' acpctl list
+run is_in_bin oldest
+
+step "After a purge, the guest continues, and no write has failed"
+run acpctl --yes trash purge oldest
+wait_for_writer writer
 
 step "The newer entry is still there"
 run acpctl undelete small/newest

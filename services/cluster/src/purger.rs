@@ -4,50 +4,23 @@
 
 use std::time::Duration;
 
-use acp_base::{Failure, Name, WallTime};
-use acp_core_cdb::{LowPool, Spec, next_purge};
+use acp_base::{Failure, WallTime};
+use acp_core_cdb::next_purge;
 use acp_io_daemon::{every, wall_now};
-use acp_wire_model::{Kind, object::Facet, pool::PoolStatus};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::{failover::order, service::Handle, upgrade::Upgrader};
+use crate::{failover::order, upgrade::Upgrader};
 
-/// Interval at which the recycle bin is looked at. A guest can fill the reserve of a pool within seconds.
+/// Interval at which the recycle bin is looked at.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Interval at which the usage of projects is measured.
 const USAGE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Time after the end of a purge in which a pool may still report its old free space.
-const SETTLING: Duration = Duration::from_secs(3);
-
-/// Age from which the status of a pool no longer counts.
-const STATUS_AGE_MAX: Duration = Duration::from_secs(90);
-
 /// Difference between the two clocks that counts as a jump, and the time after one in which nothing expires.
 const JUMP_MIN: Duration = Duration::from_secs(60);
 const AFTER_JUMP: Duration = Duration::from_secs(3_600);
-
-/// Returns the pools that lack space, with their names.
-pub(crate) async fn low_pools(database: &Handle) -> Result<Vec<(Name, LowPool)>, Failure> {
-    let (now, mut low) = (acp_io_daemon::boot_now(), Vec::new());
-    for view in database.list(vec![Kind::Pool]).await?.0 {
-        let Some(record) = &view.record else { continue };
-        let is_shared = matches!(&record.spec, Spec::Pool(spec) if spec.shared);
-        for slot in
-            view.slots.iter().filter(|slot| slot.facet == Facet::Status && now.since(slot.stood) < STATUS_AGE_MAX)
-        {
-            let node = slot.reporter.split_once('@').and_then(|(_service, node)| node.parse::<Name>().ok());
-            if node.is_some()
-                && serde_json::from_value(slot.data.to_value()).is_ok_and(|status: PoolStatus| status.is_low)
-            {
-                low.push((record.name.clone(), LowPool { pool: view.uid, node: node.filter(|_| !is_shared) }));
-            }
-        }
-    }
-    Ok(low)
-}
 
 /// Notices when the wall clock jumps.
 #[derive(Debug, Default)]
@@ -72,11 +45,11 @@ impl ClockWatch {
 /// Runs until the daemon is drained.
 pub(crate) async fn run(leader: Upgrader, drain: CancellationToken) {
     let mut period = every(PERIOD);
-    let (mut clock, mut last_purge, mut tick) = (ClockWatch::default(), None, Instant::now());
+    let (mut clock, mut tick) = (ClockWatch::default(), Instant::now());
     let rounds = async {
         loop {
             period.tick().await;
-            if let Err(failure) = round(&leader, &mut clock, &mut last_purge).await {
+            if let Err(failure) = round(&leader, &mut clock).await {
                 tracing::debug!(%failure, "cannot purge the recycle bin yet");
             }
             if tick.elapsed() >= USAGE_PERIOD {
@@ -93,24 +66,13 @@ pub(crate) async fn run(leader: Upgrader, drain: CancellationToken) {
     drain.run_until_cancelled(rounds).await;
 }
 
-/// Begins at most one purge. `last_purge` is the time at which the bin last became smaller, with its length.
-async fn round(
-    leader: &Upgrader,
-    clock: &mut ClockWatch,
-    last_purge: &mut Option<(Instant, usize)>,
-) -> Result<(), Failure> {
+/// Begins at most one purge.
+async fn round(leader: &Upgrader, clock: &mut ClockWatch) -> Result<(), Failure> {
     let node = &leader.node;
     let (entries, last_entry) = node.database.look(|state| (state.trash(), state.time())).await?;
     let (now, wall) = (Instant::now(), wall_now());
     let may_expire = clock.is_steady(now, wall, last_entry);
-    let shrunk = last_purge.filter(|(_at, length)| entries.len() >= *length).map_or(now, |(at, _length)| at);
-    *last_purge = Some((shrunk, entries.len()));
-    if entries.is_empty() {
-        return Ok(());
-    }
-    let low = if now - shrunk < SETTLING { Vec::new() } else { low_pools(&node.database).await? };
-    let low: Vec<_> = low.into_iter().map(|(_name, low)| low).collect();
-    let Some(action) = next_purge(&entries, &low, wall, may_expire) else { return Ok(()) };
+    let Some(action) = next_purge(&entries, wall, may_expire) else { return Ok(()) };
     if !leader.leads().await {
         return Ok(());
     }

@@ -1,5 +1,4 @@
-//! Housekeeping for projects, while this node leads the log: records the space that no spec has, limits the recycle bin to the
-//! quota, and deletes old proposals.
+//! Housekeeping for projects, while this node leads the log: records the space that no spec has, and deletes old proposals.
 
 use std::collections::BTreeMap;
 
@@ -95,13 +94,6 @@ fn due(state: &State, views: &[View], now_ms: u64) -> Vec<Action> {
             volumes,
             is_measured: true,
         }));
-        if quota.is_some_and(|quota| state.usage(name.as_str()).deleted_bytes > quota) {
-            let mut own = bin.iter().filter(|entry| match entry.volume {
-                Some(_) => known.contains_key(&entry.name),
-                None => state.project_of(&entry.name) == name.as_str(),
-            });
-            due.extend(own.next().filter(|oldest| !oldest.deletion.is_purging).map(|oldest| oldest.purge(None)));
-        }
     }
     due
 }

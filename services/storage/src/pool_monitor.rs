@@ -59,9 +59,6 @@ const JOIN_PATIENCE: Duration = Duration::from_secs(120);
 /// Interval of the checks whether it has joined.
 const START_POLL: Duration = Duration::from_millis(250);
 
-/// Data that guests can write between two regular scans.
-const WRITTEN_BETWEEN_SCANS: acp_base::ByteSize = acp_base::ByteSize::mib(16 * 1024);
-
 /// Requests scans from a monitor.
 #[derive(Clone, Debug)]
 pub(crate) struct PoolMonitorHandle(mpsc::Sender<oneshot::Sender<()>>, mpsc::Sender<ResetReply>);
@@ -174,7 +171,7 @@ impl PoolMonitor {
             }
             let looked = self.look(&mut is_spawned, helper.as_mut()).await;
             let interval = match &looked {
-                Ok(scan) if scan.stats.free_bytes == 0 || self.may_purge_soon(scan) || self.is_new(&mut first) => {
+                Ok(scan) if scan.stats.free_bytes == 0 || self.is_new(&mut first) => {
                     SHORT_INTERVAL.min(self.config.scan_interval())
                 }
                 Ok(_) => self.config.scan_interval(),
@@ -248,12 +245,6 @@ impl PoolMonitor {
         Some(if scan.is_full { 0 } else { scan.stats.free_bytes + local.kept.reserve_bytes.0 })
     }
 
-    /// Returns whether guests could fill the pool before the next regular scan, while its recycle bin could make room.
-    fn may_purge_soon(&self, scan: &ScanReply) -> bool {
-        let has_trash = self.view.borrow().pools.get(&id(self.pool.uid)).is_some_and(|pool| pool.deleted.bytes > 0);
-        has_trash && scan.stats.free_bytes < WRITTEN_BETWEEN_SCANS.0
-    }
-
     /// Returns whether the shared pool is so new that reports of the other nodes may still be missing.
     fn is_new(&self, first: &mut Option<Instant>) -> bool {
         self.pool.shared && first.get_or_insert_with(Instant::now).elapsed() <= SHORT_INTERVAL * 2
@@ -287,10 +278,8 @@ impl PoolMonitor {
         }
         let worker = self.context.client.instance(template(self.pool.driver), &self.pool.uid.simple());
         let reserved = self.view.borrow().reserved_in(self.pool.uid);
-        let has_trash =
-            self.view.borrow().pools.get(&id(self.pool.uid)).is_some_and(|pool| !pool.deleted.volumes.is_empty());
         let thin_free_bytes = thin.as_ref().map(|thin| thin.free_bytes).or_else(|| self.space_below_mirror());
-        let request = ScanRequest { thin_free_bytes, reserved, has_trash };
+        let request = ScanRequest { thin_free_bytes, reserved, ..ScanRequest::default() };
         let scanned = worker.deadline(self.config.scan_limit(self.pool.driver)).call::<Scan>(request).await;
         let failure = match scanned {
             Ok(scan) => {

@@ -43,16 +43,7 @@ fn pending(view: &View) -> Vec<(Uid, Name)> {
 /// Completes the purges in the log, until the daemon shuts down.
 pub(crate) async fn run(api: Api) {
     let (mut rounds, mut view) = (api.context.reconciler("purged volumes", Pace::every(RETRY_PAUSE)), api.watch());
-    let mut with_trash = std::collections::BTreeSet::new();
     while rounds.due_for(&mut view).await {
-        // A worker learns with its next scan that it has to leave room for the bin, or no longer.
-        let pools = |view: &View| {
-            view.pools.values().filter(|pool| !pool.deleted.volumes.is_empty()).map(|pool| pool.uid).collect()
-        };
-        let before = std::mem::replace(&mut with_trash, api.look(pools));
-        for pool in before.symmetric_difference(&with_trash) {
-            api.changed(&id(*pool)).await;
-        }
         let mut result = Ok(());
         for (pool, volume) in api.look(pending) {
             result = result
@@ -126,6 +117,9 @@ pub(crate) async fn check_tpm_erasable(api: &Api, pool: &Name, volume: &Name) ->
 pub(crate) fn space_hint(trash_bytes: u64) -> String {
     match trash_bytes {
         0 => String::new(),
-        _ => format!("; the recycle bin holds {} there: acpctl trash list", ByteSize(trash_bytes)),
+        _ => format!(
+            "; the recycle bin holds {} there (acpctl trash list); to free that: acpctl trash purge NAME",
+            ByteSize(trash_bytes)
+        ),
     }
 }

@@ -232,11 +232,10 @@ fn writer(world: &World) -> Result<()> {
     run(world, "show victim-test; --yes delete victim-test --purge")?;
     world.node.acpctl(&["--yes", "delete", "aside", "--force", "--purge"])?;
 
-    // A new disk does not take the space below which the bin is purged.
+    // A pool that is nearly full takes deletions too, and keeps them in the bin.
     let free =
         world.node.json(&["pool", "show", "default"])?["stats"]["free_bytes"].as_u64().context("no stats")? >> 20;
-    run(world, &format!("pool create narrow --reserve {}M; volume create narrow/precious --size 1M", free * 45 / 100))?;
+    run(world, &format!("pool create narrow --reserve {}M; volume create narrow/precious --size 1M", free * 60 / 100))?;
     writer("volume delete narrow/precious", 0, &[])?;
-    writer("volume create narrow/hog --size 1M", 5, &["the recycle bin holds"])?;
     run(world, "--yes trash purge narrow/precious; --yes pool delete narrow; --yes key revoke careless")
 }

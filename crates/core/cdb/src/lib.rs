@@ -52,8 +52,7 @@ pub use slots::{PendingSlots, Publication, RemoteSlot, RemoteValue, SlotId, Slot
 pub use snapshot::{Image, SnapshotError};
 pub use spec::{Nodes, Spec};
 pub use state::{
-    Effect, EntryEffects, FailoverState, GUEST_NOTE, Identity, LeaseRecord, LowPool, NewSite, Outcome, PastChange,
-    Preview, Record, Reservation, Reversal, State, TrashEntry, WriterLimits, caller_of, check_keep, next_purge,
-    volume_suffixes,
+    Effect, EntryEffects, FailoverState, GUEST_NOTE, Identity, LeaseRecord, NewSite, Outcome, PastChange, Preview,
+    Record, Reservation, Reversal, State, TrashEntry, WriterLimits, caller_of, check_keep, next_purge, volume_suffixes,
 };
 pub use view::{RenderedView, SlotRecord, SlotView, View};

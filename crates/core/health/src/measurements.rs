@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use acp_base::{BootInstant, Name, Uid, WallTime};
+use acp_base::{BootInstant, ByteSize, Name, Uid, WallTime};
 use acp_wire_api::{
     cluster::{FloatingSystem, Misfit},
     hub::{Key, Role},
@@ -24,6 +24,8 @@ pub struct Measurements {
     pub(crate) taken: Option<(Name, BootInstant)>,
     /// Used space of each pool on each of its nodes, in percent.
     pub(crate) pools: BTreeMap<(Uid, Name), f64>,
+    /// Space of the recycle bin in each pool on each of its nodes, if it has any.
+    pub(crate) trash: BTreeMap<(Uid, Name), ByteSize>,
     /// Days until a pool is full on a node, if its usage grows.
     pub(crate) forecasts: BTreeMap<(Uid, Name), u32>,
     /// Memory of each node that is available for new systems, in percent.
@@ -75,6 +77,8 @@ impl Measurements {
                     if let Some(free) = percent(number("free_bytes"), number("capacity_bytes")) {
                         self.pools.insert((object.uid, node.clone()), 100.0 - free);
                     }
+                    let trash = slot.data["trash_bytes"].as_u64().filter(|bytes| *bytes > 0);
+                    self.trash.extend(trash.map(|bytes| ((object.uid, node.clone()), ByteSize(bytes))));
                 }
                 (Kind::System, Facet::Stats) => {
                     let links = slot.data["links"]

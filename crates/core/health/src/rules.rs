@@ -213,7 +213,6 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(killed::killed(wall, known));
     found.extend(outcomes::no_address(known).chain(outcomes::emulated(known)));
     found.extend(outcomes::host_network(known).chain(outcomes::misfits(known)));
-    found.extend(pools::purged(wall, known));
     found.extend(outages::unserved(known).into_iter().chain(outages::left_off(known)));
     found.extend(outages::closed(known));
     found.extend(placement::misplaced(known));

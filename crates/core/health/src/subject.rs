@@ -73,8 +73,6 @@ pub struct Subject {
     pub(crate) killed: Option<Box<Kill>>,
     /// Why KVM does not work, if the object is a node that should have it.
     pub(crate) kvm_problem: Option<Box<str>>,
-    /// Time of the last early purge of the recycle bin, if the object is a pool.
-    pub(crate) purged_early_ms: Option<u64>,
     /// The spec, if the object is an upgrade.
     pub(crate) upgrade: Option<Box<UpgradeSpec>>,
     pub(crate) system: Option<Box<SystemFacts>>,
@@ -189,7 +187,6 @@ impl Subject {
                 .find(|slot| slot.data["is_kvm_broken"] == true)
                 .and_then(|slot| slot.data["accelerator_reason"].as_str())
                 .map(Box::from),
-            purged_early_ms: object.runtime.purged_early_ms,
             upgrade: (object.kind == Kind::Upgrade).then(|| object.spec_as().ok()).flatten(),
             system: SystemFacts::of(object).map(Box::new),
             failed_job,

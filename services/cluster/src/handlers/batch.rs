@@ -302,7 +302,7 @@ impl App {
     }
 }
 
-/// Refuses changes that overfill the recycle bin of a project, which would purge its oldest entry.
+/// Refuses changes that overfill the recycle bin of a project.
 fn keeps_bin(Batch { before, state, .. }: &Batch) -> Result<(), Failure> {
     let is_full = |project: &&str| {
         let quota = state.project(project).and_then(|spec| spec.disk_bytes);

@@ -87,7 +87,7 @@ pub(super) async fn undelete(app: Arc<App>, call: Call<Undelete>) -> Result<Prep
 
 pub(super) async fn purge(app: Arc<App>, call: Call<PurgeTrash>) -> Result<PreparedCall<PurgeTrashReply>, Failure> {
     let entry = app.find_in_trash(call.request.name.clone()).await?;
-    let (action, uid) = (entry.purge(None), entry.uid);
+    let (action, uid) = (entry.purge(), entry.uid);
     let plan = if call.context.is_plan { app.plan_deletion(action.clone()).await? } else { Plan::default() };
     Ok(PreparedCall::new(plan, async move {
         app.propose(&call, &action).await?;
@@ -174,8 +174,8 @@ impl App {
         Ok((uid(Kind::Pool, &status.pool).await?, VolumeKey { node, name: status.volume }))
     }
 
-    /// Refuses to move something to the recycle bin that could not stay there, and a system that runs. The hypervisor stops
-    /// a system itself, after this check.
+    /// Refuses to move a system that runs to the recycle bin, and anything that its project has no room for there. The hypervisor
+    /// stops a system itself, after this check.
     pub(super) async fn check_trash(&self, caller: Option<&Caller>, action: &Action) -> Result<(), Failure> {
         let Action::Deletion { kind, uid, volume, change: DeletionChange::Trash } = action else { return Ok(()) };
         let (asked, volume) = (action.clone(), volume.clone());
@@ -190,15 +190,7 @@ impl App {
                 "cannot delete system {name}: it is running; stop it: acpctl stop {name}"
             )));
         }
-        let low = crate::purger::low_pools(&self.database).await?;
-        let Some((pool, _low)) = low.iter().find(|(_name, low)| low.holds(&entry) && !entry.deletion.is_purging) else {
-            return Ok(());
-        };
-        let kind = if *kind == Kind::System { Kind::System } else { Kind::Volume };
-        Err(Failure::precondition(format!(
-            "cannot move {kind} {name} to the recycle bin: pool {pool} is nearly full, and would purge it at once; to delete its \
-             data, an admin can add --purge"
-        )))
+        Ok(self.database.look(move |state| state.check_room_in_bin(&entry)).await??)
     }
 
     /// Refuses a user's deletion or rename that would break a stack, or the work of a job.

@@ -1,6 +1,6 @@
 //! Lists the recycle bin, and decides which entry is purged next.
 
-use acp_base::{Code, Name, Uid, WallTime};
+use acp_base::{ByteSize, Code, Name, Uid, WallTime};
 use acp_wire_model::{
     Kind,
     deletion::{Deletion, DeletionChange, VolumeKey},
@@ -9,9 +9,6 @@ use acp_wire_model::{
 
 use super::{Record, State};
 use crate::{Refusal, Spec};
-
-/// Time after which a purge that has not ended no longer delays the next one, in milliseconds. Its node may be offline.
-const PURGE_PATIENCE_MS: u64 = 60_000;
 
 /// Minimum length of the end of an ID that selects an entry.
 const ID_DIGITS_MIN: usize = 6;
@@ -35,22 +32,6 @@ pub struct TrashEntry {
     pub deletion: Deletion,
 }
 
-/// A pool in which less than twice the reserve is free.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LowPool {
-    /// ID of the pool.
-    pub pool: Uid,
-    /// The node on which that is so; `None` for a shared pool.
-    pub node: Option<Name>,
-}
-
-impl LowPool {
-    /// Whether an entry has data in this pool.
-    pub fn holds(&self, entry: &TrashEntry) -> bool {
-        entry.pools.contains(&self.pool) && (self.node.is_none() || self.node == entry.node)
-    }
-}
-
 impl TrashEntry {
     /// Returns the log entry that makes this change.
     pub fn action(&self, change: DeletionChange) -> Action {
@@ -61,8 +42,8 @@ impl TrashEntry {
     }
 
     /// Returns the log entry that begins its purge.
-    pub fn purge(&self, full_pool: Option<Uid>) -> Action {
-        self.action(DeletionChange::Purge { full_pool, is_from_bin: true })
+    pub fn purge(&self) -> Action {
+        self.action(DeletionChange::Purge { full_pool: None, is_from_bin: true })
     }
 }
 
@@ -104,6 +85,27 @@ impl State {
         volumes.collect()
     }
 
+    /// Refuses a new entry while the bin holds more of its project than the disk quota. No entry is purged to make room.
+    ///
+    /// # Errors
+    /// `FailedPrecondition`, with the commands that make room.
+    pub fn check_room_in_bin(&self, entry: &TrashEntry) -> Result<(), Refusal> {
+        let project = match entry.volume {
+            Some(_) => self.project_names().find(|project| self.reserved_bytes(project, &entry.name) > 0),
+            None => Some(self.project_of(&entry.name)),
+        };
+        let Some(project) = project.filter(|_project| !entry.deletion.is_purging) else { return Ok(()) };
+        let held = ByteSize(self.usage(project).deleted_bytes);
+        match self.project(project).and_then(|spec| spec.disk_bytes).filter(|quota| held > *quota) {
+            None => Ok(()),
+            Some(quota) => Err(Refusal::precondition(format!(
+                "cannot move {} to the recycle bin: it holds {held} of project {project}, whose quota is {quota}; an admin can \
+                 make room (acpctl trash purge NAME), or delete the data with --purge",
+                entry.name
+            ))),
+        }
+    }
+
     /// Returns the newest entry with this name, or the entry whose ID ends with this text.
     ///
     /// # Errors
@@ -125,17 +127,8 @@ impl State {
     }
 }
 
-/// Returns the next purge: of the oldest entry in a pool that lacks space, or else of an entry whose time is over.
-/// `entries` begins with the oldest. Pools wait for each purge, because it may free enough.
-pub fn next_purge(entries: &[TrashEntry], low: &[LowPool], now: WallTime, may_expire: bool) -> Option<Action> {
-    let is_kept = |entry: &&TrashEntry| !entry.deletion.is_purging;
-    let is_ending =
-        |entry: &TrashEntry| entry.deletion.is_purging && now.0.abs_diff(entry.deletion.until_ms) < PURGE_PATIENCE_MS;
-    let for_space = low.iter().find_map(|pool| {
-        let mut held = entries.iter().filter(|entry| pool.holds(entry));
-        let is_waiting = held.clone().any(is_ending);
-        held.find(is_kept).filter(|_| !is_waiting).map(|oldest| oldest.purge(Some(pool.pool)))
-    });
-    let expired = || entries.iter().filter(is_kept).find(|entry| may_expire && entry.deletion.until_ms <= now.0);
-    for_space.or_else(|| Some(expired()?.purge(None)))
+/// Returns the purge of the first entry whose time is over. A lack of space purges nothing, because the user was told that time.
+pub fn next_purge(entries: &[TrashEntry], now: WallTime, may_expire: bool) -> Option<Action> {
+    let is_over = |entry: &&TrashEntry| !entry.deletion.is_purging && entry.deletion.until_ms <= now.0;
+    entries.iter().find(is_over).filter(|_entry| may_expire).map(TrashEntry::purge)
 }

@@ -66,6 +66,30 @@ fn a_project_has_its_own_hosts_ports_and_subnets() {
 }
 
 #[test]
+fn a_project_whose_bin_exceeds_its_quota_deletes_nothing_more_until_a_purge() {
+    let mut world = two_projects(json!({"disk_bytes": 100 << 20}));
+    let delete = |world: &mut World, system: &str| {
+        let made = world.create(Kind::System, &format!("{system}.shop"), disk(system)).expect("room");
+        let (uid, change) = (made.record.uid, DeletionChange::Trash);
+        let action = Action::Deletion { kind: Kind::System, uid, volume: None, change };
+        let after = world.state().preview(&action).expect("allowed").and_then(|preview| preview.after);
+        let entry = world.state().trash_of(&after.expect("it stays")).remove(0);
+        (entry, action)
+    };
+    for system in ["one", "two"] {
+        let (entry, action) = delete(&mut world, system);
+        world.state().check_room_in_bin(&entry).expect("room");
+        decided(world.order(action)).expect("deleted");
+    }
+    let (entry, _action) = delete(&mut world, "three");
+    refused(world.state().check_room_in_bin(&entry), "acpctl trash purge NAME");
+    let oldest = world.state().trash().remove(0);
+    decided(world.order(oldest.purge())).expect("it is in the bin");
+    world.delete(Kind::System, oldest.uid).expect("its node has deleted the data");
+    world.state().check_room_in_bin(&entry).expect("room");
+}
+
+#[test]
 fn a_lower_quota_stops_only_growth() {
     let mut world = two_projects(json!({"memory_bytes": 128 << 20, "disk_bytes": 100 << 20}));
     let one = world.create(Kind::System, "one.shop", disk("one")).expect("room").record.uid;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{Uid, WallTime};
-use acp_core_cdb::{EntryEffects, LowPool, Refusal, State, next_purge};
+use acp_core_cdb::{EntryEffects, Refusal, State, next_purge};
 use acp_dev_seeded_rng::{Tier, tiers};
 use acp_wire_model::{
     Kind,
@@ -117,21 +117,19 @@ fn a_deleted_volume_cannot_be_attached_and_a_protected_one_cannot_be_deleted() {
 }
 
 #[test]
-fn a_pool_that_lacks_space_purges_one_entry_at_a_time_and_others_wait_for_their_day() {
+fn an_entry_is_purged_only_when_its_time_is_over() {
     let mut world = World::furnished();
     for system in ["older", "newer"].map(|name| world.guest(name)) {
         world.change(system, DeletionChange::Trash).expect("it is not protected");
     }
-    let (entries, pool) = (world.state().trash(), world.uid_of(Kind::Pool, "default"));
-    let (soon, late) = (WallTime(2_000), WallTime(2_000 + KEEP_DEFAULT_MS));
-    let low = |node: &str| [LowPool { pool, node: Some(name(node)) }];
-    assert_eq!(next_purge(&entries, &low("n2"), soon, true), None);
-    assert_eq!(next_purge(&entries, &[], late, false), None, "the clock has jumped");
-    assert_eq!(next_purge(&entries, &[], late, true), Some(entries[0].purge(None)));
-    let first = next_purge(&entries, &low("n1"), soon, false).expect("the pool lacks space");
-    assert_eq!((entries[0].name.as_str(), &first), ("older", &entries[0].purge(Some(pool))));
+    let entries = world.state().trash();
+    let (early, late) = (WallTime(entries[0].deletion.until_ms - 1), WallTime(2_000 + KEEP_DEFAULT_MS));
+    assert_eq!(next_purge(&entries, early, true), None);
+    assert_eq!(next_purge(&entries, late, false), None, "the clock has jumped");
+    let first = next_purge(&entries, late, true).expect("its time is over");
+    assert_eq!((entries[0].name.as_str(), &first), ("older", &entries[0].purge()));
     decided(world.order(first)).expect("it is in the bin");
-    assert_eq!(next_purge(&world.state().trash(), &low("n1"), soon, true), None);
+    assert_eq!(next_purge(&world.state().trash(), late, true), Some(entries[1].purge()));
     assert_says(world.change(entries[0].uid, UNTRASH), "being purged");
 }
 

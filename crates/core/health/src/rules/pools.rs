@@ -32,6 +32,9 @@ pub(super) fn space(known: &RuleInput<'_>) -> Vec<Finding> {
             .filter(|_| *used < ROOM_PERCENT.raise)
             .and_then(|days| Some((FORECAST, FORECAST_DAYS.judge(f64::from(*days))?)));
         let forecast = days.map(|days| format!("; {}", describe_forecast(*days))).unwrap_or_default();
+        let trash = known.measured.trash.get(&(*uid, node.clone())).map_or_else(String::new, |bytes| {
+            format!("; the recycle bin holds {bytes} there (acpctl trash list); to free that: acpctl trash purge NAME")
+        });
         found.extend(judged.into_iter().chain(filling).chain(soon).map(|(rule, strength)| Finding {
             rule,
             strength,
@@ -39,7 +42,7 @@ pub(super) fn space(known: &RuleInput<'_>) -> Vec<Finding> {
             name: pool.name.clone(),
             uid: *uid,
             node: Some(node.clone()),
-            text: format!("{used:.0} % of its space is used{forecast}"),
+            text: format!("{used:.0} % of its space is used{forecast}{trash}"),
             since_ms: None,
             about: None,
             lies_on: vec![(Kind::Node, node.to_string())],
@@ -47,35 +50,4 @@ pub(super) fn space(known: &RuleInput<'_>) -> Vec<Finding> {
         }));
     }
     found
-}
-
-/// A pool has purged its recycle bin early.
-const PURGED: Rule = rule("purged", 0, [2, 10]);
-
-/// Time for which an early purge is a problem: long enough to be seen after a night.
-const PURGE_SHOWN_MS: u64 = 24 * 3600 * 1000;
-
-pub(super) fn purged(wall: acp_base::WallTime, known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
-    known.subjects.values().filter_map(move |pool| {
-        let at_ms = pool.purged_early_ms.filter(|at_ms| wall.0.saturating_sub(*at_ms) < PURGE_SHOWN_MS)?;
-        Some(Finding {
-            rule: PURGED,
-            strength: Strength::Raises,
-            kind: Kind::Pool,
-            name: pool.name.clone(),
-            uid: pool.uid,
-            node: None,
-            text: "it has purged the recycle bin early, because it was nearly full; the events name what is gone"
-                .to_owned(),
-            since_ms: Some(at_ms),
-            about: None,
-            lies_on: Vec::new(),
-            remedy: vec![acp_wire_api::remedy::view(
-                "Show volumes",
-                (Kind::Pool, Some(&pool.name)),
-                acp_base::RemedyView::Volumes,
-                &format!("volume list --where pool={}", pool.name),
-            )],
-        })
-    })
 }

@@ -174,6 +174,15 @@ fn a_missing_dependency_is_reported_once() {
 }
 
 #[test]
+fn a_pool_that_fills_up_names_the_space_of_the_recycle_bin() {
+    let mut world = World::new(1);
+    let status = json!({"reason": "", "capacity_bytes": 10 << 20, "free_bytes": 1 << 20, "trash_bytes": 4 << 20});
+    world.put(Kind::Pool, 100, "bulk", json!({}), "storage@n1", status);
+    let said = world.says(2);
+    assert!(said.contains("the recycle bin holds 4MiB there") && said.contains("acpctl trash purge NAME"), "{said}");
+}
+
+#[test]
 fn a_value_at_its_threshold_causes_one_problem() {
     let mut world = World::new(1);
     world.pool(849);

@@ -32,7 +32,7 @@ export function TrashPage() {
         <div className="row wrap">
           <p className="s2">
             {keepMs
-              ? `Deleted systems and volumes are kept for ${keepInWords(keepMs)}. A pool that fills up purges them earlier.`
+              ? `Deleted systems and volumes are kept for ${keepInWords(keepMs)}. They use space in their pools until then.`
               : "The recycle bin is off: a deletion deletes the data at once."}
           </p>
           <FormButton question={retention(keepMs)} look="s" />
