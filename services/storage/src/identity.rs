@@ -16,6 +16,11 @@ pub(crate) fn snapshot_uid(label: &Label) -> Uid {
     uid_of(label.system, ["", &label.restore_point.to_string()])
 }
 
+/// Returns the uid under which a system's snapshots stay on a node that it has left.
+pub(crate) fn former_system_uid(system: Uid, suffix: &str) -> Uid {
+    uid_of(system, [suffix, ""])
+}
+
 /// Returns the uid of a disk from its serial number, or from the uid of its node and its device name if it has none.
 pub(crate) fn device_uid(node: &str, name: &str) -> Uid {
     uid_of(Uid::from_u128(0), [node, name])

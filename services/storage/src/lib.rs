@@ -23,6 +23,7 @@ mod service;
 mod shares;
 mod slots;
 mod snapshots;
+mod superseded;
 pub mod thin_pool;
 mod trash;
 mod uploads;

@@ -21,22 +21,20 @@ use acp_wire_model::{
     Kind,
     replica::{ReplicaPart, ReplicaStatus},
     snapshot::{Consistency, Label},
-    system::SystemSpec,
+    system::{DiskSpec, SystemSpec},
 };
 
 use crate::{
     api::Api,
     restore_points::{LabelledLayer, fresh_view, layers_of, no_restore_point, publish},
     snapshots::labelled,
+    superseded::{DETACHED, SUPERSEDED, left_behind, suffix, with_suffix},
     users::Users,
     view::View,
 };
 
 /// Maximum time until this service has learned that a system has left, after the hypervisor has.
 const LEAVING_MAX: Duration = Duration::from_secs(10);
-
-/// Number of digits of a date with hours and minutes.
-const DIGITS: usize = 12;
 
 async fn declared(api: &Api, system: Uid) -> Result<GetReply, Failure> {
     let request = GetRequest { local: Some(true), uids: true, ..GetRequest::of(Kind::System, system) };
@@ -138,46 +136,71 @@ pub(crate) async fn trim(api: Api, call: Call<TrimReplica>) -> Result<Empty, Fai
     Ok(Empty {})
 }
 
-/// Turns the layers of a system that has left into a replica, and renames its superseded volumes.
+/// Turns the layers of a system that has left into a replica, and renames its superseded volumes. Volumes that stay on this node
+/// keep their snapshots.
 pub(crate) async fn leave(api: Api, call: Call<LeaveReplica>) -> Result<Empty, Failure> {
     let LeaveReplicaRequest { system, superseded } = call.request;
     let is_gone =
         api.wait_for(LEAVING_MAX, |view| view.is_synced && !view.systems.contains_key(&system)).await.is_some();
-    let node = declared(&api, system).await?.node.filter(|_node| is_gone);
+    let declared = declared(&api, system).await?;
+    let node = declared.node.filter(|_node| is_gone);
     let node = node.ok_or_else(|| Failure::unavailable("the system is still on this node"))?;
+    let unreadable = |error| Failure::internal(format!("the spec of the system cannot be read: {error}"));
+    let spec: SystemSpec = declared.object.spec_as().map_err(unreadable)?;
     for place in &superseded {
         api.ready_pool(&place.pool).await?;
     }
-    let mut layers = layers_of(&fresh_view(&api).await?, system);
-    let is_local = |pool: &Name| api.look(|view| view.pools.get(pool).is_some_and(|pool| !pool.kept.shared));
-    layers.retain(|found| is_local(&found.pool));
-    let bases = layers
-        .iter()
-        .map(|found| &found.label)
-        .filter(|label| label.base_for.contains(&node) && label.started_ms.is_none());
-    // After an interrupted transfer there are two, and the other node has the older one.
-    let base = bases.min_by_key(|label| label.taken_ms).map(|label| label.restore_point);
-    for found in layers.iter().filter(|found| found.label.replica.is_none()) {
-        let part = if base == Some(found.label.restore_point) { ReplicaPart::Newest } else { ReplicaPart::Older };
-        match base {
-            Some(_base) => found.relabel(&api, found.label.with_replica(Some(part))).await?,
-            None if superseded.is_empty() => {}
-            None => found.relabel(&api, None).await?,
-        }
-    }
     // The new node uses a volume in a shared pool where it is.
+    let is_local = |pool: &Name| api.look(|view| view.pools.get(pool).is_some_and(|pool| !pool.kept.shared));
+    let local_layers = async || {
+        let layers = layers_of(&fresh_view(&api).await?, system);
+        Ok::<Vec<_>, Failure>(layers.into_iter().filter(|found| is_local(&found.pool)).collect())
+    };
+    let is_takeover = !superseded.is_empty();
+    let disks: Vec<(&Name, &Name)> = match is_takeover {
+        true => superseded.iter().map(|place| (&place.pool, &place.volume)).collect(),
+        false => spec.disks.0.values().filter_map(DiskSpec::place).collect(),
+    };
+    let is_disk = |found: &LabelledLayer| {
+        disks.iter().any(|(pool, volume)| **volume == found.volume && api.pool_id(pool) == api.pool_id(&found.pool))
+    };
+    let (layers, now) = (local_layers().await?, wall_now());
+    let (of_disks, detached): (Vec<&LabelledLayer>, Vec<&LabelledLayer>) = layers.iter().partition(|one| is_disk(one));
+    for found in detached.into_iter().filter(|found| found.label.replica.is_none()) {
+        found.relabel(&api, left_behind(&found.label, &suffix(DETACHED, now))).await?;
+    }
+    keep_as_replica(&api, &of_disks, node).await?;
     for place in superseded.iter().filter(|place| is_local(&place.pool)) {
-        set_aside(&api, system, place).await?;
+        set_aside(&api, system, place, &suffix(SUPERSEDED, now)).await?;
+    }
+    // The renamed volumes have their own snapshots now. A volume that another system has used since keeps its name.
+    for found in local_layers().await?.iter().filter(|found| is_takeover && is_disk(found)) {
+        if api.look(|view| view.pools.get(&found.pool).is_some_and(|pool| pool.volume(&found.volume).is_some())) {
+            found.relabel(&api, left_behind(&found.label, &suffix(DETACHED, now))).await?;
+        } else if found.label.replica.is_none() {
+            found.relabel(&api, None).await?;
+        }
     }
     publish(&api, &layers).await;
     Ok(Empty {})
 }
 
-async fn set_aside(api: &Api, system: Uid, VolumeRequest { pool, volume }: &VolumeRequest) -> Result<(), Failure> {
-    let digits: String = wall_now().to_string().chars().filter(char::is_ascii_digit).take(DIGITS).collect();
-    let ending = format!("-superseded-{digits}");
-    let beginning: String = volume.as_str().chars().take(Name::LEN_MAX - ending.len()).collect();
-    let order = SetAsideRequest { name: volume.to_string(), to: beginning + &ending, system };
+/// Makes layers a replica, if they have a restore point in common with the new node of their system.
+async fn keep_as_replica(api: &Api, layers: &[&LabelledLayer], node: Uid) -> Result<(), Failure> {
+    let labels = layers.iter().map(|found| &found.label);
+    let bases = labels.filter(|label| label.base_for.contains(&node) && label.started_ms.is_none());
+    // After an interrupted transfer there are two, and the other node has the older one.
+    let Some(base) = bases.min_by_key(|label| label.taken_ms).map(|label| label.restore_point) else { return Ok(()) };
+    for found in layers.iter().filter(|found| found.label.replica.is_none()) {
+        let part = if base == found.label.restore_point { ReplicaPart::Newest } else { ReplicaPart::Older };
+        found.relabel(api, found.label.with_replica(Some(part))).await?;
+    }
+    Ok(())
+}
+
+async fn set_aside(api: &Api, system: Uid, place: &VolumeRequest, suffix: &str) -> Result<(), Failure> {
+    let VolumeRequest { pool, volume } = place;
+    let order = SetAsideRequest { name: volume.to_string(), to: with_suffix(volume, suffix), system };
     api.await_reply(pool, api.worker(pool).call::<SetAside>(order)).await?;
     api.changed(pool).await;
     Ok(())

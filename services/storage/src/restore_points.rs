@@ -15,7 +15,7 @@ use acp_wire_api::{
     },
     worker::{self as worker_api, FileInfo, FileRef},
 };
-use acp_wire_model::snapshot::Label;
+use acp_wire_model::snapshot::{Consistency, Label};
 
 use crate::{
     api::{Api, volume_file},
@@ -122,6 +122,11 @@ pub(crate) async fn open_unused(
     api.await_reply(&pool, worker.call_fds::<worker_api::OpenUnused>(order, Vec::new())).await
 }
 
+/// Returns whether the memory of a guest arrives before the changes of a new layer. Replicas have no memory.
+pub(crate) fn has_memory(label: &Label) -> bool {
+    label.consistency == Consistency::Memory && label.replica.is_none()
+}
+
 /// Creates a frozen layer from changes.
 pub(crate) async fn write(
     api: Api,
@@ -132,6 +137,7 @@ pub(crate) async fn write(
     if call.caller.node().is_some() {
         replicas::check_layer(&api, &call.caller, &request).await?;
     }
+    let has_memory = has_memory(&request.label);
     let order = worker_api::WriteLayerRequest {
         volume: request.volume.to_string(),
         layer: new_layer_id().0,
@@ -147,7 +153,13 @@ pub(crate) async fn write(
     let rest = move |mut stream: UpgradedStream| -> TransferFuture {
         Box::pin(async move {
             let from = &mut stream;
-            let said = deliver(layer, COMMIT_MAX, move |to| pass_changes(from, to, SILENCE_MAX)).await;
+            let pass = move |mut to| async move {
+                if has_memory {
+                    pass_changes(&mut *from, &mut to, SILENCE_MAX).await?;
+                }
+                pass_changes(from, to, SILENCE_MAX).await
+            };
+            let said = deliver(layer, COMMIT_MAX, pass).await;
             let lost = |error| Failure::unavailable(format!("the layer has not been written completely: {error}"));
             let written = said.map_err(lost).and_then(|said| WriteVolumeEnd::read(&said));
             api.changed(&request.pool).await;

@@ -19,6 +19,7 @@ mod mirror;
 mod provisioning;
 mod reservation;
 mod send;
+mod set_aside;
 mod share;
 mod sidecar;
 mod staged;
@@ -162,8 +163,7 @@ struct Worker {
     readers: reading::Readers,
     /// Whether the pool was full at the last scan.
     is_full: Arc<AtomicBool>,
-    /// Whether the recycle bin had data in the pool at the last scan.
-    has_trash: Arc<AtomicBool>,
+    cleanup_failures: Arc<Mutex<layers::failures::CleanupFailures>>,
     /// Files for which an unreadable header or label has already been logged.
     told: Arc<Mutex<BTreeSet<PoolFile>>>,
     layers: Arc<Mutex<covered::Layers>>,
@@ -187,7 +187,7 @@ impl Worker {
         });
         let pool =
             Arc::new(directory::Root::new(pool).noted(&context.paths.state).on(context.node_file.clone(), block));
-        let (changes, merging, readers, is_full, has_trash, told, layers, reservations, write_check) =
+        let (changes, merging, readers, is_full, cleanup_failures, told, layers, reservations, write_check) =
             Default::default();
         let (config, context) = (Arc::new(config), context.clone());
         Self {
@@ -198,7 +198,7 @@ impl Worker {
             merging,
             readers,
             is_full,
-            has_trash,
+            cleanup_failures,
             told,
             layers,
             reservations,
@@ -290,7 +290,6 @@ impl Worker {
         let (volumes, images) = inventory.counts();
         let is_full = space.is_full(self.is_full.load(Ordering::Relaxed));
         self.is_full.store(is_full, Ordering::Relaxed);
-        self.has_trash.store(request.has_trash, Ordering::Relaxed);
         let stats = acp_wire_model::pool::PoolStats {
             capacity_bytes: space.capacity_bytes,
             free_bytes: space.usable_bytes(),
@@ -313,6 +312,8 @@ impl Worker {
         let files = inventory.infos();
         let warning = self.write_check.update(&directory, &files).unwrap_or(warning);
         let warning = if warning.is_empty() { inventory.left_copy.clone() } else { warning };
+        // The warning of a full pool is its remedy.
+        let warning = if warning.is_empty() && !is_full { self.cleanup_problem(&inventory) } else { warning };
         Ok(api::ScanReply { path, identity, is_full, is_out_of_inodes, is_read_only, warning, stats, files })
     }
 

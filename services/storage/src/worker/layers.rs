@@ -4,6 +4,7 @@
 //! two steps. A merge writes only to layers that nobody reads on their own, and stops when somebody else needs the files of the pool.
 
 pub(super) mod covered;
+pub(super) mod failures;
 pub(super) mod files;
 pub(super) mod firmware;
 pub(super) mod memory;
@@ -18,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use acp_base::{BootInstant, ByteSize, Failure, Mutex, Name};
+use acp_base::{BootInstant, ByteSize, Mutex, Name};
 use acp_core_storage::{Chain, CleanupStep, Inventory, LayerId, PoolFile, has_room, spare_bases, tidy};
 use acp_io_daemon::{boot_now, wall_settled};
 use acp_io_failpoint::point;
@@ -235,10 +236,14 @@ impl Worker {
                 };
                 match step {
                     Ok(true) => {}
-                    Ok(false) => break,
+                    Ok(false) => {
+                        self.cleanup_failures.lock().round_ended();
+                        break;
+                    }
+                    // Another node of a shared pool has the turn.
+                    Err(WorkerError::Busy(_)) => break,
                     Err(error) => {
-                        let failure = Failure::from(error);
-                        tracing::warn!(%failure, "cannot remove or merge unused layers yet");
+                        self.cleanup_failures.lock().round_failed(error.into());
                         break;
                     }
                 }
@@ -338,11 +343,12 @@ impl Worker {
             wanted = directory.until_wanted(&lower) => wanted.map(|()| false),
             merged = merge(self, &directory, &inventory, &chain, &lower) => merged,
         };
-        if !merged.unwrap_or_else(|error| {
-            let failure = Failure::from(error);
-            tracing::warn!(%upper, %lower, %failure, "cannot merge two layers yet");
-            false
-        }) {
+        let is_put_off = match merged {
+            Ok(is_merged) => !is_merged,
+            Err(WorkerError::Busy(_)) => true,
+            Err(error) => self.cleanup_failures.lock().merge_failed(&lower, error.into()),
+        };
+        if is_put_off {
             self.layers().put_off(lower);
         }
         Ok(true)
@@ -371,7 +377,7 @@ impl Worker {
 }
 
 /// Creates an empty layer of this size above another one.
-async fn new_top(
+pub(super) async fn new_top(
     directory: &Directory,
     (below, size): ((PoolFile, DiskFormat), ByteSize),
 ) -> Result<StagedFile, WorkerError> {

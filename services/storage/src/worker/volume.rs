@@ -13,11 +13,8 @@ use acp_core_storage::{Chain, ChainError, PoolFile, check_expansion, check_size}
 use acp_io_daemon::Sink;
 use acp_io_failpoint::point;
 use acp_wire_api::{
-    Empty,
     storage::Layer,
-    worker::{
-        Copy, CopyReply, CopyRequest, CreateRequest, ExpandRequest, FileInfo, OpenReply, OpenRequest, SetAsideRequest,
-    },
+    worker::{Copy, CopyReply, CopyRequest, CreateRequest, ExpandRequest, FileInfo, OpenReply, OpenRequest},
 };
 use acp_wire_model::{image::DiskFormat, system::VolumeOwner};
 use rustix::fs::OFlags;
@@ -232,31 +229,6 @@ impl Worker {
         blocking(move || directory.remove(&place)).await
     }
 
-    /// Renames an unused volume if it was last a disk of this system.
-    pub(super) async fn set_aside(self, request: SetAsideRequest) -> Result<Empty, WorkerError> {
-        let (place, to) = (PoolFile::Volume(name(&request.name)?), PoolFile::Volume(name(&request.to)?));
-        let _changing = self.change().await?;
-        let _using = self.use_files().await?;
-        let directory = self.directory().await?;
-        let inventory = self.inventory(&directory).await?;
-        let Some(format) = inventory.files.get(&place).map(|facts| facts.format) else { return Ok(Empty {}) };
-        if inventory.files.get(&to).is_some() {
-            return Err(WorkerError::Exists { place: to, difference: "and is not overwritten".into() });
-        }
-        inventory.files.check_remove(&place)?;
-        check_free(&directory, &inventory, &place, format).await?;
-        blocking(move || {
-            if directory.owner(&place)?.is_some_and(|owner| owner.system == request.system) {
-                tracing::warn!(%place, %to, "a system continues from its replica; keeping its superseded volume under another name");
-                directory.set_firmware(&to, &directory.firmware(&place)?)?;
-                directory.replace(&place, &to, format)?;
-                directory.remove(&place)?;
-            }
-            Ok(Empty {})
-        })
-        .await
-    }
-
     /// Opens a volume for writing and its backing files for reading. Images are opened for reading.
     pub(super) async fn open(self, request: OpenRequest) -> Result<(OpenReply, Vec<OwnedFd>), WorkerError> {
         let place = inventory::place(&request.file)?;
@@ -372,8 +344,7 @@ impl Worker {
     pub(super) async fn check_space(&self, directory: &Directory, needed: Option<ByteSize>) -> Result<(), WorkerError> {
         let directory = directory.clone();
         let space = blocking(move || directory.space()).await?;
-        let has_trash = self.has_trash.load(Ordering::Relaxed);
-        let free = if has_trash { space.usable_without_purge_bytes() } else { space.usable_bytes() };
+        let free = space.usable_bytes();
         if free == 0 || needed.is_some_and(|needed| needed.bytes() > free) {
             return Err(WorkerError::NoSpace { free: ByteSize(free), needed });
         }

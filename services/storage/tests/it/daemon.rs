@@ -2,6 +2,7 @@
 
 mod copies;
 mod interruptions;
+mod left_snapshots;
 mod restores;
 mod shares;
 

@@ -1,6 +1,10 @@
 //! Frozen layers: their content, the removal of unused layers, and the priority of other operations over merges.
 
-use std::{fs::File, os::fd::AsRawFd, path::Path};
+use std::{
+    fs::File,
+    os::{fd::AsRawFd, unix::fs::FileExt as _},
+    path::Path,
+};
 
 use acp_base::{ByteSize, Code, Failure, Uid};
 use acp_dev_wait::{seen, wait_for_async};
@@ -41,11 +45,11 @@ pub(crate) fn freeze(layer: u32, onto: Option<u32>, kept: Option<&str>) -> api::
 }
 
 /// Writes a pattern to the first MiB of the volume, like a guest.
-fn write(path: &Path, pattern: u8) {
+pub(crate) fn write(path: &Path, pattern: u8) {
     run("qemu-io", &["-f", "qcow2", "-c", &format!("write -P {pattern} 0 1M"), path.to_str().expect("a path")]);
 }
 
-fn holds(path: &Path, pattern: u8) {
+pub(crate) fn holds(path: &Path, pattern: u8) {
     let said =
         run("qemu-io", &["-f", "qcow2", "-c", &format!("read -P {pattern} 0 1M"), path.to_str().expect("a path")]);
     assert!(!said.contains("verification failed"), "{} holds no {pattern}: {said}", path.display());
@@ -93,6 +97,38 @@ async fn a_volume_is_reverted_and_unneeded_layers_are_merged() {
 
     rig.remove(volume("a")).await.expect("removed");
     rig.wait_files("its layers to go with it", Vec::is_empty).await;
+}
+
+async fn wait_warning(rig: &Rig, is_wanted: impl Fn(&String) -> bool) {
+    let look = async || seen(rig.scan().await.expect("scans").warning, &is_wanted);
+    wait_for_async("the warning of the pool", LIMIT, look).await.expect("it changes");
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn a_merge_or_a_removal_that_keeps_failing_is_a_problem_of_the_pool() {
+    let rig = Rig::start();
+    rig.create("a", Some(SIZE)).await.expect("made");
+    let top = rig.file("volumes/a.qcow2");
+    for (layer, name) in [(1, "one"), (2, "two")] {
+        run("qemu-io", &["-f", "qcow2", "-c", "write -c -P 1 0 1M", top.to_str().expect("a path")]);
+        rig.client().call::<api::Freeze>(freeze(layer, None, Some(name))).await.expect("frozen");
+    }
+    // The last cluster of the upper layer has the compressed data, which becomes unreadable.
+    let upper = File::options().write(true).open(rig.file("volumes/a@00000002.qcow2")).expect("there");
+    let last = upper.metadata().expect("there").len() - 1;
+    upper.write_all_at(&[0xff; 64], last - last % (64 << 10)).expect("written");
+    drop(upper);
+    forget(&rig, 1).await;
+    wait_warning(&rig, |warning| warning.contains("layer 00000001 of volume \"a\" cannot be merged")).await;
+    rig.remove(volume("a")).await.expect("removed");
+    wait_warning(&rig, String::is_empty).await;
+
+    let stuck = rig.file("volumes/b@00000001.memory");
+    std::fs::create_dir(&stuck).expect("made");
+    wait_warning(&rig, |warning| warning.contains("cannot be removed or merged")).await;
+    std::fs::remove_dir(stuck).expect("removed");
+    wait_warning(&rig, String::is_empty).await;
 }
 
 #[tokio::test]

@@ -16,7 +16,12 @@ use acp_wire_api::{
     },
     worker as api,
 };
-use acp_wire_model::{Kind, image::DiskFormat, snapshot::Label, volume::Extent};
+use acp_wire_model::{
+    Kind,
+    image::DiskFormat,
+    snapshot::{Consistency, Label},
+    volume::Extent,
+};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::{
@@ -396,4 +401,35 @@ async fn a_restore_point_is_a_base_a_snapshot_or_both() {
     assert_eq!(snapshots(), ["web/nas"]);
     base(None).await.expect("it is no base any more");
     assert_eq!(list().await, [Label::for_test("one")].map(|label| Label { snapshot: "nas".parse().ok(), ..label }));
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn a_snapshot_arrives_with_all_its_memory_or_not_at_all() {
+    let rig = Rig::start();
+    let send = async |memory_bytes: u64| {
+        let request = api::WriteLayerRequest {
+            volume: "a".into(),
+            layer: 1,
+            label: Label { consistency: Consistency::Memory, ..Label::for_test("now") },
+            has_files: false,
+            backing: None,
+            size_bytes: SIZE,
+            firmware: Vec::new(),
+        };
+        let (_empty, stream) = rig.client().upgrade::<api::WriteLayer>(request).await?;
+        let (length, end) = (ChangeHeader { offset: 0, zeros: memory_bytes, bytes: 0 }, ChangeHeader::END.to_bytes());
+        let data = ChangeHeader { offset: 0, zeros: 0, bytes: 512 }.to_bytes();
+        let all = [&length.to_bytes()[..], &data, &[7; 512], &end, &data, &[9; 512], &end].concat();
+        let write = move |mut to: tokio::io::WriteHalf<_>| async move {
+            to.write_all(&all).await.and(to.flush().await).map_err(TransferError::Taker)
+        };
+        WriteVolumeEnd::read(&deliver(stream, LIMIT, write).await.expect("the worker answers"))
+    };
+    send(1024).await.expect_err("half of the memory is missing");
+    rig.wait_files("nothing of it to be left", Vec::is_empty).await;
+    send(512).await.expect("complete");
+    assert_eq!(std::fs::read(rig.file("volumes/a@00000001.memory")).expect("there"), [7; 512]);
+    let layer = rig.file("volumes/a@00000001.qcow2");
+    run("qemu-io", &["-f", "qcow2", "-r", "-c", "read -P 9 0 512", layer.to_str().expect("a path")]);
 }

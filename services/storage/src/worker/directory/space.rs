@@ -24,12 +24,6 @@ impl Space {
         self.free_bytes.saturating_sub(self.reserve_bytes)
     }
 
-    /// Returns the part of that space whose use causes no purge of the recycle bin. A purge begins below twice the reserve.
-    /// Another half is the margin for metadata, and for the data that an upload writes between two checks.
-    pub(in crate::worker) const fn usable_without_purge_bytes(&self) -> u64 {
-        self.usable_bytes().saturating_sub(self.reserve_bytes).saturating_sub(self.reserve_bytes / 2)
-    }
-
     /// Returns the used part of the space or of the inodes, whichever is higher, in percent.
     pub(in crate::worker) fn used_percent(&self) -> u32 {
         used_percent(self.capacity_bytes, self.free_bytes).max(used_percent(self.files, self.files_free))

@@ -1,6 +1,8 @@
 //! Creates frozen layers for restores and replicas, from changes that arrive over a connection.
 //!
 //! **Invariant**: a layer appears with its label when all changes are on disk, or not at all.
+//!
+//! A snapshot with memory arrives as two series of changes. The first is the memory, and begins with zeros of its length.
 
 use std::{io, time::Duration};
 
@@ -12,6 +14,7 @@ use acp_io_rpc::UpgradedStream;
 use acp_io_sparse_transfer::read_change;
 use acp_wire_api::{Empty, worker::WriteLayerRequest};
 use acp_wire_model::{image::DiskFormat, snapshot::Label};
+use tokio::io::AsyncWriteExt as _;
 
 use super::{
     nbd::{self, Disk},
@@ -19,6 +22,7 @@ use super::{
 };
 use crate::{
     jobs::send_result,
+    restore_points::has_memory,
     worker::{
         Worker, WorkerError, blocking,
         directory::Directory,
@@ -65,7 +69,15 @@ impl Worker {
         let layer = self.begin_layer(request).await?;
         let rest = move |mut stream: UpgradedStream| -> TransferFuture {
             Box::pin(async move {
-                let written = layer.write(&mut stream).await;
+                let (directory, place) = (layer.directory.clone(), layer.place.clone());
+                let mut written = layer.write(&mut stream).await;
+                if written.is_err() {
+                    let dropped = move || {
+                        directory.drop_memory(&place);
+                        Ok(())
+                    };
+                    written = written.and(blocking(dropped).await);
+                }
                 send_result(written.map_err(Failure::from), stream).await;
             })
         };
@@ -128,8 +140,33 @@ impl Worker {
 }
 
 impl NewLayer {
+    /// Receives the memory of the snapshot into the staging area.
+    async fn write_memory(&mut self, stream: &mut UpgradedStream) -> Result<(), WorkerError> {
+        let (mut data, mut written) = (Vec::new(), 0);
+        let broken = |_error| WorkerError::BrokenOff;
+        let size = ByteSize(read_change(&mut *stream, &mut data, SILENCE_MAX).await.map_err(broken)?.zeros);
+        self.worker.check_space(&self.directory, Some(size)).await?;
+        let (directory, place) = (self.directory.clone(), self.place.clone());
+        let mut file = tokio::fs::File::from_std(blocking(move || directory.begin_memory(&place, size)).await?);
+        while !read_change(&mut *stream, &mut data, SILENCE_MAX).await.map_err(broken)?.is_end() {
+            written += data.len() as u64;
+            if written > size.bytes() {
+                return Err(WorkerError::Invalid(format!("the memory is longer than {size}")));
+            }
+            file.write_all(&data).await.map_err(failed)?;
+        }
+        if written == 0 || written < size.bytes() {
+            return Err(WorkerError::BrokenOff);
+        }
+        file.flush().await.map_err(failed)?;
+        file.sync_all().await.map_err(failed)
+    }
+
     /// Receives all changes, and moves the layer into place.
     async fn write(mut self, stream: &mut UpgradedStream) -> Result<(), WorkerError> {
+        if has_memory(&self.label) {
+            self.write_memory(stream).await?;
+        }
         let (mut data, mut written, mut next_check) = (Vec::new(), 0, SPACE_EVERY_BYTES);
         loop {
             let change = read_change(&mut *stream, &mut data, SILENCE_MAX).await.map_err(|error| {
@@ -176,7 +213,9 @@ impl NewLayer {
             let _changing = changing;
             staged.put(&place, DiskFormat::Qcow2)?;
             point("storage-worker.write-layer.put")?;
-            directory.write_label(&place, &label).or_else(|error| directory.remove(&place).and(Err(error)))
+            let memory = if has_memory(&label) { directory.keep_memory(&place) } else { Ok(()) };
+            let labelled = memory.and_then(|()| directory.write_label(&place, &label));
+            labelled.or_else(|error| directory.remove(&place).and(Err(error)))
         })
         .await
     }
