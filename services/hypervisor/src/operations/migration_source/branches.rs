@@ -1,6 +1,11 @@
 //! Transfer of the snapshots that a revert has left behind. They are not below the disks, so storage reads them, not QEMU.
 
-use std::{io, time::Duration};
+use std::{
+    fs::File,
+    io::{self, Seek as _},
+    os::unix::fs::FileExt as _,
+    time::Duration,
+};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{convergence::silent_work_max, migrate};
@@ -12,7 +17,10 @@ use acp_wire_api::{
         ReadFirmwareRequest, WriteVolumeEnd,
     },
 };
-use acp_wire_model::{snapshot::Label, system::DiskSpec};
+use acp_wire_model::{
+    snapshot::{Consistency, Label},
+    system::DiskSpec,
+};
 
 use super::{MigrationPlan, OutgoingMigration};
 use crate::operations::migration_stream::{SENT, percent};
@@ -22,7 +30,7 @@ const SILENCE: Duration = Duration::from_secs(120);
 
 impl MigrationPlan {
     /// Returns the labelled layers of the disks that are copied, each disk with its name.
-    pub(super) async fn layers(&self) -> Result<Vec<(&Name, &DiskSpec, Vec<FrozenLayer>)>, Failure> {
+    async fn layers(&self) -> Result<Vec<(&Name, &DiskSpec, Vec<FrozenLayer>)>, Failure> {
         if self.system.spec.floating {
             return Ok(Vec::new());
         }
@@ -74,19 +82,37 @@ impl OutgoingMigration {
         let source = tokio::task::spawn_blocking(connect).await.map_err(io::Error::from).flatten().map_err(failed)?;
         let request = ReadFirmwareRequest { pool, volume, restore_point: Some(restore_point) };
         let firmware = storage.call::<ReadFirmware>(request).await?.firmware;
+        let memory = match label.consistency {
+            Consistency::Memory => Some(with_length(self.open_memory(name, label).await?).map_err(failed)?),
+            Consistency::Crash | Consistency::Files | Consistency::Off => None,
+        };
         let (disk, label, size_bytes) = (name.clone(), label.clone(), opened.size_bytes);
         let request = TransferSnapshotRequest { disk, label, backing: base, size_bytes, firmware };
         let (_empty, stream) = self.journey.there().bulk().upgrade::<TransferSnapshot>(request).await?;
         let total: u64 = opened.extents.iter().filter(|part| !part.is_zero).map(|part| part.bytes).sum();
+        let total = total + memory.as_ref().map_or(0, |(_file, bytes)| *bytes);
         let (step, mut done) = (format!("copying snapshots to {to}"), 0);
-        let say = |bytes| {
+        let mut say = |bytes| {
             done += bytes;
             self.job.step(&step, percent(done, total));
         };
         let read = move |offset, data: &mut [u8]| source.read(offset, data).map_err(io::Error::other);
         let parts = opened.extents.iter().map(|part| (part.offset..part.offset + part.bytes, part.is_zero)).collect();
-        let send = |to| send_changes(read, parts, (to, &SENT, SILENCE), say);
+        let send = |mut to| async move {
+            if let Some((file, bytes)) = memory {
+                // Storage expects the memory first, and takes its length from the zeros.
+                let read = move |offset, data: &mut [u8]| file.read_exact_at(data, offset);
+                let parts = vec![(0..bytes, true), (0..bytes, false)];
+                send_changes(read, parts, (&mut to, &SENT, SILENCE), &mut say).await?;
+            }
+            send_changes(read, parts, (to, &SENT, SILENCE), say).await
+        };
         let answer = deliver(stream, silent_work_max(acp_base::ByteSize(total)), send).await.map_err(failed)?;
         WriteVolumeEnd::read(&answer).map(drop).map_err(|failure| failure.context(to))
     }
+}
+
+/// Adds the length of a file, which may be a block device.
+fn with_length(mut file: File) -> io::Result<(File, u64)> {
+    file.seek(io::SeekFrom::End(0)).map(|bytes| (file, bytes))
 }

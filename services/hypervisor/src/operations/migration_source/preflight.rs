@@ -18,7 +18,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind, Object,
     resource::Named,
-    snapshot::{Consistency, Label, SnapshotStatus},
+    snapshot::{Label, SnapshotStatus},
     system::DiskSpec,
     volume::VolumeStatus,
 };
@@ -152,16 +152,6 @@ impl MigrationPlan {
     }
 
     pub(super) async fn obstacles(&self) -> Result<Vec<String>, Failure> {
-        // The target uses disks in shared pools where they are.
-        let is_local = !self.system.spec.floating;
-        let staying = if is_local { self.staying_snapshots().await? } else { Vec::new() };
-        let kept = (!staying.is_empty()).then(|| {
-            format!(
-                "snapshots of detached disks, and those with memory that a revert has left behind, cannot be migrated; delete \
-                 them first: acpctl snapshot delete {}",
-                staying.join(" ")
-            )
-        });
         let (deadline, mut pause) =
             (tokio::time::Instant::now() + REMOVAL_MAX, Backoff::new(super::DECIDE_PAUSE, super::DECIDE_PAUSE));
         let mut reply = loop {
@@ -186,7 +176,7 @@ impl MigrationPlan {
             reply.obstacles.extend(self.other_user(&volume).await?);
         }
         let halfway = self.system.check_reverted().err().map(|failure| failure.message);
-        Ok(kept.into_iter().chain(halfway).chain(reply.obstacles).collect())
+        Ok(halfway.into_iter().chain(reply.obstacles).collect())
     }
 
     /// Asks the target for obstacles. With `disks`, the target also prepares for the system, as long as the call is
@@ -217,22 +207,6 @@ impl MigrationPlan {
         let reply = timeout(READY_MAX, receiving.next()).await.map_err(|_elapsed| late())?;
         let reply = reply.unwrap_or_else(|| Err(late()))?;
         Ok((receiving, reply))
-    }
-
-    /// Lists the snapshots that cannot be migrated: those of none of the current disks, and those with memory that are not
-    /// below them.
-    async fn staying_snapshots(&self) -> Result<Vec<String>, Failure> {
-        let mut found = self.snapshots().await?;
-        if found.is_empty() {
-            return Ok(Vec::new());
-        }
-        let layers: Vec<_> = self.layers().await?.into_iter().flat_map(|(_name, _disk, layers)| layers).collect();
-        found.retain(|status| {
-            let own = || layers.iter().filter(|layer| layer.label.snapshot.as_ref() == Some(&status.snapshot));
-            own().next().is_none()
-                || own().any(|layer| layer.depth.is_none() && layer.label.consistency == Consistency::Memory)
-        });
-        Ok(found.into_iter().map(|status| format!("{}/{}", status.system, status.snapshot)).collect())
     }
 
     /// Returns the snapshot label of each layer of a disk, from the top down.
