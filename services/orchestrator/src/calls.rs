@@ -63,7 +63,9 @@ impl System {
     /// Gives the spec of a container the image that it had at a snapshot. Returns that image if it is another one.
     pub(crate) async fn use_image_of(&mut self, snapshot: &Name) -> Result<Option<Name>, Failure> {
         let found = self.home.objects().get(Kind::Snapshot, &format!("{}/{snapshot}", self.name)).await?;
-        let Some(image) = found.status_as::<SnapshotStatus>().and_then(|status| status.image) else { return Ok(None) };
+        let Some(status) = found.status_as::<SnapshotStatus>() else { return Ok(None) };
+        acp_core_system::revert::check_image_known(&self.spec, &status)?;
+        let Some(image) = status.image else { return Ok(None) };
         let image = to_name(&self.home.objects().get(Kind::Image, &image.to_string()).await?.name)?;
         let own = self.spec.disks.0.values_mut().find_map(|disk| disk.image.as_mut());
         Ok(own.filter(|own| **own != image).map(|own| {

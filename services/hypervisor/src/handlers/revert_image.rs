@@ -5,7 +5,10 @@
 use std::time::{Duration, Instant};
 
 use acp_base::{Change, Code, Failure, Name, Uid};
-use acp_core_system::series::restore::{ImageEffect, describe_conflict, image_effect};
+use acp_core_system::{
+    revert::check_image_known,
+    series::restore::{ImageEffect, describe_conflict, image_effect},
+};
 use acp_wire_api::{
     cluster::{Get, GetRequest, Update, UpdateRequest},
     hypervisor::RevertSystemRequest,
@@ -49,6 +52,9 @@ impl Handlers {
         let Some(status) = cluster.call::<Get>(request).await?.object.status_as::<SnapshotStatus>() else {
             return Ok(None);
         };
+        if disk.is_none() {
+            check_image_known(spec, &status)?;
+        }
         let Some(uid) = status.image.filter(|image| Some(*image) != spec.container_image()) else { return Ok(None) };
         match disk.as_ref().map(|disk| image_effect(spec, &[disk].into(), status.volumes.len() > 1)) {
             Some(ImageEffect::Conflict(disk)) => return Err(Failure::precondition(describe_conflict(name, &disk))),

@@ -63,3 +63,18 @@ async fn a_container_does_not_start_with_reverted_disks_and_the_later_image() {
     node.call::<RevertSystem>(back(None)).await.expect("repeated");
     assert_eq!((image(&node), &node.read_record(uid)["reverts"]), (json!("app"), &Value::Null));
 }
+
+#[tokio::test]
+async fn a_snapshot_without_its_image_is_restored_only_disk_by_disk() {
+    let node = Node::start().await;
+    let uid = updated_container(&node).await;
+    node.add_snapshot(uid, "old", &["demo-own", "demo-data"], None);
+    let old = |disk| RevertSystemRequest { snapshot: "old".parse().expect("a name"), ..back(disk) };
+    let refused = node.call::<RevertSystem>(old(None)).await.expect_err("its image is unknown");
+    assert!(!node.world.was_called("FreezeVolume"), "a disk has changed");
+    for disk in ["data", "own"] {
+        assert!(refused.message.contains(&format!("acpctl snapshot restore demo old --disk {disk}")), "{refused}");
+        node.call::<RevertSystem>(old(Some(disk))).await.expect("reverted");
+    }
+    assert_eq!(image(&node), "new");
+}
