@@ -23,6 +23,7 @@ use acp_wire_model::{
     Kind, Object,
     object::{DeclaredObject, Facet},
     schedule::{ScheduleSpec, ScheduleStatus},
+    share::mounts_disk_of,
     snapshot::SnapshotStatus,
     system::{DiskSpec, SystemSpec, SystemStatus},
 };
@@ -58,6 +59,8 @@ pub(crate) struct Schedules {
     failures: BTreeMap<Pair, u32>,
     /// Schedules whose last snapshot of a system needed the layer of an older one.
     limited: BTreeSet<Pair>,
+    /// Number of layers when a snapshot was deleted to make room for one that is still missing.
+    awaited_room: BTreeMap<Pair, usize>,
 }
 
 /// Snapshots and volumes that the storage service reports on this node.
@@ -66,6 +69,8 @@ struct Disks {
     snapshots: Vec<SnapshotStatus>,
     /// As `POOL/VOLUME`.
     volumes: BTreeSet<String>,
+    /// Through shares, containers mount the volumes of others.
+    shares: Vec<Object>,
 }
 
 /// System that matches a schedule.
@@ -75,6 +80,8 @@ struct ScheduledSystem {
     name: Name,
     /// Existing snapshots of the schedule.
     own: Vec<RestorePoint<Name>>,
+    /// Whether the current interval has no snapshot yet.
+    is_time: bool,
     /// Whether the next snapshot is due.
     is_due: bool,
     disks: Vec<DiskSpec>,
@@ -101,6 +108,7 @@ impl Schedules {
             taken: BTreeMap::new(),
             failures: BTreeMap::new(),
             limited: BTreeSet::new(),
+            awaited_room: BTreeMap::new(),
         }
     }
 
@@ -121,6 +129,7 @@ impl Schedules {
             }
             self.taken.retain(|(schedule, _), _| present.contains(schedule));
             self.limited.retain(|(schedule, _)| present.contains(schedule));
+            self.awaited_room.retain(|(schedule, _), _| present.contains(schedule));
             if let Err(failure) = self.round(&all).await {
                 tracing::debug!(%failure, "cannot check which snapshots are due");
             }
@@ -146,7 +155,7 @@ impl Schedules {
         let disks = self.disks().await?;
         let (mut found, mut wanted) = (Vec::new(), BTreeMap::<Uid, u32>::new());
         for schedule in schedules {
-            let systems = self.systems(schedule).await;
+            let systems = self.systems_and_holders(schedule, &disks.shares).await;
             for system in systems.iter().flatten() {
                 *wanted.entry(system.uid).or_default() += schedule.spec.keep.total();
             }
@@ -179,8 +188,9 @@ impl Schedules {
         wanted: &BTreeMap<Uid, u32>,
     ) -> String {
         let (mut problems, mut short) = (Vec::new(), Vec::new());
-        let all: Vec<ScheduledSystem> =
-            systems.iter().filter_map(|system| self.look(schedule, disks, system)).collect();
+        let all = self.look_at_all(schedule, disks, systems);
+        // The snapshots of containers that share a volume get the same name.
+        let now = wall_now();
         for mut kept in all {
             let (keep, all) = (schedule.spec.keep.total(), wanted.get(&kept.uid).copied().unwrap_or_default());
             let room = schedule::room(keep, all);
@@ -193,7 +203,7 @@ impl Schedules {
                 ));
             }
             if kept.is_due
-                && let Err(failure) = self.take_due(schedule, &mut kept).await
+                && let Err(failure) = self.take_due(schedule, &mut kept, now).await
             {
                 tracing::warn!(schedule = %schedule.name, system = %kept.name, %failure, "cannot take a scheduled snapshot");
                 let failures = self.failures.entry((schedule.uid, kept.uid)).or_default();
@@ -226,18 +236,20 @@ impl Schedules {
         &mut self,
         schedule: &DeclaredObject<ScheduleSpec>,
         kept: &mut ScheduledSystem,
+        named: WallTime,
     ) -> Result<(), Failure> {
         let (pair, now) = ((schedule.uid, kept.uid), wall_now());
-        let mut taken = self.take(schedule, kept, now).await;
+        let mut taken = self.take(schedule, kept, named).await;
         let is_full = taken.as_ref().is_err_and(|failure| failure.code == Code::ResourceExhausted);
         // If the pool is full instead, deleting a snapshot would not help.
-        let is_limited = is_full && !self.have_room(&kept.disks).await?;
+        let layers = if is_full { self.layers_at_limit(&kept.disks).await? } else { 0 };
+        let is_limited = layers > 0;
         let complete = kept.own.iter().filter(|point| point.is_complete).count();
-        if is_limited && complete > 1 {
+        if is_limited && schedule::may_make_room(complete, layers, self.awaited_room.insert(pair, layers)) {
             let old = to_forget(schedule, u32::try_from(complete - 1).unwrap_or(u32::MAX), kept);
             kept.own.retain(|point| !old.contains(&point.id));
             self.forget(schedule, kept, old).await;
-            taken = self.take(schedule, kept, now).await;
+            taken = self.take(schedule, kept, named).await;
         }
         kept.own.push(RestorePoint { taken: now, is_complete: true, id: taken? });
         if is_limited {
@@ -247,6 +259,7 @@ impl Schedules {
         }
         self.taken.insert(pair, now);
         self.failures.remove(&pair);
+        self.awaited_room.remove(&pair);
         Ok(())
     }
 
@@ -256,6 +269,20 @@ impl Schedules {
         let here = vec![self.context.node().to_string()];
         selectors.push(Selector { path: "spec.node".to_owned(), op: SelectorOp::Eq, values: here });
         self.list(Kind::System, selectors).await
+    }
+
+    /// Lists the same systems, and the containers whose volumes they mount.
+    async fn systems_and_holders(
+        &self,
+        schedule: &DeclaredObject<ScheduleSpec>,
+        shares: &[Object],
+    ) -> Result<Vec<Object>, Failure> {
+        let mut systems = self.systems(schedule).await?;
+        if !shares.is_empty() {
+            let holders = schedule::volume_holders(&systems, shares, self.list(Kind::System, Vec::new()).await?);
+            systems.extend(holders);
+        }
+        Ok(systems)
     }
 
     /// Explains why a schedule does not protect what its filter names; empty if it does. `here` are its systems on this node.
@@ -292,6 +319,24 @@ impl Schedules {
         self.context.client.service("cluster").list(request).await
     }
 
+    /// Does the same as [`Self::look`] for all systems of a schedule.
+    fn look_at_all(
+        &self,
+        schedule: &DeclaredObject<ScheduleSpec>,
+        disks: &Disks,
+        systems: &[Object],
+    ) -> Vec<ScheduledSystem> {
+        let look = |system| Some((system, self.look(schedule, disks, system)?));
+        let found: Vec<(&Object, ScheduledSystem)> = systems.iter().filter_map(look).collect();
+        let due = || found.iter().filter(|(_system, kept)| kept.is_due);
+        // A restore finds the data of a mounted volume by the name of the snapshot, so an unchanged one needs it too.
+        let with_users = |(system, kept): &(&Object, ScheduledSystem)| {
+            let is_needed = kept.is_time && due().any(|(user, _kept)| mounts_disk_of(user, system, &disks.shares));
+            ScheduledSystem { is_due: kept.is_due || is_needed, ..kept.clone() }
+        };
+        found.iter().map(with_users).collect()
+    }
+
     /// Returns the schedule's snapshots of a system, and whether the next one is due. None is due if the system has
     /// not changed since the last one, because the snapshot would replace an older one.
     fn look(&self, schedule: &DeclaredObject<ScheduleSpec>, disks: &Disks, system: &Object) -> Option<ScheduledSystem> {
@@ -318,8 +363,9 @@ impl Schedules {
         // The disks of a paused guest do not change either.
         let is_paused = status.state == acp_wire_model::system::SystemState::Paused && !spec.is_container();
         let is_unchanged = is_unchanged || (is_paused && last.is_some_and(|last| status.since_ms < last.0));
-        let is_due = !is_unchanged && schedule::is_due(&schedule.spec, now, last, WallTime::offset_ms);
-        Some(ScheduledSystem { uid: system.uid, name, own, is_due, disks: spec.disks.0.into_values().collect() })
+        let is_time = schedule::is_due(&schedule.spec, now, last, WallTime::offset_ms);
+        let (is_due, disks) = (is_time && !is_unchanged, spec.disks.0.into_values().collect());
+        Some(ScheduledSystem { uid: system.uid, name, own, is_time, is_due, disks })
     }
 
     async fn take(
@@ -344,8 +390,9 @@ impl Schedules {
         Ok(snapshot)
     }
 
-    /// Returns whether each of these disks has room for another layer of a schedule.
-    async fn have_room(&self, disks: &[DiskSpec]) -> Result<bool, Failure> {
+    /// Counts the layers of those disks that have no room for another layer of a schedule.
+    async fn layers_at_limit(&self, disks: &[DiskSpec]) -> Result<usize, Failure> {
+        let mut layers = 0;
         for (pool, volume) in disks.iter().filter_map(DiskSpec::place) {
             let (pool, volume) = (pool.clone(), volume.clone());
             let request = OpenVolumeRequest { pool, volume, is_incoming: true, created_for: None, owner: None };
@@ -355,10 +402,10 @@ impl Schedules {
             let bases = labels.filter(|label| label.is_only_base()).count();
             let free = usize::try_from(schedule::LAYERS_FREE).unwrap_or_default();
             if !has_room(opened.layers.len(), bases, free) {
-                return Ok(false);
+                layers += opened.layers.len();
             }
         }
-        Ok(true)
+        Ok(layers)
     }
 
     /// Deletes snapshots. A failed deletion is repeated at the next check.
@@ -387,6 +434,7 @@ impl Schedules {
         Ok(Disks {
             snapshots: snapshots.iter().filter_map(Object::status_as).collect(),
             volumes: volumes.into_iter().map(|volume| volume.name).collect(),
+            shares: self.list(Kind::Share, Vec::new()).await?,
         })
     }
 

@@ -3,9 +3,10 @@
 //! **Invariant**: the newest snapshots of a schedule are kept.
 
 mod names;
+mod thinning;
 
 use acp_base::{Name, WallTime};
-use acp_wire_model::{keep::Keep, schedule::ScheduleSpec};
+use acp_wire_model::{Object, keep::Keep, schedule::ScheduleSpec, share::mounts_disk_of};
 
 pub use self::names::ScheduleNames;
 use crate::retention::{RestorePoint, expired};
@@ -82,20 +83,43 @@ pub fn room(keep: u32, all: u32) -> u32 {
 }
 
 /// Returns the snapshots of a schedule to delete, so that at most `room` remain. Those that the retention asks for come
-/// first, the newest one first. Recent ones, taken from `recent` on, get the remaining room.
+/// first, the newest one first. Recent ones, taken from `recent` on, get the remaining room, and are thinned out to fit.
 pub fn to_forget(
     keep: &Keep,
     room: u32,
     (recent, now): (WallTime, WallTime),
     mut own: Vec<RestorePoint<Name>>,
 ) -> Vec<Name> {
-    let is_recent = |id: &Name| own.iter().any(|point| point.id == *id && point.taken >= recent);
-    let (recent, mut old): (Vec<Name>, Vec<Name>) = expired(keep, now, own.clone()).into_iter().partition(is_recent);
-    own.retain(|point| !old.contains(&point.id) && !recent.contains(&point.id));
-    let spare = usize::try_from(room).unwrap_or(usize::MAX).saturating_sub(own.len());
-    old.extend(recent.into_iter().skip(spare));
+    let taken = |id: &Name| own.iter().find(|point| point.id == *id).map(|point| point.taken);
+    let (mut spare, mut old) = (Vec::new(), Vec::new());
+    for id in expired(keep, now, own.clone()) {
+        match taken(&id).filter(|taken| *taken >= recent) {
+            Some(taken) => spare.push((taken, id)),
+            None => old.push(id),
+        }
+    }
+    own.retain(|point| !old.contains(&point.id) && spare.iter().all(|(_taken, id)| *id != point.id));
+    let left = usize::try_from(room).unwrap_or(usize::MAX).saturating_sub(own.len());
+    let fixed: Vec<WallTime> = own.iter().filter(|point| point.is_complete).map(|point| point.taken).collect();
+    old.extend(thinning::thin_out(spare, left, &fixed, (recent, now)));
     old.extend(expired(&Keep::newest(room), now, own));
     old
+}
+
+/// Returns whether a schedule may delete one of its `complete` snapshots, because a disk has no layer left for the next one.
+/// `layers` counts the layers of the disks; `before` is that number at the last such deletion since the last snapshot. If that
+/// deletion has freed no layer, for example because merges fail, further ones would only destroy the remaining snapshots.
+pub fn may_make_room(complete: usize, layers: usize, before: Option<usize>) -> bool {
+    complete > 1 && before != Some(layers)
+}
+
+/// Returns the other containers whose volumes these systems mount. The snapshots of the systems lack that data.
+pub fn volume_holders(systems: &[Object], shares: &[Object], mut others: Vec<Object>) -> Vec<Object> {
+    others.retain(|holder| {
+        systems.iter().all(|system| system.uid != holder.uid)
+            && systems.iter().any(|system| mounts_disk_of(system, holder, shares))
+    });
+    others
 }
 
 /// Returns the bytes per second that each of several senders may use now; 0: there is no limit. `hours` is like `22:00-06:00`.
@@ -234,5 +258,52 @@ mod tests {
         let forget = |room| to_forget(&hourly.keep, room, (recent, now), own.to_vec());
         assert_eq!(forget(room(2, 2)), [snapshot("17 23:30")]);
         assert_eq!(forget(3), ["17 23:30", "20 08:30"].map(snapshot), "the daily ones stay");
+    }
+
+    #[test]
+    fn hourly_snapshots_that_exceed_the_limit_still_cover_the_last_day() {
+        let (hourly, mut own) = (spec(3_600, "daily=7"), Vec::new());
+        for hour in 0..24 * 10 {
+            let now = WallTime(at("10 00:30").0 + hour * 3_600_000);
+            let id = name(&"hourly".parse().expect("a name"), now).expect("it fits");
+            own.push(RestorePoint { taken: now, is_complete: true, id });
+            let recent = recent_since(&hourly, now, |_time, _zone| 0);
+            let old = to_forget(&hourly.keep, KEPT_MAX, (recent, now), own.clone());
+            own.retain(|point| !old.contains(&point.id));
+            assert!(own.len() <= 12, "{own:?}");
+            let ages: Vec<u64> = own.iter().map(|point| (now.0 - point.taken.0) / 3_600_000).collect();
+            for accident in (1..24).filter(|_age| hour >= 24 * 7) {
+                let lost = ages.iter().filter_map(|age| age.checked_sub(accident)).min().expect("an older one");
+                assert!(lost < 2 * accident, "{lost} h are lost before an accident {accident} h ago: {ages:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_schedule_includes_the_containers_whose_volumes_its_systems_mount() {
+        let object = |kind: &str, number: u128, name: &str, spec: serde_json::Value| -> Object {
+            let uid = acp_base::Uid::from_u128(number);
+            let object = json!({ "kind": kind, "name": name, "uid": uid, "version": 1, "spec": spec });
+            serde_json::from_value(object).expect("an object")
+        };
+        let place = |volume: &str| json!({ "pool": "default", "volume": volume });
+        let shares = [object("share", 1, "data", place("data")), object("share", 2, "other", place("other"))];
+        let holder = |number, name, node: &str, volume| {
+            object("system", number, name, json!({ "node": node, "disks": { "data": place(volume) } }))
+        };
+        let all = vec![
+            object("system", 3, "web", json!({ "node": "n1", "shares": { "data": {} } })),
+            holder(4, "init", "n1", "data"),
+            holder(5, "far", "n2", "data"),
+            holder(6, "apart", "n1", "other"),
+        ];
+        assert_eq!(volume_holders(&all[..1], &shares, all.clone()), all[1..2]);
+        assert_eq!(volume_holders(&all[..2], &shares, all.clone()), [], "it matches the filter itself");
+    }
+
+    #[test]
+    fn a_deletion_that_frees_no_layer_is_not_followed_by_another() {
+        assert!(may_make_room(12, 16, None) && may_make_room(11, 15, Some(16)));
+        assert!(!may_make_room(11, 16, Some(16)) && !may_make_room(1, 16, None));
     }
 }
