@@ -245,6 +245,7 @@ fn failed_updates(world: &World) -> Result<()> {
         is_done.store(true, Ordering::Relaxed);
         failed.and(client.join().expect("it does not panic"))
     })?;
+    shop.run("snapshot delete shop-db/failed-update", 0, &[])?;
     let rows = world.node.run(&["system", "exec", "shop-db", "--", "busybox", "cat", "/data/rows"])?.len();
     ensure!((1..=rows).contains(&acknowledged), "{acknowledged} commits were acknowledged, and {rows} remain");
     let plan = ["from image box-1_2 to image box-1\n", "until now; the snapshot before-rollback keeps it"];

@@ -154,6 +154,7 @@ fn update(world: &World) -> Result<()> {
             run(world, "system update db --image box-1")?;
         }
         delete_all(world, "snapshot", "before-revert")?;
+        delete_all(world, "snapshot", "failed-update")?;
         inside(world, "echo -n rows > /data/rows").map(drop)
     };
     let check = |is_done: bool| check_container(world, if is_done { "v2:rows" } else { "v:rows" });
@@ -183,7 +184,8 @@ fn update(world: &World) -> Result<()> {
     run(world, "system shutdown db")?;
     let job = wait_for_job(world, id, "failed", LIMIT)?;
     let db = world.show("db")?;
-    ensure!(db.spec["disks"]["root"]["image"] == "box-1" && job["result"]["notes"][0].is_string(), "{job}");
+    let is_noted = job["result"]["notes"].to_string().contains("stays off");
+    ensure!(db.spec["disks"]["root"]["image"] == "box-1" && is_noted, "{job}");
     world.wait_state("db", "stopped", LIMIT).map(drop)
 }
 
@@ -196,6 +198,7 @@ fn rollback(world: &World) -> Result<()> {
             run(world, "system update db")?;
         }
         delete_all(world, "snapshot", "before-r")?;
+        delete_all(world, "snapshot", "failed-update")?;
         inside(world, "echo -n new > /data/rows").map(drop)
     };
     let check = |is_done: bool| check_container(world, if is_done { "v:old" } else { "v2:new" });

@@ -214,7 +214,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(outcomes::no_address(known).chain(outcomes::emulated(known)));
     found.extend(outcomes::host_network(known).chain(outcomes::misfits(known)));
     found.extend(outages::unserved(known).into_iter().chain(outages::left_off(known)));
-    found.extend(outages::closed(known));
+    found.extend(outages::closed(known).chain(outages::undone_writes(known)));
     found.extend(placement::misplaced(known));
     found.extend(groups::broken(known));
     found.extend(shares::split(known));

@@ -16,6 +16,21 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of updates in a row that can be rolled back while none of them has worked. Each keeps a snapshot.
 const ROLLBACKS_MAX: usize = 3;
 
+/// Beginning of the names of the snapshots with writes that a job has reverted, although other systems may rely on them.
+pub const FAILED_UPDATE: &str = "failed-update";
+
+/// Returns whether a snapshot has such a name, as [`free_snapshot`] chooses it.
+pub fn is_of_failed_update(snapshot: &str) -> bool {
+    let is_number = |rest: &str| rest.strip_prefix('-').is_some_and(|number| number.parse::<u32>().is_ok());
+    snapshot.strip_prefix(FAILED_UPDATE).is_some_and(|rest| rest.is_empty() || is_number(rest))
+}
+
+/// Returns whether a container can open connections during its trial, for example to take a job from a queue and
+/// acknowledge it. They stay allowed, because many programs need a database or DNS to pass their health check.
+pub fn can_reach_others(spec: &SystemSpec) -> bool {
+    !spec.nics.0.is_empty() || spec.container.network_of.is_some()
+}
+
 /// The object of an update.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -233,6 +248,21 @@ mod tests {
         assert!(reasons(true, true, &[]).is_empty() && reasons(false, false, &share).is_empty());
         assert_eq!(reasons(true, false, &[]), ["answered clients"]);
         assert_eq!(reasons(true, true, &share), share);
+    }
+
+    #[test]
+    fn a_container_with_any_network_can_reach_others() {
+        for (more, expected) in [
+            (json!({}), false),
+            (json!({ "nics": { "lan": {} } }), true),
+            (json!({ "container": { "network_of": "db" } }), true),
+        ] {
+            assert_eq!(
+                can_reach_others(&container("web", more.clone()).spec_as().expect("a spec")),
+                expected,
+                "{more}"
+            );
+        }
     }
 
     #[test]

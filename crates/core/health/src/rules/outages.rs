@@ -1,10 +1,11 @@
 //! Work that is not done although no service complains: an ingress without a ready system, and systems that a job has left
-//! off or closed to clients.
+//! off, closed to clients, or without their last writes.
 
 use std::collections::BTreeMap;
 
 use acp_base::{Name, Risk, Uid};
-use acp_wire_api::{orchestrator::UpdateSystem, remedy::Request};
+use acp_core_system::update::is_of_failed_update;
+use acp_wire_api::{orchestrator::UpdateSystem, remedy::Request, storage::DeleteSnapshot};
 use acp_wire_model::{Kind, job::procedure_of};
 use serde_json::json;
 
@@ -19,6 +20,9 @@ const LEFT_OFF: Rule = rule("left-off", 30, [5, 40]);
 
 /// An update keeps clients from a container. The hold time is longer than a usual trial.
 const CLOSED: Rule = rule("closed", 600, [5, 40]);
+
+/// A failed update has reverted writes of a container that could connect to other systems.
+const UNDONE_WRITES: Rule = rule("undone-writes", 0, [2, 10]);
 
 /// Verbs of the jobs that are meant to leave their systems off.
 const STOPPING_VERBS: [&str; 2] = ["stack-down", "stack-stop"];
@@ -89,6 +93,21 @@ pub(super) fn closed(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
         let open = request.with_command(format!("system update {name} --image {image}")).remedy("Open", Risk::Safe);
         let text = format!("clients cannot connect to it, because its update has not finished; its job is {job}");
         Some(Finding { remedy: vec![open], ..finding(CLOSED, system, text) })
+    })
+}
+
+pub(super) fn undone_writes(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
+    known.subjects.values().filter(|subject| subject.kind == Kind::Snapshot).filter_map(|subject| {
+        let (system, snapshot) = subject.name.split_once('/').filter(|(_system, own)| is_of_failed_update(own))?;
+        let request = Request::with_inputs::<DeleteSnapshot>(&json!({ "system": system, "snapshot": snapshot }), &[]);
+        let delete = request.with_command(format!("snapshot delete {}", subject.name));
+        let text = format!(
+            "a failed update has reverted the disks of {system}, which could connect to other systems meanwhile; what it has \
+             taken from them, like the jobs of a queue, is only in this snapshot, which expires after 7 days; copy what you \
+             need from a clone, then delete it"
+        );
+        let remedy = vec![delete.remedy("Delete snapshot", Risk::Destructive)];
+        Some(Finding { remedy, ..finding(UNDONE_WRITES, subject, text) })
     })
 }
 

@@ -41,6 +41,21 @@ fn a_container_that_stays_on_trial_is_a_problem() {
 }
 
 #[test]
+fn writes_that_a_failed_update_has_reverted_are_a_problem_until_their_snapshot_is_deleted() {
+    let mut world = World::new(2);
+    container(&mut world, (50, "db"), "running", json!({"phase": "ready"}));
+    for (uid, name) in [(51, "db/before-revert"), (52, "db/failed-updates"), (53, "db/failed-update-2")] {
+        assert_eq!(world.after(60).summary, WELL);
+        world.put(Kind::Snapshot, uid, name, Value::Null, "storage@n2", json!({"system": "db"}));
+    }
+    let said = world.says(60);
+    assert!(
+        said.contains("only in this snapshot") && said.contains("acpctl snapshot delete db/failed-update-2"),
+        "{said}"
+    );
+}
+
+#[test]
 fn an_ingress_needs_one_ready_system() {
     let mut world = World::new(2);
     let spec = json!({"host": "shop.example.org", "systems": ["a", "b"]});

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
+use acp_core_system::update::can_reach_others;
 use acp_io_daemon::wall_now;
 use acp_io_jobs::steps::Flow;
 use acp_wire_api::{
@@ -17,7 +18,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
-    snapshots::{BEFORE_ROLLBACK, BEFORE_UPDATE},
+    snapshots::{self, BEFORE_ROLLBACK, BEFORE_UPDATE},
     trial,
 };
 use crate::{
@@ -32,6 +33,14 @@ const REVERTING: &str = "is_reverting";
 const RESTORED: &str = "is_restored";
 const STARTED: &str = "is_started";
 const STOPPED: &str = "is_stopped";
+
+/// Marks of a container: the writes of its trial are in a snapshot; somebody has changed it during a rollback.
+const SAVED: &str = "is_saved";
+const CHANGED: &str = "is_changed";
+
+/// Outputs of a container: the name of that snapshot; the index of the log entry with which the job has set its image.
+const SAVED_AS: &str = "saved_as";
+const SET_INDEX: &str = "set_index";
 
 /// Output with the rollbacks from before the job. It is stored before the image or a disk changes.
 const EARLIER: &str = "rollbacks";
@@ -135,12 +144,12 @@ impl Update {
         UpdateRequest { kind: Kind::System, uid: self.system, patch, runtime: None, if_version: None }
     }
 
-    /// Sets the image and the rollbacks in one entry of the log.
-    async fn write(&self, calls: &StepCalls<'_>, image: &Name, rollbacks: &[Rollback]) -> Result<(), Failure> {
+    /// Sets the image and the rollbacks in one entry of the log, and returns its index.
+    async fn write(&self, calls: &StepCalls<'_>, image: &Name, rollbacks: &[Rollback]) -> Result<u64, Failure> {
         let runtime = Some(json!({ "rollbacks": rollbacks, "previous_image": null }));
         let if_version = Some(self.newest(calls).await?.object.version);
         let request = UpdateRequest { runtime, if_version, ..self.change(image) };
-        calls.acp.service("cluster")?.of_controller().call::<cluster::Update>(request).await.map(drop)
+        Ok(calls.acp.service("cluster")?.of_controller().call::<cluster::Update>(request).await?.index)
     }
 
     /// Returns the rollbacks from before the job, once it has begun to change the container.
@@ -219,13 +228,8 @@ impl Update {
         }
         // It starts with its node if it has `autostart`.
         calls.stop(self.system).await?;
-        calls.delete_snapshot(&system, &snapshot).await?;
         calls.run.set_output(&self.own("taken_ms"), wall_now().0);
-        if system.spec.has_volumes() {
-            let request =
-                TakeSnapshotRequest { name: system.name.clone(), snapshot, keep_ms: Some(KEEP_MS), memory: false };
-            system.home.call::<TakeSnapshot>(HYPERVISOR, request).await?;
-        }
+        replace_snapshot(calls, &system, snapshot).await?;
         calls.run.set_output(&self.own("stopped_ms"), since_ms(&calls.system(self.system).await?));
         Ok(())
     }
@@ -269,7 +273,8 @@ impl Update {
                     is_outdated: false,
                 });
             }
-            self.write(calls, &self.new_image(calls)?, &rollbacks).await?;
+            let index = self.write(calls, &self.new_image(calls)?, &rollbacks).await?;
+            calls.run.set_output(&self.own(SET_INDEX), index);
         }
         calls.applied(self.system, self.newest(calls).await?.object.version).await?;
         calls.run.set_output(&self.own("set_ms"), since_ms(&calls.system(self.system).await?));
@@ -282,11 +287,51 @@ impl Update {
         let is_changed = has_rollback(&system, calls.run.job.id()) || calls.is_marked(&self.own(REVERTING));
         let is_known = [Some(&self.old), Some(&self.new_image(calls)?)].contains(&system.spec.image());
         if is_changed && is_known && !calls.is_marked(&self.own(RESTORED)) {
+            self.save_writes(calls, &system).await?;
+            // The log marks the rollbacks that a change outdates, but a rollback has taken its own entry out of it.
+            let set_index = calls.run.output(&self.own(SET_INDEX)).as_u64();
+            if self.is_rollback() && set_index.is_some_and(|index| system.object.version > index) {
+                calls.mark(&self.own(CHANGED))?;
+            }
             self.revert(calls, &system, self.snapshot()?).await?;
-            self.write(calls, &self.old, &self.earlier(calls).unwrap_or_default()).await?;
+            let is_outdated = calls.is_marked(&self.own(CHANGED))
+                || (self.is_rollback()
+                    && self.with_old_image(&system) != self.with_old_image(&self.newest(calls).await?));
+            let mut rollbacks = self.earlier(calls).unwrap_or_default();
+            rollbacks.iter_mut().for_each(|rollback| rollback.is_outdated |= is_outdated);
+            self.write(calls, &self.old, &rollbacks).await?;
             calls.mark(&self.own(RESTORED))?;
         }
         calls.applied(self.system, self.newest(calls).await?.object.version).await
+    }
+
+    /// Returns the spec of a container with the image from before the job.
+    fn with_old_image(&self, system: &System) -> serde_json::Value {
+        let mut spec = system.object.spec.clone();
+        acp_wire_model::merge(&mut spec, &self.change(&self.old).patch);
+        spec
+    }
+
+    /// Keeps the writes of a trial that others may rely on in a snapshot, which `health` reports.
+    async fn save_writes(&self, calls: &StepCalls<'_>, system: &System) -> Result<(), Failure> {
+        let is_needed = self.has_run(calls, system) && system.spec.has_volumes() && can_reach_others(&system.spec);
+        if !is_needed || calls.is_marked(&self.own(SAVED)) {
+            return Ok(());
+        }
+        let snapshot = match calls.run.output(&self.own(SAVED_AS)).as_str() {
+            Some(chosen) => to_name(chosen)?,
+            None => snapshots::for_failed_update(system).await?,
+        };
+        calls.run.set_output(&self.own(SAVED_AS), &snapshot);
+        calls.run.store_outputs()?;
+        calls.stop(self.system).await?;
+        let note = format!(
+            "{name} could connect to other systems while it was tried; snapshot {name}/{snapshot} keeps what it has written",
+            name = system.name
+        );
+        replace_snapshot(calls, system, snapshot).await?;
+        calls.run.push_output("notes", note);
+        calls.mark(&self.own(SAVED))
     }
 
     /// Starts the container if it has to run, and fails if its program does not work.
@@ -345,6 +390,17 @@ impl Update {
         });
         Ok(())
     }
+}
+
+/// Takes a snapshot, in place of the one that an earlier attempt of the step may have left.
+async fn replace_snapshot(calls: &StepCalls<'_>, system: &System, snapshot: Name) -> Result<(), Failure> {
+    calls.delete_snapshot(system, &snapshot).await?;
+    if system.spec.has_volumes() {
+        let request =
+            TakeSnapshotRequest { name: system.name.clone(), snapshot, keep_ms: Some(KEEP_MS), memory: false };
+        system.home.call::<TakeSnapshot>(HYPERVISOR, request).await?;
+    }
+    Ok(())
 }
 
 fn has_rollback(system: &System, job: Uid) -> bool {

@@ -2,7 +2,7 @@
 
 use acp_base::{Failure, Name, WallTime};
 use acp_client::Connection;
-use acp_core_system::update::{Target, free_snapshot, last_update};
+use acp_core_system::update::{FAILED_UPDATE, Target, free_snapshot, last_update};
 use acp_wire_api::{
     hypervisor::{BEFORE_REVERT, REVERTS_MAX},
     plan::Plan,
@@ -51,6 +51,12 @@ pub(crate) async fn new_snapshot(systems: &[System], is_rollback: bool) -> Resul
     }
     let taken: Vec<&str> = taken.iter().map(String::as_str).collect();
     to_name(&free_snapshot(if is_rollback { BEFORE_ROLLBACK } else { BEFORE_UPDATE }, &taken))
+}
+
+/// Returns a free name for the snapshot with the writes of a failed trial.
+pub(super) async fn for_failed_update(system: &System) -> Result<Name, Failure> {
+    let taken = snapshots_of(system).await?;
+    to_name(&free_snapshot(FAILED_UPDATE, &Vec::from_iter(taken.iter().map(String::as_str))))
 }
 
 /// Returns for each container its previous image and the update to undo, with the plan of the rollback. `keeps` is the

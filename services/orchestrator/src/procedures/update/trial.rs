@@ -5,7 +5,7 @@
 
 use acp_base::{Failure, Uid};
 use acp_client::Connection;
-use acp_core_system::update::{Candidate, Target, lasting_effects, reasons_to_keep, split_obsolete};
+use acp_core_system::update::{Candidate, FAILED_UPDATE, Target, lasting_effects, reasons_to_keep, split_obsolete};
 use acp_io_daemon::wall_now;
 use acp_wire_api::cluster::{self, UpdateRequest};
 use acp_wire_model::{Kind, runtime};
@@ -60,7 +60,10 @@ impl Trial {
             lasting_effects,
         });
         let failure = match reasons_to_keep(&Vec::from_iter(candidates)).as_slice() {
-            [] => format!("if it does not work, {target} gets back its present images and disks"),
+            [] => format!(
+                "if it does not work, {target} gets back its present images and disks; the snapshot {FAILED_UPDATE} then keeps \
+                 the writes of each container that has a disk and a network"
+            ),
             reasons => {
                 format!("if it does not work, {target} stays stopped once it may have {}", reasons.join(", or "))
             }
