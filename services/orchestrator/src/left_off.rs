@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use crate::{
     calls::{HYPERVISOR, to_name},
-    procedures::{batch::BatchStep, stack::StackStep},
+    procedures::{batch::BatchStep, recover_pool::steps::PoolStep, stack::StackStep},
     steps::Step,
 };
 
@@ -46,6 +46,8 @@ fn started_by(step: &Step) -> Vec<Name> {
         Step::Stack(StackStep::Start(containers)) => containers.names().cloned().collect(),
         Step::Batch(BatchStep::Start(names)) => names.clone(),
         Step::Recover(recovery) if recovery.row.start => vec![recovery.row.name.clone()],
+        Step::RecoverPool(PoolStep::Start(user)) => vec![user.name.clone()],
+        Step::RestoreRest(rest) => Vec::from_iter(rest.started().cloned()),
         _ => Vec::new(),
     }
 }
@@ -83,8 +85,9 @@ mod tests {
         let containers = |name: &str| json!({"groups": [[[name, Uid::from_u128(1)]]], "timeout_ms": null});
         let steps = json!([
             {"stack": {"stop": containers("old")}}, {"stack": {"start": containers("web")}}, {"batch": {"start": ["db"]}},
+            {"recover_pool": {"start": {"system": Uid::from_u128(2), "name": "vm", "node": "n1", "shares": []}}},
         ]);
         let names = to_start(&json!({"version": 1, "position": 0, "steps": steps}));
-        assert_eq!(names.iter().map(Name::as_str).collect::<Vec<_>>(), ["web", "db"]);
+        assert_eq!(names.iter().map(Name::as_str).collect::<Vec<_>>(), ["web", "db", "vm"]);
     }
 }

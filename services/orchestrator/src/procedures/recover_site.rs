@@ -188,6 +188,11 @@ pub(crate) struct Rest {
 }
 
 impl Rest {
+    /// Returns the system that it starts.
+    pub(crate) fn started(&self) -> Option<&Name> {
+        self.start.then_some(&self.source.name)
+    }
+
     pub(crate) async fn run(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         let restored = async {
             let other = self.source.restore(calls, &self.target, &self.lost).await?;

@@ -25,7 +25,7 @@ const RESET_LIMIT: std::time::Duration = std::time::Duration::from_secs(600);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PoolUser {
     pub(super) system: Uid,
-    pub(super) name: Name,
+    pub(crate) name: Name,
     pub(super) node: Name,
     /// Its shares in the pool.
     pub(super) shares: Vec<Name>,
