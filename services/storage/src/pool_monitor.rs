@@ -279,7 +279,7 @@ impl PoolMonitor {
         let worker = self.context.client.instance(template(self.pool.driver), &self.pool.uid.simple());
         let reserved = self.view.borrow().reserved_in(self.pool.uid);
         let thin_free_bytes = thin.as_ref().map(|thin| thin.free_bytes).or_else(|| self.space_below_mirror());
-        let request = ScanRequest { thin_free_bytes, reserved, ..ScanRequest::default() };
+        let request = ScanRequest { thin_free_bytes, reserved };
         let scanned = worker.deadline(self.config.scan_limit(self.pool.driver)).call::<Scan>(request).await;
         let failure = match scanned {
             Ok(scan) => {

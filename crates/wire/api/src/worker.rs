@@ -168,9 +168,6 @@ pub struct ScanRequest {
     /// Volumes whose space must stay allocated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reserved: Vec<acp_base::Name>,
-    /// Whether the recycle bin has data in the pool. New files then leave enough space that it is not purged early.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_trash: bool,
 }
 
 /// See [`Scan`].

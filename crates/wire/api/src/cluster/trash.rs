@@ -83,7 +83,7 @@ pub struct TrashItem {
     pub deleted_ms: u64,
     /// The user who has deleted it.
     pub by: String,
-    /// Time of its purge, in milliseconds since the Unix epoch. A pool that fills up purges it earlier.
+    /// Time of its purge, in milliseconds since the Unix epoch.
     pub until_ms: u64,
     /// Whether its node is deleting the data. It cannot be undeleted then.
     pub is_purging: bool,
