@@ -18,7 +18,9 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
+    notes::Notes,
     object::{DeclaredObject, Facet},
+    repository::NO_BACKUP,
     share::{HostPath, OpenedShare, ShareSpec, ShareStatus, check_not_lost},
     system::SystemSpec,
 };
@@ -159,10 +161,18 @@ pub(crate) async fn check_export(api: Api, request: SystemRequest) -> Result<Che
     Ok(CheckExportReply { notes: check_archive(&api, &system).await? })
 }
 
-/// Refuses the export of a system that writes to a share. Returns notes about the shares that it only reads.
+/// Refuses the export of a system that writes files outside its disks. Returns notes about the shares that it only reads.
 pub(crate) async fn check_archive(api: &Api, system: &Object) -> Result<Vec<String>, Failure> {
     let spec: SystemSpec =
         system.spec_as().map_err(|error| Failure::internal(format!("system {}: {error}", system.name)))?;
+    let is_disposable = Notes::of(&system.spec).tags.0.keys().any(|tag| tag.as_str() == NO_BACKUP);
+    if spec.is_container() && !spec.container.read_only && !spec.has_own_disk() && !is_disposable {
+        let name = &system.name;
+        return Err(Failure::precondition(format!(
+            "{name} has no disk at /, so the archive would lack the files that it writes outside its disks; to move them to one: \
+             acpctl set {name} --disk own,size=10GiB,mount=/ && acpctl restart {name}"
+        )));
+    }
     let request = ListRequest { kind: Some(Kind::Share), selectors: Vec::new(), min_index: None, local: Some(true) };
     acp_wire_model::share::check_export(&system.name, &spec, &api.cluster().list(request).await?)
 }

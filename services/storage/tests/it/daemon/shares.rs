@@ -14,6 +14,23 @@ use super::Node;
 
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn a_container_without_a_disk_for_its_files_is_not_exported() {
+    let node = Node::with_pool().await;
+    let image = json!({"pool": "default", "format": "oci", "size_bytes": 1000, "virtual_size_bytes": 1000, "sha256": "0".repeat(64)});
+    node.cluster.declare(Kind::Image, "box", image);
+    for (system, tags, is_exported) in [("db", json!({}), false), ("cache", json!({"no-backup": ""}), true)] {
+        let spec =
+            json!({"node": "test", "type": "container", "disks": {"root": {"image": "box"}}, "notes": {"tags": tags}});
+        node.cluster.declare(Kind::System, system, spec);
+        match node.client().call::<CheckExport>(SystemRequest { name: name(system) }).await {
+            Ok(_notes) => assert!(is_exported, "the archive would lack the files of {system}"),
+            Err(failure) => assert!(!is_exported && failure.message.contains("no disk at /"), "{failure}"),
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_written_share_prevents_an_export_and_is_reported_when_its_system_is_gone() {
     let node = Node::with_pool().await;
     let share = node.cluster.declare(Kind::Share, "docs", json!({})).uid;
