@@ -3,11 +3,14 @@
 //! **Invariant**: the files are accessed by a thread whose root directory is the container's. So neither links nor paths
 //! in the archive can lead outside.
 
+mod attributes;
+
 use std::{
     env,
+    fs::Permissions,
     io::{self, BufWriter, Read, Write},
     os::unix::{
-        fs::{chroot, lchown},
+        fs::{PermissionsExt as _, chroot, lchown},
         net::UnixStream,
     },
     path::{Component, Path, PathBuf},
@@ -17,8 +20,10 @@ use std::{
 
 use acp_wire_model::program::{FileCopy, Frame};
 use nix::sched::{CloneFlags, unshare};
-use tar::{Archive, Builder};
+use rustix::fs::{CWD, FileType, Mode, mknodat};
+use tar::{Archive, Builder, Entry, EntryType};
 
+use self::attributes::Attributes;
 use crate::{
     disks,
     exec::{CHUNK_BYTES, RunningContainer},
@@ -122,8 +127,12 @@ fn unpack(input: impl Read, path: &Path, owner: Option<(u32, u32)>) -> io::Resul
     if !is_directory && path.as_os_str().as_encoded_bytes().ends_with(b"/") {
         return Err(io::Error::other("there is no such directory"));
     }
-    // The targets of hard links are relative to it.
-    env::set_current_dir(if is_directory { path } else { path.parent().unwrap_or(path) })?;
+    let place = |name: &Path| {
+        let below: PathBuf = name.components().skip(usize::from(!is_directory)).collect();
+        let is_top = below.components().all(|part| part == Component::CurDir);
+        if is_top { path.to_owned() } else { path.join(below) }
+    };
+    let mut directories = Vec::new();
     let mut archive = Archive::new(input);
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(owner.is_none());
@@ -133,21 +142,52 @@ fn unpack(input: impl Read, path: &Path, owner: Option<(u32, u32)>) -> io::Resul
             io::ErrorKind::Other => io::Error::other("the input is not a tar archive, or is incomplete"),
             _ => error,
         })?;
-        let below: PathBuf = entry.path()?.components().skip(usize::from(!is_directory)).collect();
-        let is_top = below.components().all(|part| part == Component::CurDir);
-        let target = if is_top { path.to_owned() } else { path.join(below) };
+        let target = place(&entry.path()?);
         let is_existing = entry.header().entry_type().is_dir() && target.is_dir();
         // An existing directory only changes if the owners are copied too, and if it belongs to the container: the top
         // directory of a share does not.
         if is_existing && (owner.is_some() || check_own(&target).is_err()) {
             continue;
         }
-        entry.unpack(&target)?;
+        create(&mut entry, &target, place)?;
         if let Some((uid, gid)) = owner {
             lchown(&target, Some(uid), Some(gid))?;
+            continue;
+        }
+        if entry.header().entry_type().is_fifo() {
+            let (uid, gid) = (entry.header().uid()?, entry.header().gid()?);
+            lchown(&target, uid.try_into().ok(), gid.try_into().ok())?;
+        }
+        let attributes = Attributes::of(&mut entry)?;
+        if !entry.header().entry_type().is_dir() {
+            attributes.set(&target)?;
+        } else if !attributes.is_empty() {
+            directories.push((target, attributes));
         }
     }
-    Ok(())
+    // Directories come last, because new files would inherit their default ACLs.
+    directories.iter().try_for_each(|(target, attributes)| attributes.set(target))
+}
+
+/// Creates the file of an entry. `place` maps a name in the archive to its path.
+fn create(entry: &mut Entry<'_, impl Read>, target: &Path, place: impl Fn(&Path) -> PathBuf) -> io::Result<()> {
+    // The library replaces no file by a hard link, and makes a regular file of a pipe.
+    let make_room = || match std::fs::remove_file(target) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    };
+    match entry.header().entry_type() {
+        EntryType::Link => match place(&entry.link_name()?.unwrap_or_default()) {
+            first if first == target => Ok(()),
+            first => make_room().and_then(|()| std::fs::hard_link(first, target)),
+        },
+        EntryType::Fifo => {
+            make_room()?;
+            mknodat(CWD, target, FileType::Fifo, Mode::empty(), 0)?;
+            std::fs::set_permissions(target, Permissions::from_mode(entry.header().mode()?))
+        }
+        _ => entry.unpack(target).map(drop),
+    }
 }
 
 /// Fails if this thread cannot change the permissions of a file.
@@ -201,5 +241,43 @@ impl Write for Output<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+
+    use super::*;
+
+    #[test]
+    fn hard_links_pipes_and_attributes_arrive_also_in_a_repeated_copy() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let header = |kind| {
+            let mut header = tar::Header::new_gnu();
+            header.set_metadata(&directory.path().metadata().expect("there"));
+            header.set_entry_type(kind);
+            header.set_size(0);
+            header
+        };
+        let mut builder = Builder::new(Vec::new());
+        builder.append_data(&mut header(EntryType::Directory), ".", io::empty()).expect("added");
+        let records = [("ACP.xattr.757365722e6964", &b"0a00"[..]), ("SCHILY.xattr.user.tag", &b"x"[..])];
+        builder.append_pax_extensions(records).expect("added");
+        builder.append_data(&mut header(EntryType::Regular), "./a", io::empty()).expect("added");
+        builder.append_link(&mut header(EntryType::Link), "./b", "./a").expect("added");
+        builder.append_data(&mut header(EntryType::Fifo), "./pipe", io::empty()).expect("added");
+        let archive = builder.into_inner().expect("complete");
+        for _attempt in 0..2 {
+            unpack(&archive[..], directory.path(), None).expect("unpacked");
+            let found = |name: &str| directory.path().join(name).metadata().expect("there");
+            assert_eq!(found("a").ino(), found("b").ino());
+            assert!(found("pipe").file_type().is_fifo());
+            for (name, expected) in [("user.id", &b"\n\0"[..]), ("user.tag", &b"x"[..])] {
+                let mut value = [0; 8];
+                let length = rustix::fs::getxattr(directory.path().join("b"), name, &mut value).expect(name);
+                assert_eq!(&value[..length], expected);
+            }
+        }
     }
 }

@@ -3,6 +3,9 @@
 //! **Invariant**: a container cannot choose where its files are written. They are unpacked in a new directory, and only
 //! the requested one is moved to its place.
 
+#[cfg(target_os = "linux")]
+mod tree;
+
 use std::{
     io::{self, BufWriter},
     path::{Path, PathBuf},
@@ -103,9 +106,13 @@ fn pack(from: &Path, mut archive: BlockingSocket) -> io::Result<()> {
     let is_content = from.as_os_str().as_encoded_bytes().ends_with(b"/.");
     let top = from.file_name().filter(|_| !is_content).unwrap_or(".".as_ref());
     let mut builder = tar::Builder::new(BufWriter::new(archive));
-    builder.follow_symlinks(!from.is_dir());
-    let packed =
-        if from.is_dir() { builder.append_dir_all(top, from) } else { builder.append_path_with_name(from, top) };
+    #[cfg(target_os = "linux")]
+    let packed = tree::append(&mut builder, Path::new(top), from);
+    #[cfg(not(target_os = "linux"))]
+    let packed = {
+        builder.follow_symlinks(!from.is_dir());
+        if from.is_dir() { builder.append_dir_all(top, from) } else { builder.append_path_with_name(from, top) }
+    };
     if packed.is_err() {
         // Otherwise the builder would end the archive, and the container would take it for complete.
         drop(builder.get_ref().get_ref().shutdown(std::net::Shutdown::Write));
