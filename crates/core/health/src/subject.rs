@@ -119,8 +119,8 @@ pub(crate) enum RemedyKind {
 }
 
 impl Subject {
-    /// Extracts the relevant part of an object. Returns `None` for jobs that run or have succeeded, for objects that
-    /// monitors write, and for kinds without a status.
+    /// Extracts the relevant part of an object. Returns `None` for jobs that have succeeded, for running jobs other than
+    /// procedures, for objects that monitors write, and for kinds without a status.
     pub fn of(object: &Object) -> Option<Self> {
         if matches!(
             object.kind,
@@ -141,7 +141,7 @@ impl Subject {
         }
         let failed_job = FailedJob::of(object).map(Box::new);
         let is_paused = || object.slots.iter().any(|slot| slot.data["state"] == "paused");
-        if object.kind == Kind::Job && failed_job.is_none() && !is_paused() {
+        if object.kind == Kind::Job && failed_job.is_none() && !is_paused() && !is_running_procedure(object) {
             return None;
         }
         // Unit that belongs to an object. The object reports its own status, but not always its restarts.
@@ -279,6 +279,11 @@ fn of_system(status: &SystemStatus) -> Option<(String, RemedyKind)> {
 /// Returns whether the program of a container has just ended with status 0.
 fn is_ending(status: &SystemStatus) -> bool {
     status.reason == acp_wire_model::container::FINISHED
+}
+
+/// Returns whether a job is a procedure that may still start systems.
+fn is_running_procedure(job: &Object) -> bool {
+    job.status_as::<Job>().is_some_and(|job| job.state == JobState::Running && !job.steps.is_empty())
 }
 
 /// Returns the complaint of a paused job.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use acp_base::{Name, Risk, Uid};
 use acp_core_system::update::is_of_failed_update;
 use acp_wire_api::{orchestrator::UpdateSystem, remedy::Request, storage::DeleteSnapshot};
-use acp_wire_model::{Kind, job::procedure_of};
+use acp_wire_model::{Kind, job::procedure_of, system::PowerIntent};
 use serde_json::json;
 
 use super::{Finding, Rule, RuleInput, backups::finding, is_online, rule};
@@ -71,13 +71,19 @@ pub(super) fn left_off(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
     // A system with a complaint is a problem already.
     known.subjects.values().filter(|system| system.complaints.is_empty()).filter_map(|system| {
         let facts = system.system.as_ref()?;
-        let (text, since_ms) = match (failed_job(known, &facts.off_after.as_ref()?.request_id), &facts.start_failure) {
+        let request = facts.off_after.as_ref()?;
+        let (text, since_ms) = match (failed_job(known, &request.request_id), &facts.start_failure) {
             (Some((id, job)), _) => {
                 let FailedJob { verb, object_name, .. } = job;
                 (format!("it is off, because {verb} {object_name} has failed; its job is {id}"), job.ended_ms)
             }
             (None, Some(reason)) => (format!("it is off, because its start has failed: {reason}"), None),
-            (None, None) => return None,
+            (None, None) => {
+                // A procedure that runs or is paused is a subject. Any other one will not start the system any more.
+                let is_over = |id: &Uid| request.intent == PowerIntent::On && !known.subjects.contains_key(id);
+                let id = procedure_of(&request.request_id).filter(is_over)?;
+                (format!("it is off, because job {id} has ended without starting it"), None)
+            }
         };
         let name = system.name.parse().ok()?;
         let remedy = vec![remedy::start_system(&name), remedy::keep_off(&name)];

@@ -109,3 +109,22 @@ fn a_failed_start_is_a_problem_until_the_system_is_stopped() {
     let said = world.says(40);
     assert!(said.contains("its start has failed: its disks cannot be opened"), "{said}");
 }
+
+#[test]
+fn a_system_that_a_job_should_have_started_stays_a_problem_without_that_job() {
+    let mut world = World::new(2);
+    let id = Uid::from_u128(70);
+    let status = json!({"last_request": {"request_id": procedure_request_id(id), "intent": "on"}});
+    container(&mut world, (50, "db"), "stopped", status);
+    let running = json!({
+        "id": id, "verb": "stack-start", "owner": "orchestrator", "object_kind": "stack", "object_name": "shop",
+        "state": "running", "started_ms": START, "steps": [{"name": "start", "state": "running"}],
+    });
+    world.put(Kind::Job, 70, &id.to_string(), Value::Null, "orchestrator@n1", running);
+    assert_eq!(world.after(60).summary, WELL);
+    job(&mut world, "stack-start", "failed");
+    assert!(world.says(40).contains("it is off, because stack-start shop has failed"));
+    world.objects.remove(&id);
+    let said = world.says(40);
+    assert!(said.contains("left-off system | db; it is off, because job"), "{said}");
+}
