@@ -63,7 +63,11 @@ impl System {
     /// Gives the spec of a container the image that it had at a snapshot. Returns that image if it is another one.
     pub(crate) async fn use_image_of(&mut self, snapshot: &Name) -> Result<Option<Name>, Failure> {
         let found = self.home.objects().get(Kind::Snapshot, &format!("{}/{snapshot}", self.name)).await?;
-        let Some(status) = found.status_as::<SnapshotStatus>() else { return Ok(None) };
+        let Some(mut status) = found.status_as::<SnapshotStatus>() else { return Ok(None) };
+        if self.spec.is_container() && status.image.is_none() {
+            status.image =
+                acp_client::image_at(&self.home.service("cluster")?, self.object.uid, status.taken_ms).await?;
+        }
         acp_core_system::revert::check_image_known(&self.spec, &status)?;
         let Some(image) = status.image else { return Ok(None) };
         let image = to_name(&self.home.objects().get(Kind::Image, &image.to_string()).await?.name)?;

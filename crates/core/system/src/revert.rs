@@ -23,8 +23,8 @@ pub fn check_image_known(spec: &SystemSpec, status: &SnapshotStatus) -> Result<(
     let disks = spec.disks.0.iter().filter(|(_name, disk)| disk.volume.is_some());
     let restores = disks.map(|(disk, _spec)| format!("acpctl snapshot restore {system} {snapshot} --disk {disk}"));
     Err(Failure::precondition(format!(
-        "snapshot {system}/{snapshot} does not say which image its files belong to, because an earlier version of ACP has taken \
-         it; stop the container, give it the image of that time if it has another one now, and restore each disk: {}; for a \
+        "snapshot {system}/{snapshot} does not say which image its files belong to, and the log no longer reaches back \
+         to it; stop the container, give it the image of that time if it has another one now, and restore each disk: {}; for a \
          copy, create a container of that image with --disk DISK,mount=PATH,snapshot=VOLUME@{snapshot}",
         restores.collect::<Vec<_>>().join("; ")
     )))

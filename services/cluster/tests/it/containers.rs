@@ -1,13 +1,15 @@
 //! Tests of the checks that protect the files of containers.
 
 use acp_base::Code;
+use acp_dev_wait::wait_for_async;
+use acp_io_daemon::wall_now;
 use acp_io_varlink::CallContext;
 use acp_wire_api::{Scope, cluster as api};
 use acp_wire_model::Kind;
 use serde_json::{Value, json};
 
 use crate::{
-    node::{Node, directory, valid},
+    node::{LIMIT, Node, directory, valid},
     secrets::acting,
 };
 
@@ -72,5 +74,32 @@ async fn the_plan_of_another_image_names_the_files_that_it_hides() {
         let warnings =
             admin.call::<api::Plan>(&request, CallContext::default()).await.expect("a plan").plans.remove(0).warnings;
         assert_eq!(warnings.concat().contains("starts without the files"), is_named, "{warnings:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_log_tells_which_image_a_container_had() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    add_images(&node).await;
+    let created = node.create(Kind::System, "db", with_disk()).await.expect("a container");
+    let service = node.service();
+    let time_of = async |index| {
+        let request = api::GetAtRequest { kind: Kind::System, name: None, uid: Some(created.uid), node: None, index };
+        service.call::<api::GetAt>(request).await.expect("in the log").time_ms
+    };
+    let created_ms = time_of(created.index).await;
+    let has_passed = async || (wall_now().0 > created_ms).then_some(()).ok_or("the same millisecond".to_owned());
+    wait_for_async("the next millisecond", LIMIT, has_passed).await.expect("time passes");
+    let patch = json!({ "disks": { "root": { "image": "two" } } });
+    let update = api::UpdateRequest { kind: Kind::System, uid: created.uid, patch, runtime: None, if_version: None };
+    let updated_ms = time_of(service.call::<api::Update>(update).await.expect("valid").index).await;
+
+    for (time_ms, image) in [(created_ms - 1, None), (updated_ms - 1, Some("one")), (updated_ms, Some("two"))] {
+        let found = acp_client::image_at(&service, created.uid, time_ms).await.expect("an answer");
+        match image {
+            Some(name) => assert_eq!(found, Some(node.get(Kind::Image, name).await.expect("an image").uid), "{name}"),
+            None => assert_eq!(found, None),
+        }
     }
 }

@@ -49,10 +49,13 @@ impl Handlers {
         disks.plan_revert(snapshot, disk.as_ref(), *no_memory).await.map_err(crate::service::missing_part)?;
         let request =
             GetRequest { local: Some(true), ..GetRequest::named(Kind::Snapshot, format!("{}/{snapshot}", disks.name)) };
-        let Some(status) = cluster.call::<Get>(request).await?.object.status_as::<SnapshotStatus>() else {
+        let Some(mut status) = cluster.call::<Get>(request).await?.object.status_as::<SnapshotStatus>() else {
             return Ok(None);
         };
         if disk.is_none() {
+            if status.image.is_none() {
+                status.image = acp_client::image_at(&cluster, disks.uid, status.taken_ms).await?;
+            }
             check_image_known(spec, &status)?;
         }
         let Some(uid) = status.image.filter(|image| Some(*image) != spec.container_image()) else { return Ok(None) };

@@ -9,9 +9,9 @@ use acp_wire_api::{
     Empty, Method,
     cluster::{
         AssignSystem, AssignSystemRequest, Create, CreateRequest, Delete, DeleteReply, DeleteRequest, ForgetVolume,
-        Get, GetReply, GetRequest, GetStatus, List, ListReply, ListRequest, Note, NoteRequest, Publish, PublishReply,
-        PublishRequest, Report, ReportPower, ReportPowerRequest, Retention, Status, Trash, TrashRequest, Update,
-        UpdateRequest, Watch, WatchChange, WatchEvent, WatchReply, WatchRequest, WriteReply,
+        Get, GetAt, GetReply, GetRequest, GetStatus, List, ListReply, ListRequest, Note, NoteRequest, Publish,
+        PublishReply, PublishRequest, Report, ReportPower, ReportPowerRequest, Retention, Status, Trash, TrashRequest,
+        Update, UpdateRequest, Watch, WatchChange, WatchEvent, WatchReply, WatchRequest, WriteReply,
     },
     plan::Plan,
 };
@@ -29,6 +29,7 @@ impl ClusterStandIn {
         let mut routes = router.with(self);
         routes.once::<Get, _>(|own, call| own.get(call.request));
         routes.once::<GetStatus, _>(|own, _call| ready(Ok(own.status())));
+        routes.once::<GetAt, _>(|_own, _call| ready(Err(Failure::precondition("the stand-in keeps no log"))));
         routes.stream::<List, _>(|own, call, _sink| ready(Ok(own.list(&call.request))));
         routes.stream::<Watch, _>(|own, call, sink| own.watch(call.request, sink));
         routes.once::<Publish, _>(|own, call| ready(own.publish(reporter, call.request)));
