@@ -359,7 +359,9 @@ function useQuestions(member: Node, members: Node[]): (Question | false)[] {
         about: (
           <>
             <Removal node={name} />
-            <p>The node keeps no schedules and no users. Nothing backs up its systems until you create a schedule there.</p>
+            <p>
+              The node keeps no schedules and no users. Nothing backs up its systems until you create a schedule there.
+            </p>
           </>
         ),
         make: () => actions.leave(name),
