@@ -13,7 +13,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Name, Uid, WallTime};
-use acp_core_system::{series::order, takeover::Sighting};
+use acp_core_system::{series::order, takeover::RepositoryContent};
 use acp_io_daemon::{Context, wall_now};
 use acp_io_rpc::{ServiceClient, Unit};
 use acp_wire_api::{
@@ -272,12 +272,12 @@ impl Repository {
     }
 
     /// Returns what the last look says about takeovers of a system; `None` before the first one.
-    pub(crate) fn sighting(&self, identity: Uid) -> Option<Sighting> {
+    pub(crate) fn content(&self, identity: Uid) -> Option<RepositoryContent> {
         let is_local = self.shared.opened.lock().as_ref()?.is_local;
         let (listed, here) = (self.shared.listed.lock(), self.context.node());
         let backups = listed.as_ref()?;
         let is_only_here = self.spec.nodes.as_ref().is_some_and(|nodes| nodes.len() == 1);
-        Some(Sighting {
+        Some(RepositoryContent {
             takeovers: self.shared.takeovers.lock().clone(),
             has_backup: backups.iter().any(|backup| backup.state.identity() == identity),
             is_read_only: self.spec.read_only,

@@ -41,7 +41,7 @@ pub(crate) async fn check(api: Api, system: Uid) -> Result<Empty, Failure> {
     let own = api.repositories().await?;
     for repository in cluster.list(request).await? {
         let view = own.get(&repository.uid).map_or(RepositoryView::Elsewhere, |repository| {
-            repository.sighting(identity_of(&found.object)).map_or(RepositoryView::Unread, RepositoryView::Read)
+            repository.content(identity_of(&found.object)).map_or(RepositoryView::Unread, RepositoryView::Read)
         });
         takeover::check(system, found.moved_at_version, &to_name(&repository.name)?, &view)
             .map_err(|doubt| Failure::unavailable(doubt.to_string()))?;

@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 enum Reach {
     /// None.
     Closed,
-    /// Those to which it connects.
+    /// The hosts to which it connects.
     Nat,
-    /// Also those that connect to it.
+    /// Also the hosts that connect to it.
     Reachable,
-    /// Those of a physical network, with its VLAN tag.
+    /// The hosts of a physical network, with its VLAN tag.
     Physical(Option<u32>),
 }
 

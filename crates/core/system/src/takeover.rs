@@ -8,7 +8,7 @@ use acp_wire_api::backup::worker::Takeover;
 
 /// The content of a repository, read since this node has booted.
 #[derive(Clone, Debug, Default)]
-pub struct Sighting {
+pub struct RepositoryContent {
     /// The takeovers of all systems.
     pub takeovers: Vec<Takeover>,
     /// Whether it has a backup of the system.
@@ -27,7 +27,7 @@ pub enum RepositoryView {
     /// This node has not been able to read it yet.
     Unread,
     /// This node has read it.
-    Read(Sighting),
+    Read(RepositoryContent),
 }
 
 /// The reason why a takeover cannot be excluded.
@@ -53,17 +53,17 @@ pub enum Doubt {
 pub fn check(system: Uid, moved_at_version: u64, repository: &Name, view: &RepositoryView) -> Result<(), Doubt> {
     // Only the node of a system backs it up.
     let has_moved = moved_at_version > 0;
-    let sighting = match view {
+    let content = match view {
         RepositoryView::Elsewhere if has_moved => return Err(Doubt::Invisible(repository.clone())),
         RepositoryView::Elsewhere => return Ok(()),
         RepositoryView::Unread => return Err(Doubt::Unread(repository.clone())),
-        RepositoryView::Read(sighting) => sighting,
+        RepositoryView::Read(content) => content,
     };
     // The log contains each takeover up to the system's last move, which has brought it here.
     let is_news = |takeover: &&Takeover| takeover.system == system && takeover.version > moved_at_version;
-    if let Some(takeover) = sighting.takeovers.iter().find(is_news) {
+    if let Some(takeover) = content.takeovers.iter().find(is_news) {
         Err(Doubt::TakenOver(takeover.node.clone()))
-    } else if (sighting.is_read_only && sighting.has_backup) || (sighting.may_differ_by_node && has_moved) {
+    } else if (content.is_read_only && content.has_backup) || (content.may_differ_by_node && has_moved) {
         Err(Doubt::Invisible(repository.clone()))
     } else {
         Ok(())
@@ -86,7 +86,7 @@ mod tests {
 
     fn with_takeover(system: Uid, version: u64) -> RepositoryView {
         let takeovers = vec![Takeover { system, version, node: name("n2") }];
-        RepositoryView::Read(Sighting { takeovers, has_backup: true, ..Sighting::default() })
+        RepositoryView::Read(RepositoryContent { takeovers, has_backup: true, ..RepositoryContent::default() })
     }
 
     #[test]
@@ -104,12 +104,13 @@ mod tests {
         assert_eq!(verdict(0, &RepositoryView::Unread), Err(Doubt::Unread(name("nas"))));
         for view in [
             RepositoryView::Elsewhere,
-            RepositoryView::Read(Sighting { may_differ_by_node: true, ..Sighting::default() }),
+            RepositoryView::Read(RepositoryContent { may_differ_by_node: true, ..RepositoryContent::default() }),
         ] {
             assert_eq!((verdict(0, &view), verdict(3, &view)), (Ok(()), invisible.clone()), "{view:?}");
         }
-        let read_only =
-            |has_backup| RepositoryView::Read(Sighting { is_read_only: true, has_backup, ..Sighting::default() });
+        let read_only = |has_backup| {
+            RepositoryView::Read(RepositoryContent { is_read_only: true, has_backup, ..RepositoryContent::default() })
+        };
         assert_eq!((verdict(0, &read_only(false)), verdict(0, &read_only(true))), (Ok(()), invisible));
     }
 }

@@ -35,7 +35,8 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::post(
             "/nodes/{node}/leave",
             "leaveCluster",
-            "Has a node leave its cluster. Its systems, networks and volumes stay on it.",
+            "Has a node leave its cluster. Its systems, networks and volumes stay on it. It keeps no schedules, users, projects \
+             or stored compose files, and those of the last node are deleted.",
             leave,
         )
         .calls::<LeaveCluster>(),

@@ -33,15 +33,15 @@ pub(crate) struct Place<'a> {
 /// The kind of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// It replaces the present files.
+    /// The restore replaces the present files.
     Replace,
-    /// It fills an empty path.
+    /// The restore fills an empty path.
     Fill,
-    /// It fills an empty path for a system of a lost node.
+    /// The restore fills an empty path for a system of a lost node.
     Recover,
 }
 
-/// What a restore does with a path.
+/// The action of a restore on a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Write,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use acp_base::{Name, Uid};
 
-/// What the cluster knows about the volumes of a lost node or pool.
+/// The knowledge of the cluster about the volumes of a lost node or pool.
 #[derive(Debug, Default)]
 pub struct KnownVolumes {
     /// The volumes that still exist.
@@ -20,9 +20,9 @@ pub struct KnownVolumes {
 /// The decision about the backup of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is restored.
+    /// The volume is restored.
     Restore,
-    /// It is not lost, or was gone before the loss.
+    /// The volume is not lost, or was gone before the loss.
     NotLost,
     /// A disk has its name, so it has probably been attached since its backup.
     Attached,
