@@ -96,10 +96,18 @@ pub(crate) async fn addresses(
     allow_local: bool,
     config: &WorkerConfig,
 ) -> Result<Vec<IpAddr>, WorkerError> {
-    let host = source.host();
+    resolve(source.host(), source.port(), allow_local, Duration::from_secs(config.connect_limit_s)).await
+}
+
+/// Returns the addresses of a host to which a download may connect.
+pub(super) async fn resolve(
+    host: &str,
+    port: u16,
+    allow_local: bool,
+    limit: Duration,
+) -> Result<Vec<IpAddr>, WorkerError> {
     let unknown = |reason: String| WorkerError::Download(format!("cannot resolve {host}: {reason}"));
-    let limit = Duration::from_secs(config.connect_limit_s);
-    let found = timeout(limit, lookup_host((host, source.port()))).await;
+    let found = timeout(limit, lookup_host((host, port))).await;
     let found = found.map_err(|_elapsed| unknown(format!("no answer within {} s", limit.as_secs())))?;
     let mut addresses: Vec<IpAddr> =
         found.map_err(|error| unknown(error.to_string()))?.map(|found| found.ip()).collect();

@@ -19,7 +19,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use super::download::addresses;
+use super::{download::addresses, proxy::Proxy};
 use crate::worker::{WorkerConfig, WorkerError, blocking, directory::Directory, staged::StagedFile};
 
 /// Members of the archive, in this order.
@@ -56,7 +56,10 @@ impl Layout {
     ) -> Result<Self, WorkerError> {
         addresses(source, allow_local, config).await?;
         let layout = Self { directory: directory.clone(), name: acp_io_daemon::new_uid().simple() };
-        let mut command = Command::new("skopeo").time_limit(config.download_limit());
+        let no_proxy = || WorkerError::io("start the proxy of the download");
+        let proxy = Proxy::open(allow_local, Duration::from_secs(config.connect_limit_s)).await.map_err(no_proxy())?;
+        let command = Command::new("skopeo").time_limit(config.download_limit());
+        let mut command = proxy.configure(command).map_err(no_proxy())?;
         let staging = layout.staging(&mut command)?;
         let login = login_option(registry, &mut command).map_err(WorkerError::io("prepare the login"))?;
         let authority =
@@ -75,6 +78,7 @@ impl Layout {
         let fetched = tokio::select! {
             fetched = command.args(["--dest-compress", &format!("dir:{staging}/{}", layout.name)]).run_ok() => fetched,
             error = full(directory) => return Err(error),
+            error = proxy.serve() => return Err(error),
         };
         fetched.map(|_output| layout).map_err(|error| refused(source, registry, error))
     }
