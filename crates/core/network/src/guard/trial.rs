@@ -67,6 +67,7 @@ pub(super) fn rules(desired: &DesiredState) -> Vec<Value> {
             add(equals(payload("ether", "saddr"), any_of(closed.peers.iter().map(ToString::to_string))), "accept");
         }
         add(equals(json!({ "&": [payload("tcp", "flags"), { "|": ["syn", "ack"] }] }), json!("syn")), "drop");
+        add(equals(meta("l4proto"), json!("sctp")), "drop");
         add(equals(payload("udp", "dport"), any_of(DHCP_PORTS)), "accept");
         add(matches("<", payload("udp", "dport"), json!(FIRST_CLIENT_PORT)), "drop");
         for (first, last) in &closed.udp_servers {
