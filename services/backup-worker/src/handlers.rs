@@ -130,7 +130,7 @@ impl Worker {
             }))
         });
         routes.once::<api::RecordTakeover, _>(|own, call| {
-            answer(own.run(move |access| takeovers::record(access, &call.request).map(|()| Empty {})))
+            answer(own.run(move |access| takeovers::record(access, &call.request.takeover).map(|()| Empty {})))
         });
         routes.once::<api::SetRate, _>(|own, call| {
             answer(std::future::ready(

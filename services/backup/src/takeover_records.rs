@@ -4,7 +4,7 @@ use acp_base::{Failure, Uid};
 use acp_core_system::takeover::{self, RepositoryView};
 use acp_wire_api::{
     Empty,
-    backup::worker::{RecordTakeover, Takeover},
+    backup::worker::{RecordTakeover, RecordTakeoverRequest, Takeover},
     cluster::{Get, GetRequest, ListRequest},
 };
 use acp_wire_model::Kind;
@@ -21,7 +21,7 @@ pub(crate) async fn record(api: &Api, repository: &Repository, system: Uid) -> R
     }
     let object = api.system(&system.to_string()).await?;
     let takeover = Takeover { system, version: object.version, node: api.context.node() };
-    repository.worker().call::<RecordTakeover>(takeover).await.map(drop).map_err(|failure| {
+    repository.worker().call::<RecordTakeover>(RecordTakeoverRequest { takeover }).await.map(drop).map_err(|failure| {
         let (system, repository) = (&object.name, &repository.name);
         let text = format!(
             "cannot record the takeover of {system} in repository {repository}, so its old node could start it too: {}; \

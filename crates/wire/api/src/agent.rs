@@ -24,7 +24,8 @@ interface! {
     /// Returns the data with which this node registers at a control plane. The hub on this node needs it when it
     /// restores a cluster.
     Once Introduce(IntroduceRequest) -> Newcomer, Internal, ["hub"];
-    /// Joins this node to a cluster. Its own users, sessions and API keys end.
+    /// Joins this node to a cluster. Its own users, sessions and API keys end, and its schedules, projects and other
+    /// settings for a whole cluster are deleted.
     Once JoinCluster(JoinClusterRequest) -> JoinReply | JoinPlan, Admin, [], node => POST joinCluster "/cluster/join";
     /// Requests membership without a token, and waits until an operator of the cluster has approved or rejected it. The
     /// first reply contains the fingerprint of the cluster's authority, for comparison.

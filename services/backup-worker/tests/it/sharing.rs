@@ -93,7 +93,7 @@ async fn other_nodes_see_the_last_takeover_of_each_system() {
         node: "n2".parse().expect("a name"),
     };
     for new in [takeover(1, 3), takeover(2, 1), takeover(1, 5)] {
-        rig.client().call::<api::RecordTakeover>(new).await.expect("recorded");
+        rig.client().call::<api::RecordTakeover>(api::RecordTakeoverRequest { takeover: new }).await.expect("recorded");
     }
     let other = rig.beside("+0d").await;
     prune(&other).await;

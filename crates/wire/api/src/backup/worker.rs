@@ -61,7 +61,7 @@ interface! {
     /// Records the result of a test in the repository.
     Once RecordTest(RecordTestRequest) -> Empty, Internal, ["backup"];
     /// Records in the repository that this node takes a system over from a backup.
-    Once RecordTakeover(Takeover) -> Empty, Internal, ["backup"];
+    Once RecordTakeover(RecordTakeoverRequest) -> Empty, Internal, ["backup"];
     /// Limits the data that backups send per second, also a running one.
     Once SetRate(SetRateRequest) -> Empty, Internal, ["backup"];
     /// Extends the locks of all files of an immutable repository, if that is due.
@@ -141,6 +141,14 @@ pub struct ListReply {
     /// In the last reply: the takeovers from this repository.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub takeovers: Vec<Takeover>,
+}
+
+/// See [`RecordTakeover`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct RecordTakeoverRequest {
+    /// The new record.
+    pub takeover: Takeover,
 }
 
 /// The record that a node has begun to take a system over from a backup.
