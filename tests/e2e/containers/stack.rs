@@ -303,7 +303,7 @@ fn reboots(world: &World) -> Result<()> {
         let shop = Shop::prepare(world, "reboots")?;
         shop.log_in()?;
         shop.run("stack up -f DIR --copy", 0, &[])?;
-        shop.run("system set shop-migrate --unset tag.stack --autostart", 0, &[])?;
+        shop.run("system set shop-migrate --autostart", 0, &[])?;
         shop.inside("shop-db", "echo -n later > /data/rows", "")?;
     }
     world.node.shut_down()?;
