@@ -302,8 +302,10 @@ fn reboots(world: &World) -> Result<()> {
     {
         let shop = Shop::prepare(world, "reboots")?;
         shop.log_in()?;
+        let file =
+            include_str!("compose.yaml").replace("\n  migrate:\n", "\n  migrate:\n    x-acp: {autostart: true}\n");
+        fs::write(shop.dir.join("compose.yaml"), file)?;
         shop.run("stack up -f DIR --copy", 0, &[])?;
-        shop.run("system set shop-migrate --autostart", 0, &[])?;
         shop.inside("shop-db", "echo -n later > /data/rows", "")?;
     }
     world.node.shut_down()?;
