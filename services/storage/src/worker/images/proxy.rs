@@ -8,6 +8,7 @@ use std::{
 };
 
 use acp_io_command::Command;
+use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_keepintvl};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional_with_sizes},
     net::{TcpListener, TcpStream},
@@ -34,6 +35,9 @@ const CONNECTION_REFUSED: u8 = 5;
 
 /// Maximum number of connections. `skopeo` downloads six layers at a time.
 const CONNECTIONS_MAX: usize = 64;
+
+/// Interval of the probes that detect a server that has disappeared.
+const KEEPALIVE: Duration = Duration::from_secs(30);
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -87,16 +91,24 @@ async fn relay(mut client: TcpStream, allow_local: bool, limit: Duration) -> io:
     let mut code = HOST_UNREACHABLE;
     for address in addresses {
         match timeout(limit, TcpStream::connect(SocketAddr::new(address, port))).await {
-            Ok(Ok(mut server)) => {
-                reply(&mut client, SUCCEEDED).await?;
-                copy_bidirectional_with_sizes(&mut client, &mut server, BUFFER_BYTES, BUFFER_BYTES).await?;
-                return Ok(None);
-            }
+            Ok(Ok(server)) => return forward(client, server).await.map(|()| None),
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => code = CONNECTION_REFUSED,
             Ok(Err(_)) | Err(_) => {}
         }
     }
     reply(&mut client, code).await.map(|()| None)
+}
+
+/// Copies in both directions. `skopeo` repeats a download after a reset, but not after an early end, so an error becomes a reset.
+async fn forward(mut client: TcpStream, mut server: TcpStream) -> io::Result<()> {
+    set_socket_keepalive(&server, true)?;
+    set_tcp_keepidle(&server, KEEPALIVE)?;
+    set_tcp_keepintvl(&server, KEEPALIVE)?;
+    reply(&mut client, SUCCEEDED).await?;
+    match copy_bidirectional_with_sizes(&mut client, &mut server, BUFFER_BYTES, BUFFER_BYTES).await {
+        Ok(_bytes) => Ok(()),
+        Err(_broken) => client.set_zero_linger(),
+    }
 }
 
 /// Returns the host and the port to which a client wants to connect.
@@ -135,6 +147,21 @@ mod tests {
             let response = format!("HTTP/1.1 {head}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
             stream.write_all(response.as_bytes()).await.expect("sent");
         }
+    }
+
+    #[tokio::test]
+    async fn a_reset_by_the_server_reaches_the_client_as_a_reset() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
+        let pair = async || {
+            let near = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
+            (near, listener.accept().await.expect("a connection").0)
+        };
+        let ((mut client, to_client), (to_server, server)) = (pair().await, pair().await);
+        server.set_zero_linger().expect("an option");
+        drop(server);
+        forward(to_client, to_server).await.expect("it ends");
+        let error = client.read_to_end(&mut Vec::new()).await.expect_err("no orderly end");
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
     }
 
     #[tokio::test]
