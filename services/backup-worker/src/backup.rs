@@ -185,7 +185,7 @@ impl Run {
         let repository = self.access.repository(Some(self.abort.clone()))?;
         repository.save_snapshots(vec![snapshot::complete(&new.snapshot, effort, &new.unreadable)])?;
         self.reach("backup-worker.backup.published")?;
-        let (all, state) = (repository.get_all_snapshots()?, &self.request.state);
+        let (all, state) = (snapshot::read_all(&repository)?, &self.request.state);
         let own = all.iter().filter(|other| snapshot::system(other) == Some(state.system));
         let (incomplete, complete): (Vec<_>, Vec<_>) = own.partition(|other| snapshot::is_incomplete(other));
         let is_this = |backup: &StoredBackup| backup.state.restore_point == state.restore_point;

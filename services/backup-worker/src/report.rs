@@ -63,7 +63,7 @@ impl ReadSource for NoFiles {
 impl Access {
     /// Reads all snapshot files, and takes over the newest report.
     pub(crate) fn snapshots(&self) -> Result<Vec<SnapshotFile>, WorkerError> {
-        let all = self.repository(None)?.get_all_snapshots()?;
+        let all = snapshot::read_all(&self.repository(None)?)?;
         let mut reports: Vec<&SnapshotFile> = all.iter().filter(|file| file.tags.contains(TAG)).collect();
         reports.sort_by_key(|file| file.time.timestamp());
         let read = reports.iter().filter_map(|file| serde_json::from_str::<Report>(file.description.as_deref()?).ok());

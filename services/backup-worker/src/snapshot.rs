@@ -1,7 +1,7 @@
 //! Metadata of a backup in the file of its snapshot. Restic shows the tags, and keeps them when it copies snapshots.
 
 use acp_wire_model::repository::BackupKind;
-use std::fmt::Display;
+use std::{error::Error, fmt::Display, io};
 
 use acp_base::{ByteSize, Name, Uid};
 use acp_wire_api::backup::{
@@ -10,13 +10,16 @@ use acp_wire_api::backup::{
 };
 use acp_wire_model::resource::Named;
 use rustic_core::{
-    StringList,
+    OpenStatus, Repository, RusticResult, StringList,
     jiff::{Timestamp, tz::TimeZone},
     repofile::SnapshotFile,
 };
 
 /// Tag of a backup that is not verified yet and does not count.
 pub(crate) const INCOMPLETE: &str = "new";
+
+/// Maximum number of attempts to read the snapshot files while other nodes delete some.
+const READS_MAX: u32 = 10;
 
 const CLUSTER: &str = "cluster=";
 const SYSTEM: &str = "system=";
@@ -73,6 +76,22 @@ pub(crate) fn complete(snapshot: &SnapshotFile, effort: BackupEffort, unreadable
     complete.tags.remove_all(&[mark]);
     complete.description = serde_json::to_string(&effort).ok();
     complete
+}
+
+/// Reads all snapshot files. Each backup deletes its incomplete one, which may happen between the listing and the reading.
+pub(crate) fn read_all(repository: &Repository<OpenStatus>) -> RusticResult<Vec<SnapshotFile>> {
+    for _attempt in 1..READS_MAX {
+        match repository.get_all_snapshots() {
+            Err(error) if is_missing_file(&*error) => {}
+            result => return result,
+        }
+    }
+    repository.get_all_snapshots()
+}
+
+fn is_missing_file(error: &(dyn Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |error| (*error).source());
+    causes.any(|cause| cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::NotFound))
 }
 
 pub(crate) fn is_incomplete(snapshot: &SnapshotFile) -> bool {

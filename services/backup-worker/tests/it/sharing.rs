@@ -103,3 +103,30 @@ async fn other_nodes_see_the_last_takeover_of_each_system() {
     assert_eq!((listed.takeovers, listed.backups), (vec![takeover(1, 5), takeover(2, 1)], Vec::new()));
     rig.check_with_restic();
 }
+
+#[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
+async fn a_list_succeeds_while_another_node_replaces_snapshots() {
+    let rig = Rig::new().await;
+    let other = rig.beside("+0d").await;
+    let replace = async {
+        for version in 1..=40 {
+            let takeover =
+                api::Takeover { system: acp_base::Uid::from_u128(1), version, node: "n2".parse().expect("a name") };
+            other
+                .client()
+                .call::<api::RecordTakeover>(api::RecordTakeoverRequest { takeover })
+                .await
+                .expect("recorded");
+        }
+    };
+    let list = async {
+        loop {
+            assert_eq!(rig.list().await, []);
+        }
+    };
+    tokio::select! {
+        () = replace => {}
+        () = list => {}
+    }
+}
