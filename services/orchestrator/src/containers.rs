@@ -2,11 +2,16 @@
 
 use std::time::Duration;
 
-use acp_base::{Failure, Uid};
+use acp_base::{Code, Failure, Uid};
 use acp_core_system::dependency::{self, Readiness};
 use acp_io_rpc::Backoff;
-use acp_wire_api::hypervisor::{ReadOutput, ReadOutputRequest, ShutdownSystem, ShutdownSystemRequest, StartSystem};
-use acp_wire_model::{container::DependencyCondition, system::SystemStatus};
+use acp_wire_api::hypervisor::{
+    ReadOutput, ReadOutputRequest, ShutdownSystem, ShutdownSystemRequest, StartSystem, StopSystem,
+};
+use acp_wire_model::{
+    container::DependencyCondition,
+    system::{SystemState, SystemStatus},
+};
 use tokio::time::Instant;
 
 use crate::calls::{HYPERVISOR, StepCalls, System};
@@ -41,8 +46,21 @@ impl StepCalls<'_> {
     pub(crate) async fn stop(&self, uid: Uid) -> Result<(), Failure> {
         let system = self.system(uid).await?;
         let within_ms = u64::try_from((system.spec.stop_time() + END_MAX).as_millis()).ok();
-        self.act::<ShutdownSystem>(&system, ShutdownSystemRequest { name: system.name.clone(), within_ms, force: true })
-            .await
+        let request = ShutdownSystemRequest { name: system.name.clone(), within_ms, force: true };
+        let failure = match self.act::<ShutdownSystem>(&system, request).await {
+            Err(failure) if failure.code == Code::FailedPrecondition => failure,
+            other => return other,
+        };
+        // A guest that has not begun to run cannot shut down. Its start may wait for ever, for example for a lost disk.
+        let system = self.system(uid).await?;
+        if system
+            .status
+            .as_ref()
+            .is_some_and(|status| matches!(status.state, SystemState::Running | SystemState::Paused))
+        {
+            return Err(failure);
+        }
+        self.act::<StopSystem>(&system, system.name.clone().into()).await
     }
 
     /// Starts a system. Afterwards the status of a container is that of this run.

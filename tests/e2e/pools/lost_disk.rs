@@ -14,6 +14,9 @@ cases! {
     gate {
         a_system_returns_with_its_identity_after_its_pool_has_lost_its_disk: recovers;
     }
+    slow {
+        a_system_whose_start_waits_for_its_lost_disk_is_recovered: after_a_boot;
+    }
 }
 
 fn recovers(world: &World) -> Result<()> {
@@ -48,4 +51,23 @@ fn recovers(world: &World) -> Result<()> {
     run("--yes volume delete --purge mortal/phoenix-data")?;
     run("--yes pool delete mortal")?;
     run("--yes repository delete vault").map(drop)
+}
+
+fn after_a_boot(world: &World) -> Result<()> {
+    let run = |line: &str| world.node.run(&line.split(' ').collect::<Vec<_>>());
+    Repository::create(world, "vault", &world.scratch("vault")?)?;
+    run("pool create mortal")?;
+    run("system create phoenix --memory 64MiB --disk root,size=1MiB,pool=mortal --stop-timeout 1s --autostart")?;
+    run("backup create vault/phoenix")?;
+    let directory = objects::pool_dir(world.node.layout(), "mortal")?;
+    world.node.shut_down()?;
+    fs::remove_dir_all(&directory)?;
+    // Without this file, the hypervisor concludes that the host has booted.
+    fs::remove_file(world.node.layout().state().join("hypervisor/boot"))?;
+    world.node.boot()?;
+    wait_for("the pool to fail", LIMIT, || run("recover pool mortal --plan").map_err(|error| format!("{error:#}")))?;
+    run("--yes recover pool mortal")?;
+    let state = world.node.json(&["system", "show", "phoenix"])?["status"]["state"].clone();
+    ensure!(state == "running", "it is {state}");
+    Ok(())
 }
