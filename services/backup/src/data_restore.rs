@@ -45,7 +45,8 @@ pub(crate) struct JobDetail {
     pub(crate) by: String,
 }
 
-/// Selects the backup that a request means. Of a share with files on several nodes, it is that of this node.
+/// Selects the backup that a request means. Of a share with files on several nodes, it is that of the node of its systems, or
+/// else of this node.
 pub(crate) async fn select(
     api: &Api,
     repository: &Repository,
@@ -69,7 +70,7 @@ pub(crate) async fn select(
     let candidates: std::collections::BTreeMap<Uid, &StoredBackup> =
         matching.map(|one| (one.state.identity(), one)).collect();
     let share = api.find(Kind::Share, request.system.as_str()).await?;
-    let own = if let Some(share) = &share { Some(shares::identity(api, share).await?) } else { None };
+    let own = if let Some(share) = &share { Some(shares::current_identity(api, share).await?) } else { None };
     let found = match (own.and_then(|own| candidates.get(&own)), Vec::from_iter(candidates.values()).as_slice()) {
         (Some(own), _) | (None, &[own]) => (*own).clone(),
         (None, []) => newest,

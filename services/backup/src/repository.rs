@@ -271,6 +271,11 @@ impl Repository {
         self.shared.listed.lock().clone()
     }
 
+    /// Returns the takeovers at the last look.
+    pub(crate) fn takeovers(&self) -> Vec<Takeover> {
+        self.shared.takeovers.lock().clone()
+    }
+
     /// Returns what the last look says about takeovers of a system; `None` before the first one.
     pub(crate) fn content(&self, identity: Uid) -> Option<RepositoryContent> {
         let is_local = self.shared.opened.lock().as_ref()?.is_local;
@@ -278,7 +283,7 @@ impl Repository {
         let backups = listed.as_ref()?;
         let is_only_here = self.spec.nodes.as_ref().is_some_and(|nodes| nodes.len() == 1);
         Some(RepositoryContent {
-            takeovers: self.shared.takeovers.lock().clone(),
+            takeovers: self.takeovers(),
             has_backup: backups.iter().any(|backup| backup.state.identity() == identity),
             is_read_only: self.spec.read_only,
             may_differ_by_node: is_local && !is_only_here && backups.iter().all(|backup| backup.node == here.as_str()),

@@ -52,8 +52,8 @@ async fn perform(
             repository.list(None).await
         }
         .await;
-        let stored = stored.or_else(|failure| repository.listed().ok_or(failure))?;
-        let items = items(api, &repository, &spec, &api.series(&repository, stored).await?).await?;
+        stored.or_else(|failure| repository.listed().ok_or(failure))?;
+        let items = items(api, &repository, &spec).await?;
         for item in &items {
             let path = item.kind.path(&item.name);
             job.step(&format!("storing {path}"), None);

@@ -155,12 +155,7 @@ pub(crate) fn own(series: &[Series], identity: Uid) -> &[StoredBackup] {
 }
 
 /// Lists what a schedule stores from this node, the configuration last. The backup of a system includes its images.
-pub(crate) async fn items(
-    api: &Api,
-    repository: &Repository,
-    spec: &ScheduleSpec,
-    series: &[Series],
-) -> Result<Vec<Item>, Failure> {
+pub(crate) async fn items(api: &Api, repository: &Repository, spec: &ScheduleSpec) -> Result<Vec<Item>, Failure> {
     let (here, users, is_all) = (api.context.node(), api.users(repository).await?, spec.systems == "*");
     let projects: Vec<String> = api.list(Kind::Project).await?.into_iter().map(|project| project.name).collect();
     let is_own = |name: &str| {
@@ -180,6 +175,14 @@ pub(crate) async fn items(
         });
         selected.extend(holders.into_iter().filter(|holder| !has_tag(holder, NO_BACKUP)));
     }
+    // A node that returns while it is cut off must not store its obsolete data as the newest.
+    let lost = crate::takeover_records::lost_systems(api, repository, &users).await?;
+    selected.retain(|system| !lost.iter().any(|(uid, _spec)| *uid == system.uid));
+    let (everywhere, lost) = (shares::all_systems(api).await?, Vec::from_iter(lost.iter().map(|(_uid, spec)| spec)));
+    let is_obsolete = |share: &Object| {
+        let mounts = |spec: &&SystemSpec| spec.shares.0.keys().any(|name| name.as_str() == share.name);
+        shares::other_home(&everywhere, share, &here).is_some() || lost.iter().any(mounts)
+    };
     let is_here = |system: &&Object| system.spec["node"] == here.as_str();
     let is_complete = |system: &&Object| system.spec_as::<SystemSpec>().is_ok_and(|spec| !spec.is_restoring());
     let systems = selected.iter().filter(is_here).filter(is_complete);
@@ -191,9 +194,7 @@ pub(crate) async fn items(
         let (identity, is_shared) = (shares::identity(api, share).await?, shares::is_shared(api, share).await?);
         let users: Vec<&Object> =
             selected.iter().filter(|system| !system.spec["shares"][&share.name].is_null()).collect();
-        // Files stay on a node when their system leaves it.
-        let has_files = users.iter().any(is_here) || !own(series, identity).is_empty();
-        let is_stored_here = if is_shared { is_first(share) } else { has_files || users.is_empty() };
+        let is_stored_here = if is_shared { is_first(share) } else { !is_obsolete(share) };
         if ((is_all && is_own(&share.name)) || !users.is_empty()) && is_stored_here {
             items.push(Item::new(BackupKind::Share, share, identity)?);
         }
@@ -248,7 +249,7 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
         };
         let generation = api.owner(repository).await?.generation_in(&stored);
         let (names, series) = (schedule_names(api, repository).await?, api.series(repository, stored).await?);
-        for item in items(api, repository, &schedule.spec, &series).await? {
+        for item in items(api, repository, &schedule.spec).await? {
             let own = own(&series, item.identity);
             // Counted from its end: it may have waited for hours until others were done.
             let has_failed =

@@ -57,6 +57,29 @@ pub(crate) async fn identity(api: &Api, share: &Object) -> Result<Uid, Failure> 
     })
 }
 
+/// Returns the node of the systems that mount a share, unless this node has one of them. Files that this node still has in a
+/// local share are obsolete then.
+pub(crate) fn other_home<'a>(systems: &'a [SystemSpec], share: &Object, here: &Name) -> Option<&'a Name> {
+    let mounts = |spec: &&SystemSpec| spec.shares.0.keys().any(|name| name.as_str() == share.name);
+    let mut homes = systems.iter().filter(mounts).map(|spec| &spec.node);
+    homes.clone().next().filter(|_first| homes.all(|home| home != here))
+}
+
+/// Returns the specs of the systems of all nodes.
+pub(crate) async fn all_systems(api: &Api) -> Result<Vec<SystemSpec>, Failure> {
+    Ok(api.list(Kind::System).await?.iter().filter_map(|system| system.spec_as().ok()).collect())
+}
+
+/// Returns the identity of the backups of the files that the systems of a share see.
+pub(crate) async fn current_identity(api: &Api, share: &Object) -> Result<Uid, Failure> {
+    let (systems, nodes) = (all_systems(api).await?, api.list(Kind::Node).await?);
+    let home = other_home(&systems, share, &api.context.node());
+    match nodes.iter().find(|node| home.is_some_and(|home| node.name == home.as_str())) {
+        Some(node) if !is_shared(api, share).await? => Ok(share_identity(share.uid, node.uid)),
+        _ => identity(api, share).await,
+    }
+}
+
 pub(crate) async fn find(api: &Api, share: &str) -> Result<Object, Failure> {
     let missing = || Failure::not_found(format!("there is no share {share} on node {}", api.context.node()));
     api.find(Kind::Share, share).await?.ok_or_else(missing)
@@ -84,7 +107,7 @@ pub(crate) async fn check_home(api: &Api, name: &Name, lost: &[Name]) -> Result<
     let shares = api.list_everywhere(Kind::Share, Vec::new()).await?;
     let is_in_pool = |share: &&Object| share.spec_as::<ShareSpec>().is_ok_and(|spec| spec.path.is_none());
     let Some(share) = shares.iter().find(|share| share.name == name.as_str()).filter(is_in_pool) else { return Ok(()) };
-    let systems = api.list(Kind::System).await?.into_iter().filter_map(|system| system.spec_as::<SystemSpec>().ok());
+    let systems = all_systems(api).await?.into_iter();
     let mut homes: Vec<Name> = systems.filter(|spec| spec.shares.0.contains_key(name)).map(|spec| spec.node).collect();
     if homes.is_empty() {
         let has_files = |slot: &&Slot| ShareStatus::deserialize(&slot.data).is_ok_and(|status| status.has_files);

@@ -1,13 +1,16 @@
 //! Records takeovers in the repositories, so that a node that returns without a quorum knows whether to start a system.
 
-use acp_base::{Failure, Uid};
+use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::takeover::{self, RepositoryView};
 use acp_wire_api::{
     Empty,
     backup::worker::{RecordTakeover, RecordTakeoverRequest, Takeover},
     cluster::{Get, GetRequest, ListRequest},
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{
+    Kind,
+    system::{SystemSpec, SystemState, SystemStatus},
+};
 
 use crate::{
     api::{Api, identity_of, to_name},
@@ -47,4 +50,29 @@ pub(crate) async fn check(api: Api, system: Uid) -> Result<Empty, Failure> {
             .map_err(|doubt| Failure::unavailable(doubt.to_string()))?;
     }
     Ok(Empty {})
+}
+
+/// Lists the systems that are off here, and that a node outside of `reachable` has taken over. That node knows better than this
+/// node's log.
+pub(crate) async fn lost_systems(
+    api: &Api,
+    repository: &Repository,
+    reachable: &[Name],
+) -> Result<Vec<(Uid, SystemSpec)>, Failure> {
+    let mut lost = Vec::new();
+    for takeover in repository.takeovers().iter().filter(|takeover| !reachable.contains(&takeover.node)) {
+        let request = GetRequest { local: Some(true), ..GetRequest::of(Kind::System, takeover.system) };
+        let found = match api.service("cluster").call::<Get>(request).await {
+            Err(failure) if failure.code == Code::NotFound => continue,
+            found => found?,
+        };
+        let state = found.object.status_as::<SystemStatus>().map(|status| status.state);
+        if takeover.version > found.moved_at_version
+            && !matches!(state, Some(SystemState::Running | SystemState::Paused))
+            && let Ok(spec) = found.object.spec_as()
+        {
+            lost.push((takeover.system, spec));
+        }
+    }
+    Ok(lost)
 }

@@ -1,8 +1,13 @@
 //! Backups and restores of the shares of a system.
 
+use std::collections::BTreeSet;
+
 use acp_base::Failure;
-use acp_wire_api::backup::{CreateBackup, RestoreBackup};
-use acp_wire_model::Kind;
+use acp_wire_api::backup::{CreateBackup, RestoreBackup, RunScheduleHere, worker::Takeover};
+use acp_wire_model::{
+    Kind,
+    repository::{BackupKind, share_identity},
+};
 use serde_json::json;
 
 use crate::World;
@@ -98,4 +103,46 @@ async fn the_plan_refuses_a_read_only_path_with_a_remedy() {
     let planned = world.client().plan::<RestoreBackup>(serde_json::from_value(request).expect("a request")).await;
     let failure = planned.expect_err("the framework would not mount it");
     assert!(failure.message.ends_with("acpctl share set uploads --read-only=no"), "{failure}");
+}
+
+/// Runs a schedule for all systems. Returns the paths of its backups.
+async fn run_schedule(world: &World) -> Vec<String> {
+    let spec = json!({"systems": "*", "project": "default", "backup": "nas", "keep": 1, "test_every_s": 0});
+    world.cluster.declare(Kind::Schedule, "nightly", spec);
+    let request = serde_json::from_value(json!({"name": "nightly"})).expect("a request");
+    let run = world.client().call::<RunScheduleHere>(request).await.expect("it begins");
+    world.end(run.job.expect("a job")).await.expect("it has run");
+    let scheduled = world.fakes.stored().into_iter().filter(|backup| backup.state.schedule.is_some());
+    BTreeSet::from_iter(scheduled.map(|backup| backup.state.path())).into_iter().collect()
+}
+
+#[tokio::test]
+async fn the_node_that_a_share_has_left_neither_stores_nor_restores_its_old_files() {
+    let world = backed_up().await;
+    world.cluster.delete(Kind::System, "web");
+    let other = world.cluster.declare(Kind::Node, "other", json!({})).uid;
+    world.cluster.declare(Kind::System, "far", json!({"node": "other", "shares": {"uploads": {}}}));
+    assert_eq!(run_schedule(&world).await, ["db"]);
+
+    world.fakes.change(|backups| {
+        let old = backups.iter_mut().find(|backup| backup.state.kind == BackupKind::Share).expect("its backup");
+        old.statistics.data_bytes.0 = 1;
+        let mut new = old.clone();
+        (new.id, new.state.identity) = ("other".to_owned(), Some(share_identity(new.state.system, other)));
+        backups.push(new);
+    });
+    let request = json!({"repository": "nas", "kind": "share", "system": "uploads", "as": "copy"});
+    let started = world.client().call::<RestoreBackup>(serde_json::from_value(request).expect("a request")).await;
+    world.end(started.expect("it begins").job.expect("a job")).await.expect("restored");
+    assert_eq!(world.fakes.restored(), ["other"]);
+}
+
+#[tokio::test]
+async fn a_node_that_is_cut_off_stores_nothing_of_a_system_that_was_taken_over() {
+    let world = backed_up().await;
+    let web = world.cluster.object(Kind::System, "web");
+    world.fakes.add_takeover(Takeover { system: web.uid, version: web.version, node: crate::name("n2") });
+    // A backup reads the repository again.
+    world.end(world.begin("db").await.expect("it begins")).await.expect("a backup");
+    assert_eq!(run_schedule(&world).await, ["db"]);
 }
