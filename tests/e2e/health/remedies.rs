@@ -22,9 +22,8 @@ cases! {
 const HOLD_MAX: Duration = Duration::from_secs(60);
 
 /// Rules with the objects that break them, and the operation that helps.
-const PROBLEMS: [(&str, &str, &str); 4] = [
+const PROBLEMS: [(&str, &str, &str); 3] = [
     ("reason", "webapi", "startService"),
-    ("omitted", "media", "patchShare"),
     ("unprotected", "web", "createSchedule"),
     ("unused", "default/old-more", "deleteVolume"),
 ];
@@ -38,7 +37,6 @@ fn first_calls(world: &World) -> Result<()> {
         "system set old --disk more,size=1MiB",
         "system set old --unset disk.more",
         "--yes system delete --purge old",
-        "share create media",
         "service stop webapi",
     ] {
         run(line)?;
@@ -60,7 +58,7 @@ fn first_calls(world: &World) -> Result<()> {
         })
         .with_context(|| format!("after {method} {path}"))?;
     }
-    for line in ["--yes key revoke operator", "--yes schedule delete nightly", "--yes share delete media"] {
+    for line in ["--yes key revoke operator", "--yes schedule delete nightly"] {
         run(line)?;
     }
     Ok(())

@@ -2,7 +2,10 @@
 
 use std::fs;
 
-use acp_dev_testkit::{objects, wait_for};
+use acp_dev_testkit::{
+    guard::{self, Options},
+    objects, wait_for,
+};
 use anyhow::{Result, ensure};
 
 use crate::{
@@ -64,10 +67,12 @@ fn after_a_boot(world: &World) -> Result<()> {
     fs::remove_dir_all(&directory)?;
     // Without this file, the hypervisor concludes that the host has booted.
     fs::remove_file(world.node.layout().state().join("hypervisor/boot"))?;
-    world.node.boot()?;
+    // The node does not get ready while a pool has failed.
+    guard::ensure(world.node.layout(), &Options { node: "n1".to_owned(), host_network: false })?;
     wait_for("the pool to fail", LIMIT, || run("recover pool mortal --plan").map_err(|error| format!("{error:#}")))?;
     run("--yes recover pool mortal")?;
-    let state = world.node.json(&["system", "show", "phoenix"])?["status"]["state"].clone();
-    ensure!(state == "running", "it is {state}");
-    Ok(())
+    wait_for("its status to arrive", LIMIT, || {
+        let shown = world.node.json(&["system", "show", "phoenix"]).map_err(|error| format!("{error:#}"))?;
+        (shown["status"]["state"] == "running").then_some(()).ok_or(shown.to_string())
+    })
 }
