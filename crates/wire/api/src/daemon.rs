@@ -43,7 +43,6 @@ pub struct Health {
     /// Number of calls in progress.
     pub calls: u64,
     /// Highest feature level of the log that this version supports.
-    #[serde(default = "first_level")]
     pub feature_level: u32,
     /// Last run of each reconciler.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -69,11 +68,6 @@ pub struct ReconcilerRun {
     /// Time since which the desired state is not reached, in milliseconds since the Unix epoch; absent if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing_since_ms: Option<u64>,
-}
-
-/// Feature level of programs that do not report one.
-const fn first_level() -> u32 {
-    1
 }
 
 /// Metrics as text.

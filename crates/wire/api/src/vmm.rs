@@ -171,7 +171,7 @@ pub struct Device {
     /// MAC address of a network interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<String>,
-    /// Its type in QEMU, for example `virtio-blk-pci`; empty if the monitor is too old to report it.
+    /// Its type in QEMU, for example `virtio-blk-pci`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub driver: String,
 }

@@ -357,4 +357,4 @@ pub enum LeaseAct {
 }
 
 /// Highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 1;
+pub const FEATURE_LEVEL: u32 = crate::format::Format::NEWEST.number();

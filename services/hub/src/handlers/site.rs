@@ -18,7 +18,7 @@ use acp_wire_api::{
     hub::{self as api, BackupReply, RestoreSiteReply, RestoreSiteRequest},
     plan::Plan,
 };
-use acp_wire_model::{Kind, repository::GENERATION_EPOCHS};
+use acp_wire_model::{Kind, format::Format, repository::GENERATION_EPOCHS};
 use rustls::pki_types::UnixTime;
 
 use super::{
@@ -61,9 +61,13 @@ pub(super) async fn export_kit(app: Arc<App>, call: Call<api::ExportKit>) -> Res
         "Without ACP, restic reads the repository with the key as its password.",
     ];
     let cluster = app.replica.position().borrow().cluster.ok_or_else(no_log)?;
+    let format = match Format::of_level(app.replica.read(State::feature_level)) {
+        Format::One | Format::Two => 1,
+        newer => newer.number(),
+    };
     Ok(Kit {
         instructions: instructions.map(str::to_owned).into(),
-        format: Kit::FORMAT,
+        format,
         cluster,
         repository,
         location: spec.location,
@@ -98,13 +102,8 @@ pub(super) async fn restore(
         call.request.root_key_hash = Some(key.hash);
     }
     let (request, kit) = (&call.request, &call.request.kit);
-    if kit.format != Kit::FORMAT {
-        return Err(Failure::precondition(format!(
-            "the kit has format {}, and this version reads {}: upgrade ACP",
-            kit.format,
-            Kit::FORMAT
-        )));
-    } else if let Some(founded) = app.snapshot().state.founded().filter(|founded| founded.uid == kit.cluster) {
+    Format::read(kit.format.into(), &"the kit")?;
+    if let Some(founded) = app.snapshot().state.founded().filter(|founded| founded.uid == kit.cluster) {
         check_same_options(&app, request).await?;
         let reply = RestoreSiteReply { name: founded.name.clone(), epoch: app.quorum().epoch, changes: Vec::new() };
         let plan = Plan::default().with_details::<api::RestoreSite>(&reply);

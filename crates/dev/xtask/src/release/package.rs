@@ -215,7 +215,7 @@ mod tests {
         let levels = read("deploy/debian/control");
         let newest =
             levels.lines().find_map(|line| line.strip_prefix("Acp-Levels: ")?.split('-').nth(1)).expect("a field");
-        assert!(read("crates/wire/model/src/entry.rs").contains(&format!("const FEATURE_LEVEL: u32 = {newest};")));
+        assert_eq!(newest, acp_wire_model::entry::FEATURE_LEVEL.to_string());
         for file in read("deploy/debian/conffiles").lines() {
             assert!(FILES.iter().any(|(_from, to)| *to == format!("usr/lib/acp/original{file}")), "{file}");
         }

@@ -12,7 +12,7 @@ pub struct Kit {
     /// Instructions for people.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub instructions: Vec<String>,
-    /// Version of this format.
+    /// Its format. The kits of format 2 have the number 1.
     pub format: u32,
     /// ID of the cluster.
     pub cluster: Uid,
@@ -30,11 +30,6 @@ pub struct Kit {
     /// Time for which its files are locked, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub immutable_s: Option<u32>,
-}
-
-impl Kit {
-    /// The format that this version writes and reads.
-    pub const FORMAT: u32 = 1;
 }
 
 /// See [`ListSeries`](super::ListSeries).

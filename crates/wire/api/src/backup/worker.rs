@@ -170,6 +170,9 @@ pub struct StoredBackup {
     pub id: String,
     /// The backed up state.
     pub state: BackedUpState,
+    /// Its format; absent: it has no mark, and is of format 1 or 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<u64>,
     /// Size of each disk in bytes.
     pub disks: Named<ByteSize>,
     /// The node that created it.
@@ -335,7 +338,7 @@ impl StoredBackup {
     /// Returns a backup without disks, about which nothing else is known.
     pub fn new(id: String, state: BackedUpState) -> Self {
         let (disks, node, statistics, warning, unreadable) = Default::default();
-        Self { id, state, disks, node, statistics, warning, unreadable, damage: None, test: None }
+        Self { id, state, format: None, disks, node, statistics, warning, unreadable, damage: None, test: None }
     }
 
     /// Whether its time begins with this text, like `2026-12-20T03`, or is earlier. Every time fits the empty text.

@@ -17,7 +17,7 @@ pub struct FollowRequest {
     /// Hash of the chain there, 64 hexadecimal digits.
     pub hash: String,
     /// Whether to accept the log of another cluster, starting with its state. A node without a cluster follows any log
-    /// that its hub has. Left out if false, because earlier versions reject unknown keys.
+    /// that its hub has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub any_cluster: bool,
 }
