@@ -10,12 +10,16 @@ use super::{
     staged::StagedFile,
     store::Folder,
 };
+use acp_base::Uid;
 use acp_core_storage::PoolFile;
 use acp_wire_api::storage::FirmwareFile;
 use acp_wire_model::{image::DiskFormat, snapshot::Label, system::VolumeOwner};
+use serde_json::json;
 
 /// Extension of the file that names the snapshot for which a layer is kept.
 const LABEL: &str = "label";
+/// Extension of the file with [`Label::image`] and its restore point. Format 2 refuses a label with that field.
+const IMAGE: &str = "image";
 /// Extension of the file that names the system to which a volume belongs, or belonged last.
 const OWNER: &str = "owner";
 
@@ -33,18 +37,34 @@ impl Directory {
     pub(super) fn label(&self, layer: &PoolFile) -> Result<Option<Label>, WorkerError> {
         let unreadable = |error: serde_json::Error| WorkerError::io(format!("read the label of {layer}"))(error.into());
         let text = self.read_beside(layer, LABEL, TEXT_BYTES_MAX)?;
-        text.map(|text| serde_json::from_slice(&text)).transpose().map_err(unreadable)
+        let Some(mut label) =
+            text.map(|text| serde_json::from_slice::<Label>(&text)).transpose().map_err(unreadable)?
+        else {
+            return Ok(None);
+        };
+        if let Some(text) = self.read_beside(layer, IMAGE, TEXT_BYTES_MAX)? {
+            let (restore_point, image): (Uid, Uid) = serde_json::from_slice(&text).map_err(unreadable)?;
+            // Format 2 leaves the file behind when it replaces a label.
+            label.image = (restore_point == label.restore_point).then_some(image);
+        }
+        Ok(Some(label))
     }
 
     /// Writes the label of a layer, durably. Blocks.
     pub(super) fn write_label(&self, layer: &PoolFile, label: &Label) -> Result<(), WorkerError> {
-        let text = serde_json::to_vec(label).map_err(|error| WorkerError::Defect(error.to_string()))?;
-        self.write_beside(layer, LABEL, &text)
+        if let Some(image) = label.image {
+            self.write_beside(layer, IMAGE, json!([label.restore_point, image]).to_string().as_bytes())?;
+        }
+        self.write_beside(layer, LABEL, json!(Label { image: None, ..label.clone() }).to_string().as_bytes())
     }
 
     /// Removes the label of a layer, durably, if it has one. Blocks.
     pub(super) fn remove_label(&self, layer: &PoolFile) -> Result<(), WorkerError> {
-        self.remove_beside(layer, LABEL)
+        self.remove_beside(layer, LABEL)?;
+        match self.read_beside(layer, IMAGE, TEXT_BYTES_MAX)? {
+            Some(_text) => self.remove_beside(layer, IMAGE),
+            None => Ok(()),
+        }
     }
 
     /// Reads the owner of a volume. An owner file that cannot be parsed is ignored. Blocks.
@@ -94,7 +114,7 @@ impl Directory {
 
     pub(super) fn write_beside(&self, place: &PoolFile, ending: &str, text: &[u8]) -> Result<(), WorkerError> {
         let name = beside(place, ending);
-        match self.block().filter(|_block| [LABEL, OWNER].contains(&ending)) {
+        match self.block().filter(|_block| [LABEL, IMAGE, OWNER].contains(&ending)) {
             Some(block) => {
                 block.write_text((Folder::of(place), &name), text).map_err(WorkerError::io(format!("write {name}")))
             }
