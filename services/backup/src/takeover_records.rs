@@ -5,10 +5,11 @@ use acp_core_system::takeover::{self, RepositoryView};
 use acp_wire_api::{
     Empty,
     backup::worker::{RecordTakeover, RecordTakeoverRequest, Takeover},
-    cluster::{Get, GetRequest, ListRequest},
+    cluster::{Get, GetRequest, GetStatus, ListRequest},
 };
 use acp_wire_model::{
     Kind,
+    format::Format,
     system::{SystemSpec, SystemState, SystemStatus},
 };
 
@@ -38,6 +39,11 @@ pub(crate) async fn record(api: &Api, repository: &Repository, system: Uid) -> R
 /// Checks by the last look at each repository that no other node has taken a system over.
 pub(crate) async fn check(api: Api, system: Uid) -> Result<Empty, Failure> {
     let cluster = api.service("cluster");
+    if Format::of_level(cluster.call::<GetStatus>(Empty {}).await?.feature_level) < Format::Three {
+        return Err(Failure::unavailable(
+            "nodes of an earlier version record no takeovers, until: acpctl upgrade finish",
+        ));
+    }
     let found = cluster.call::<Get>(GetRequest { local: Some(true), ..GetRequest::of(Kind::System, system) }).await?;
     let request =
         ListRequest { kind: Some(Kind::Repository), selectors: Vec::new(), min_index: None, local: Some(true) };

@@ -178,10 +178,14 @@ fn archives(world: &World) -> Result<()> {
     tool(&dir, "rm", &["key", "early.tar"])?;
     run(world, "--yes key revoke exporter")?;
     let before = world.specs()?;
-    let repack = "sha256sum *.* disks/* > SHA256SUMS; tar -cf ../bad.tar system.yaml *.json disks SHA256SUMS";
+    let repack =
+        "sha256sum FORMAT *.* disks/* > SHA256SUMS; tar -cf ../bad.tar system.yaml FORMAT *.json disks SHA256SUMS";
     for (damage, reason) in [
         ("head -c 1000000 ../good.tar > ../bad.tar".to_owned(), "damaged"),
-        ("echo >> disks/root.qcow2; tar -cf ../bad.tar system.yaml *.json disks SHA256SUMS".to_owned(), "checksum"),
+        (
+            "echo >> disks/root.qcow2; tar -cf ../bad.tar system.yaml FORMAT *.json disks SHA256SUMS".to_owned(),
+            "checksum",
+        ),
         (format!("qemu-img rebase -u -b /etc/shadow -F raw disks/root.qcow2; {repack}"), "backing"),
         (format!("ln -sf /etc/passwd disks/root.qcow2; {repack}"), "not a regular file"),
         (format!("{repack}; tar -rPf ../bad.tar ../good.tar"), "../good.tar"),

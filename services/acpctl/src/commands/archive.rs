@@ -3,6 +3,7 @@
 //! | member | content |
 //! |---|---|
 //! | `system.yaml` | the system, as for `acpctl apply` |
+//! | `FORMAT` | the number of the format. Archives of format 2 lack this and the next member |
 //! | `networks.json` | isolation and firewall rules of each network interface, if it has any |
 //! | `image.tar` | the OCI image of a container |
 //! | `disks/DISK.qcow2` | each disk, without backing files |
@@ -19,6 +20,7 @@ pub(super) mod import;
 mod networks;
 
 const SYSTEM: &str = "system.yaml";
+const FORMAT: &str = "FORMAT";
 const NETWORKS: &str = "networks.json";
 const IMAGE: &str = "image.tar";
 const SUMS: &str = "SHA256SUMS";
@@ -48,7 +50,7 @@ pub(super) fn is_one(path: &Path) -> bool {
     let mut block = [0; BLOCK_BYTES];
     let is_read = path.is_file() && File::open(path).and_then(|mut file| file.read_exact(&mut block)).is_ok();
     let first = block.strip_prefix(b"./").unwrap_or(&block);
-    let is_member = [SYSTEM, NETWORKS, IMAGE, SUMS, "disks/", "firmware/", "\0"]
+    let is_member = [SYSTEM, FORMAT, NETWORKS, IMAGE, SUMS, "disks/", "firmware/", "\0"]
         .iter()
         .any(|name| first.starts_with(name.as_bytes()));
     is_read && is_member && block[257..].starts_with(b"ustar")

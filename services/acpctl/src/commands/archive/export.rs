@@ -14,17 +14,19 @@ use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_io_rpc::UpgradedStream;
 use acp_io_sparse_transfer::PlainReader;
 use acp_wire_api::{
+    Empty,
+    cluster::GetStatus,
     hypervisor::{SystemRequest, TakeSnapshot, TakeSnapshotRequest},
     storage::{
         CheckExport, DeleteSnapshot, DeleteSnapshotRequest, ExportImage, ExportVolume, ExportVolumeRequest,
         ImageRequest, PACK_MAX,
     },
 };
-use acp_wire_model::{Kind, Object, snapshot::SnapshotStatus, system::SystemSpec};
+use acp_wire_model::{Kind, Object, format::Format, snapshot::SnapshotStatus, system::SystemSpec};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::{BLOCK_BYTES, IMAGE, NETWORKS, SUMS, SYSTEM, disk_member, firmware_member, hex, networks};
+use super::{BLOCK_BYTES, FORMAT, IMAGE, NETWORKS, SUMS, SYSTEM, disk_member, firmware_member, hex, networks};
 use crate::{
     args::ExportArgs,
     commands::{guest, summary},
@@ -197,6 +199,14 @@ fn unwritable(path: &Path, error: &io::Error) -> Failure {
     Failure::invalid(format!("cannot write {}: {error}", path.display()))
 }
 
+/// Returns the format that the cluster can import after a rollback. Members of a project may not read its feature level.
+async fn format_of_cluster(session: &Session) -> Result<Format, Failure> {
+    match session.call::<GetStatus>("cluster", Empty {}).await {
+        Err(failure) if failure.code == Code::PermissionDenied => Ok(Format::NEWEST),
+        status => Ok(Format::of_level(status?.feature_level)),
+    }
+}
+
 impl Writer<'_> {
     async fn system(
         &mut self,
@@ -218,9 +228,13 @@ impl Writer<'_> {
             SYSTEM,
             yaml::render(&json!({ "kind": Kind::System, "name": system.name, "spec": described })).as_bytes(),
         )?;
-        let exposures = networks::exposures(session, &system.name, spec).await?;
-        if !exposures.is_empty() {
-            self.bytes(NETWORKS, format!("{:#}\n", json!(exposures)).as_bytes())?;
+        let format = format_of_cluster(session).await?;
+        if format >= Format::Three {
+            self.bytes(FORMAT, format!("{format}\n").as_bytes())?;
+            let exposures = networks::exposures(session, &system.name, spec).await?;
+            if !exposures.is_empty() {
+                self.bytes(NETWORKS, format!("{:#}\n", json!(exposures)).as_bytes())?;
+            }
         }
         if let Some(image) = spec.image().filter(|_| spec.is_container()) {
             let (reply, stream) = storage.upgrade::<ExportImage>(ImageRequest { name: image.clone() }).await?;

@@ -23,13 +23,13 @@ use acp_wire_api::{
         WriteVolumeEnd, WriteVolumeRequest,
     },
 };
-use acp_wire_model::{Kind, image::DiskFormat, notes::without_notes, system::SystemSpec};
+use acp_wire_model::{Kind, format::Format, image::DiskFormat, notes::without_notes, system::SystemSpec};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::io::AsyncReadExt;
 
 use super::{
-    IMAGE, NETWORKS, SUMS, SYSTEM, disk_member, firmware_member, hex,
+    FORMAT, IMAGE, NETWORKS, SUMS, SYSTEM, disk_member, firmware_member, hex,
     networks::{self, Exposures},
 };
 use crate::{
@@ -195,6 +195,11 @@ impl Archive {
             let member = members.get(name).ok_or_else(|| format!("the archive is incomplete: {name} is missing"))?;
             head(&file, member, FIRMWARE_FILE_BYTES_MAX).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
         };
+        if members.contains_key(FORMAT) {
+            let number =
+                text(FORMAT)?.trim().parse().map_err(|_| format!("the archive is damaged: {FORMAT} is no number"))?;
+            Format::read(number, &"the archive").map_err(|failure| failure.message)?;
+        }
         let sums = text(SUMS)?;
         let sums: BTreeMap<&str, &str> = sums
             .lines()
@@ -238,7 +243,7 @@ impl Archive {
         }
         for (name, member) in &self.members {
             let is_disk = name.starts_with("disks/");
-            if !needed.contains(name) && !firmware.contains(name) && name != NETWORKS {
+            if !needed.contains(name) && !firmware.contains(name) && ![FORMAT, NETWORKS].contains(&name.as_str()) {
                 return Err(format!("the archive contains {name:?}, which is no part of its system"));
             } else if !is_disk && name != IMAGE && member.length > FIRMWARE_FILE_BYTES_MAX as u64 {
                 return Err(format!("{name} is too large"));
@@ -321,5 +326,34 @@ impl Archive {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(format: Option<&str>) -> Result<Archive, String> {
+        let system = "kind: system\nname: web\nspec: {node: n1}\n";
+        let members = Vec::from_iter(format.map(|text| (FORMAT, text)).into_iter().chain([(SYSTEM, system)]));
+        let sums = Vec::from_iter(members.iter().map(|(name, text)| format!("{}  {name}", hex(&Sha256::digest(text)))))
+            .join("\n");
+        let mut archive = tar::Builder::new(tempfile::tempfile().expect("a file"));
+        for (name, text) in members.into_iter().chain([(SUMS, sums.as_str())]) {
+            let mut header = tar::Header::new_ustar();
+            header.set_size(text.len() as u64);
+            archive.append_data(&mut header, name, text.as_bytes()).expect("written");
+        }
+        let mut file = archive.into_inner().expect("complete");
+        io::Seek::rewind(&mut file).expect("a file");
+        Archive::open(file)
+    }
+
+    #[test]
+    fn an_archive_of_a_newer_format_is_refused_and_earlier_ones_open() {
+        assert_eq!([None, Some("3\n")].map(|format| open(format).err()), [None, None]);
+        let newer = open(Some("4\n")).err().expect("refused");
+        assert!(newer.starts_with("the archive has format 4, and this version of ACP reads formats 1 to 3"), "{newer}");
+        assert_eq!(open(Some("three")).err().as_deref(), Some("the archive is damaged: FORMAT is no number"));
     }
 }
