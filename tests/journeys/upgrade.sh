@@ -2,16 +2,14 @@
 # Three Debian servers go from the previous release to this one by apt, and back, while pgbench runs. A faulty package and a power cut do no harm.
 # packages: systemd-container openssh-client jq git python3 postgresql-client
 # fixtures: host-tree small-postgres
-# programs: release
 . "$(dirname "$0")/lib.sh"
 . "$journeys/hosts/lib.sh"
 limit_s=900 nodes=(n1 n2 n3)
 
-# Makes the previous release with its own scripts, once. Without tags, it is the last commit that has changed the version.
+# Makes the previous release with its own scripts, once.
 make_previous() {
     local commit
-    commit=$(git -C "$checkout" describe --tags --abbrev=0 --match 'v*' HEAD~ 2>/dev/null ||
-        git -C "$checkout" log -1 --format=%H -G '^version = ' -- Cargo.toml)
+    commit=$(tail --lines 1 "$checkout/tests/releases/commits.tsv" | cut --fields 2)
     previous=$target/previous/$commit
     [ ! -e "$previous/site" ] || return 0
     rm -rf "$target/previous"
@@ -100,7 +98,7 @@ pgbench=${servers[-1]}
 eventually has_more_than 100
 
 step "The upgrade"
-(cd "$checkout" && run "$xtask" release --no-tag --version "$new" --out "$work/site" --keys "$previous/keys")
+(cd "$checkout" && run "$xtask" release --debug --version "$new" --out "$work/site" --keys "$previous/keys")
 run upgrade
 all_run "$new"
 
