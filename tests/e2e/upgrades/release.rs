@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use acp_dev_fixtures::earlier;
-use acp_dev_testkit::{node, unique_path, wait_for};
+use acp_dev_testkit::{node, wait_for};
 use anyhow::{Result, ensure};
 
 use crate::{
@@ -11,8 +11,8 @@ use crate::{
     containers,
     fixtures::{
         cluster::{Cluster, NodeId, plan_with},
-        programs, run_in,
-        world::BOOT_LIMIT,
+        run_in, unique_path,
+        world::{BOOT_LIMIT, programs},
     },
 };
 

@@ -63,7 +63,7 @@ pub(super) async fn export_kit(app: Arc<App>, call: Call<api::ExportKit>) -> Res
     let cluster = app.replica.position().borrow().cluster.ok_or_else(no_log)?;
     let format = match Format::of_level(app.replica.read(State::feature_level)) {
         Format::One | Format::Two => 1,
-        newer => newer.number(),
+        Format::Three => Format::Three.number(),
     };
     Ok(Kit {
         instructions: instructions.map(str::to_owned).into(),

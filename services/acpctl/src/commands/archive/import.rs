@@ -196,8 +196,10 @@ impl Archive {
             head(&file, member, FIRMWARE_FILE_BYTES_MAX).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
         };
         if members.contains_key(FORMAT) {
-            let number =
-                text(FORMAT)?.trim().parse().map_err(|_| format!("the archive is damaged: {FORMAT} is no number"))?;
+            let number = text(FORMAT)?
+                .trim()
+                .parse()
+                .map_err(|_other| format!("the archive is damaged: {FORMAT} is no number"))?;
             Format::read(number, &"the archive").map_err(|failure| failure.message)?;
         }
         let sums = text(SUMS)?;
