@@ -347,14 +347,14 @@ mod tests {
             archive.append_data(&mut header, name, text.as_bytes()).expect("written");
         }
         let mut file = archive.into_inner().expect("complete");
-        io::Seek::rewind(&mut file).expect("a file");
+        file.rewind().expect("a file");
         Archive::open(file)
     }
 
     #[test]
     fn an_archive_of_a_newer_format_is_refused_and_earlier_ones_open() {
         assert_eq!([None, Some("3\n")].map(|format| open(format).err()), [None, None]);
-        let newer = open(Some("4\n")).err().expect("refused");
+        let newer = open(Some("4\n")).expect_err("refused");
         assert!(newer.starts_with("the archive has format 4, and this version of ACP reads formats 1 to 3"), "{newer}");
         assert_eq!(open(Some("three")).err().as_deref(), Some("the archive is damaged: FORMAT is no number"));
     }
