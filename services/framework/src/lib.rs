@@ -26,6 +26,7 @@ mod host_program;
 mod host_report;
 mod logs;
 mod metrics;
+mod migration;
 mod node_assignment;
 mod packages;
 mod persist;
@@ -86,8 +87,9 @@ impl Daemon for Framework {
         }
         // Before anything is stopped, the owners of units are informed and can stop these themselves.
         let told = std::mem::take(&mut context.drain);
-        let assignment = AssignmentFile::open(&context.paths.state, context.node_file.given());
         let site = UnitEnvironment::open(&config, &context)?;
+        migration::run(&site).await?;
+        let assignment = AssignmentFile::open(&context.paths.state, context.node_file.given());
         site.identify(assignment.identity());
         context.identities = Identities::parse(&site.accounts.identities())?;
         let (service, handle) = Service::open(site, assignment, &context)?;

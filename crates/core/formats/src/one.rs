@@ -1,9 +1,13 @@
 //! Migrations from format 1 to format 2.
 
 pub mod backup;
+pub mod catalogue;
 mod conditions;
+pub mod memory;
 mod names;
 mod object;
+pub mod records;
+pub mod state;
 mod system;
 pub mod terraform;
 

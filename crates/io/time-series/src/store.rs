@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use rusqlite::{Connection, OptionalExtension as _, Transaction, params};
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Transaction, params};
 
 use crate::{FIELDS_MAX, STEPS, Step, scale};
 
@@ -37,6 +37,19 @@ pub enum StoreError {
     /// SQLite has reported an error.
     #[error("cannot read or write the measurement history")]
     Sqlite(#[from] rusqlite::Error),
+}
+
+impl StoreError {
+    /// Returns whether the content of the file is the cause, so that a retry cannot help.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Foreign => true,
+            Self::Mode(_) => false,
+            Self::Sqlite(error) => {
+                matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
+            }
+        }
+    }
 }
 
 /// Measurements of one object.
@@ -101,6 +114,23 @@ impl Store {
             self.known.clear();
         }
         written
+    }
+
+    /// Renames fields, and closes the file. `new_name` gets the names of an object and of its field.
+    pub fn rename_fields(mut self, new_name: fn(&str, &str) -> Option<&'static str>) -> Result<(), StoreError> {
+        let writing = self.connection.transaction()?;
+        let objects: Vec<(String, String)> = writing
+            .prepare("SELECT name, fields FROM object")?
+            .query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?
+            .collect::<Result<_, _>>()?;
+        for (object, old) in objects {
+            let new: Vec<&str> = old.lines().map(|field| new_name(&object, field).unwrap_or(field)).collect();
+            let new = new.join("\n");
+            if new != old {
+                writing.execute("UPDATE object SET fields = ? WHERE name = ?", [new, object])?;
+            }
+        }
+        Ok(writing.commit()?)
     }
 
     fn write_all(&mut self, time: u64, samples: &[Sample]) -> Result<(), StoreError> {

@@ -134,6 +134,13 @@ pub(crate) struct Node {
 impl Node {
     /// Creates a node and boots it.
     pub(crate) async fn start() -> Self {
+        let mut node = Self::create();
+        node.boot().await;
+        node
+    }
+
+    /// Creates a node that has never run.
+    pub(crate) fn create() -> Self {
         assert!(rustix::process::geteuid().is_root(), "the framework needs root");
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let root = format!("acp-it-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
@@ -154,9 +161,7 @@ impl Node {
         let own = std::env::current_exe().expect("known");
         std::os::unix::fs::symlink(own, directory.path().join("bin/play")).expect("linked");
         let client = Client::new(directory.path().join("run"));
-        let mut node = Self { directory, root, process: None, client };
-        node.boot().await;
-        node
+        Self { directory, root, process: None, client }
     }
 
     /// Starts the framework and waits until the boot units are ready.
@@ -169,6 +174,12 @@ impl Node {
 
     /// Starts the framework and waits until it answers.
     pub(crate) async fn boot_after_crash(&mut self) {
+        self.launch();
+        self.wait_unit("cluster", |_unit| true).await;
+    }
+
+    /// Starts the framework and returns its process ID.
+    pub(crate) fn launch(&mut self) -> u32 {
         let place = |name: &str| self.directory.path().join(name);
         let mut command = Command::new(env!("CARGO_BIN_EXE_acp-framework"));
         for (option, name) in [("run", "run"), ("state", "state"), ("log", "log"), ("config", "etc"), ("bin", "bin")] {
@@ -176,8 +187,17 @@ impl Node {
         }
         let log = fs::File::options().append(true).create(true).open(place("framework.out")).expect("opened");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        self.process = Some(command.spawn().expect("the framework runs"));
-        self.wait_unit("cluster", |_unit| true).await;
+        self.process.insert(command.spawn().expect("the framework runs")).id()
+    }
+
+    /// Waits until the framework ends by itself. Returns its exit status, or `None` if a signal has ended it.
+    pub(crate) fn wait_end(&mut self) -> Option<i32> {
+        let process = self.process.as_mut().expect("it runs");
+        let ended =
+            wait_for("the end of the framework", LIMIT, || process.try_wait().expect("a child").ok_or("it runs"));
+        let status = ended.expect("it ends").code();
+        self.process = None;
+        status
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {

@@ -4,6 +4,7 @@ mod adoption;
 mod harness;
 mod lifecycle;
 mod logs;
+mod migration;
 mod peers;
 mod play;
 mod rename;
