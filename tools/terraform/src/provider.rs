@@ -6,10 +6,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure};
-use acp_wire_model::{
-    Kind,
-    resource::{ABOUT, KindInfo},
-};
+use acp_wire_model::{Kind, resource::KindInfo};
 use prost::Message as _;
 use serde_json::{Value, json};
 
@@ -17,12 +14,11 @@ use crate::{
     api::Api,
     object::{Objects, defaults},
     protocol::{
-        ApplyReply, Capabilities, ChangeRequest, ConfigureReply, ConfigureRequest, Diagnostic, ERROR, ImportReply,
-        ImportRequest, ImportedResource, PlanReply, ReadReply, ReadRequest, SchemaReply, TypedRequest, UpgradeRequest,
-        WARNING,
+        ApplyReply, ChangeRequest, ConfigureReply, ConfigureRequest, Diagnostic, ERROR, ImportReply, ImportRequest,
+        ImportedResource, PlanReply, ReadReply, ReadRequest, TypedRequest, UpgradeRequest, WARNING,
     },
-    schema::{ADDRESSES, Attribute, CHECKSUM, FROM, ID, NAME, Origin, PROTECTED, PURGE, RUNNING, Shape, own_field},
-    settings::{self, SETTINGS},
+    schema::{self, ADDRESSES, BlockType, CHECKSUM, FROM, ID, NAME, PROTECTED, PURGE, RUNNING, Shape, own_field},
+    settings,
     state::{self, Baseline},
     undeclared::UndeclaredKind,
     value::{decode, encode, has_unknown, unknown},
@@ -45,10 +41,6 @@ struct ResourceType {
 pub(crate) struct Provider {
     types: Vec<ResourceType>,
     api: OnceLock<Api>,
-}
-
-fn is_resource(kind: Kind) -> bool {
-    kind.is_created_by_tools() || kind == Kind::Image
 }
 
 impl ResourceType {
@@ -79,11 +71,9 @@ impl ResourceType {
 
 impl Provider {
     pub(crate) fn new() -> Self {
-        let types = ABOUT.iter().filter(|about| is_resource(about.kind) || about.kind == Kind::Node);
-        let types = types.map(|about| ResourceType {
-            name: format!("acp_{}", about.kind),
-            about,
-            shape: Shape::of_kind(about),
+        let types = schema::kinds().map(|about| {
+            let BlockType { name, shape, .. } = BlockType::of_kind(about);
+            ResourceType { name, about, shape }
         });
         Self { types: types.collect(), api: OnceLock::new() }
     }
@@ -96,7 +86,7 @@ impl Provider {
             return ty.call(self.api.get().ok_or("not configured")?, method, request).await.map(Some);
         }
         Ok(Some(match method {
-            "GetProviderSchema" => self.schema().encode_to_vec(),
+            "GetProviderSchema" => schema::reply().encode_to_vec(),
             // The cluster validates specs in the plan.
             "ValidateProviderConfig" | "ValidateResourceConfig" | "ValidateDataResourceConfig" => vec![],
             // Only waiting ends. Running requests are completed, so that the state has their results.
@@ -122,24 +112,6 @@ impl Provider {
     fn objects(&self, type_name: &str) -> Result<(&ResourceType, Objects<'_>), ProtocolError> {
         let ty = self.resource_type(type_name)?;
         Ok((ty, Objects { api: self.api.get().ok_or("not configured")?, about: ty.about }))
-    }
-
-    fn schema(&self) -> SchemaReply {
-        let setting = |(name, about)| Attribute {
-            is_secret: name == "key",
-            ..Attribute::new(name, about, Shape::Text, Origin::Optional)
-        };
-        let schema =
-            |ty: &ResourceType, is_read_only| (ty.name.clone(), ty.shape.schema(ty.about.description, is_read_only));
-        let resources = self.types.iter().filter(|ty| is_resource(ty.about.kind));
-        let undeclared =
-            UndeclaredKind::ALL.map(|(ty, name, about)| (name.to_owned(), ty.shape().schema(about, false)));
-        SchemaReply {
-            provider: Some(Shape::Object(SETTINGS.map(setting).into()).schema("Objects of an ACP cluster.", false)),
-            resources: resources.map(|ty| schema(ty, false)).chain(undeclared).collect(),
-            data_sources: self.types.iter().map(|ty| schema(ty, true)).collect(),
-            capabilities: Some(Capabilities { plan_destroy: true }),
-        }
     }
 
     async fn configure(&self, request: &ConfigureRequest) -> Result<ConfigureReply, ProtocolError> {
@@ -214,7 +186,7 @@ impl Provider {
         let (ty, objects) = self.objects(&request.type_name)?;
         let (config, prior) = (decode(request.config.as_ref())?, decode(request.prior.as_ref())?);
         let baseline: Baseline = serde_json::from_slice(&request.private).unwrap_or_default();
-        let planned = Some(state::fields(&ty.shape, &config)).filter(|_| !has_unknown(&config));
+        let planned = (!has_unknown(&config)).then(|| state::fields(&ty.shape, &config));
         let replaced =
             if baseline.given.is_null() || config.is_null() { vec![] } else { sources(ty.about.kind, &prior, &config) };
         let private = serde_json::to_vec(&Baseline { planned, ..baseline })?;

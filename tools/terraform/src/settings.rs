@@ -8,16 +8,6 @@ use crate::{
     value::has_unknown,
 };
 
-/// Settings of the provider, each with its description. The environment variable is `ACP_` and the name in capitals.
-pub(crate) const SETTINGS: [(&str, &str); 6] = [
-    ("context", "Context from `acpctl login`. Default: ACP_CONTEXT; without url, the current one."),
-    ("url", "Address of a node, like https://n1:9943, in place of a context. Default: ACP_URL."),
-    ("key", "API key. Default: ACP_KEY, or the credentials of the context."),
-    ("key_file", "File with the API key. Default: ACP_KEY_FILE."),
-    ("fingerprint", "With url: SHA-256 of the node's certificate. Default: ACP_FINGERPRINT."),
-    ("ca_file", "With url: file with the authorities that may sign the node's certificate. Default: ACP_CA_FILE."),
-];
-
 /// Returns two alternative settings. The one in the configuration wins over the other in the environment.
 fn either(config: &Value, names: [&str; 2]) -> Result<[Option<String>; 2], String> {
     let from_env = |name: &str| std::env::var(format!("ACP_{}", name.to_ascii_uppercase())).ok();

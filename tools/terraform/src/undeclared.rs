@@ -16,29 +16,13 @@ use crate::{
         ReadReply, ReadRequest, WARNING,
     },
     provider::ProtocolError,
-    schema::{Attribute, ID, NAME, Origin, PURGE, Shape},
+    schema::{self, ID, KEY, NAME, PURGE, SECRET, SIZE, Shape},
     state,
     value::{decode, encode, is_unknown},
 };
 
-const SIZE: &str = "size_bytes";
-const SECRET: &str = "secret";
-
 /// Attributes of a volume that only its creation sets, other than its pool and its name.
 const VOLUME_CONTENT: [&str; 2] = ["image", "has_files"];
-
-/// Attributes of a key, which are also the fields of the request that creates it.
-const KEY: [(&str, &str, Shape, Origin); 4] = [
-    (NAME, "Name of the key.", Shape::Text, Origin::Required),
-    ("scope", "`read`, `operate`, `exec`, `write` or `admin`.", Shape::Text, Origin::Required),
-    ("user", "Its owner, such as a service account. Default: the caller.", Shape::Text, Origin::Optional),
-    (
-        "lifetime_ms",
-        "Its lifetime. Default: 90 days for a person, otherwise no limit.",
-        Shape::Number,
-        Origin::Optional,
-    ),
-];
 
 /// A type of resources that is not a declared kind.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,53 +32,19 @@ pub(crate) enum UndeclaredKind {
 }
 
 impl UndeclaredKind {
-    /// All types, with their names in Terraform and their descriptions.
-    pub(crate) const ALL: [(Self, &str, &str); 2] = [
-        (Self::Volume, "acp_volume", "A disk that outlives the systems that use it."),
-        (Self::Key, "acp_key", "An API key."),
-    ];
-
     pub(crate) fn named(type_name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|(_, name, _)| *name == type_name).map(|(ty, ..)| ty)
+        match type_name {
+            schema::VOLUME_TYPE => Some(Self::Volume),
+            schema::KEY_TYPE => Some(Self::Key),
+            _ => None,
+        }
     }
 
     pub(crate) fn shape(self) -> Shape {
-        let rows = match self {
-            Self::Volume => vec![
-                (ID, "POOL/NAME.", Shape::Text, Origin::Computed),
-                (NAME, "Name in the pool.", Shape::Text, Origin::Required),
-                ("pool", "The pool. Default: `default`.", Shape::Text, Origin::ServerSet),
-                (
-                    "node",
-                    "Its node, unless the pool is shared. Default: the node that answers.",
-                    Shape::Text,
-                    Origin::ServerSet,
-                ),
-                (
-                    SIZE,
-                    "Size, which can only be increased. Default: that of the image.",
-                    Shape::Size,
-                    Origin::ServerSet,
-                ),
-                ("image", "Image for the initial content. Default: an empty disk.", Shape::Text, Origin::Optional),
-                ("has_files", "Whether it gets a file system, for a container.", Shape::Bool, Origin::Optional),
-                (
-                    PURGE,
-                    "Whether destroying it skips the recycle bin, which needs the scope admin.",
-                    Shape::Bool,
-                    Origin::Optional,
-                ),
-            ],
-            Self::Key => Vec::from_iter(KEY.into_iter().chain([
-                (ID, "The uid.", Shape::Text, Origin::Computed),
-                (SECRET, "The secret, which only the state keeps.", Shape::Text, Origin::Computed),
-            ])),
-        };
-        let attribute = |(name, about, shape, origin): (&str, _, _, _)| Attribute {
-            is_secret: name == SECRET,
-            ..Attribute::new(name, about, shape, origin)
-        };
-        Shape::Object(rows.into_iter().map(attribute).collect())
+        match self {
+            Self::Volume => schema::volume().shape,
+            Self::Key => schema::key().shape,
+        }
     }
 
     /// Returns the reply to a call that reads, imports, plans or applies.
