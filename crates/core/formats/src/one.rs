@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod catalogue;
 mod conditions;
+pub mod log;
 pub mod memory;
 mod names;
 mod object;
