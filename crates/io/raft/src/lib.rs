@@ -41,4 +41,5 @@ pub use options::Options;
 pub use raft::{Former, Raft};
 pub use state_machine::Machine;
 pub use status::{Peer, Role, Status};
+pub use store::OfflineLog;
 pub use transport::{Transport, Unreachable};

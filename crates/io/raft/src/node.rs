@@ -324,7 +324,7 @@ impl<M: Machine> Node<M> {
         };
         replica.restore(&meta, &image).map_err(BootstrapError::Image)?;
         let group = Uid::from(Uuid::now_v7());
-        let written = store.run(move |disk| disk.found(group, &meta, &image)).await;
+        let written = store.run(move |disk| disk.begin_with(group, &meta, &image, &[])).await;
         if let Err(error) = written {
             (replica.applied, replica.membership) = (None, Membership::default());
             return Err(BootstrapError::Failed(error.to_string()));

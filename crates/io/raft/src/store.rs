@@ -7,6 +7,7 @@
 mod disk;
 mod durable;
 mod log;
+mod offline;
 mod recent;
 mod schema;
 mod snapshot;
@@ -16,6 +17,7 @@ use std::{ffi::CString, path::PathBuf, thread};
 use acp_base::Uid;
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub use self::offline::OfflineLog;
 pub(crate) use self::{
     disk::{Disk, RecoveredState},
     durable::Durable,

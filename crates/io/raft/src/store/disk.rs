@@ -209,14 +209,7 @@ impl Disk {
 
     /// Appends encoded entries. When this method returns, all of them are on stable storage.
     pub(crate) fn append(&mut self, rows: &[(u64, Vec<u8>)]) -> Result<(), OpenError> {
-        self.transact("store entries", |write| {
-            let insert = "INSERT OR REPLACE INTO log (idx, bytes, sum) VALUES (?1, ?2, ?3)";
-            let mut statement = write.0.prepare_cached(insert)?;
-            for (index, bytes) in rows {
-                statement.execute(params![to_sql(*index), bytes, checksum(&format!("log {index}"), bytes)])?;
-            }
-            Ok(())
-        })
+        self.transact("store entries", |write| write.append(rows))
     }
 
     pub(crate) fn save_vote(&mut self, vote: &Vote) -> Result<(), OpenError> {
@@ -281,11 +274,19 @@ impl Disk {
         self.tidy()
     }
 
-    /// Creates a group. Its first snapshot replaces all earlier data.
-    pub(crate) fn found(&mut self, group: Uid, meta: &SnapshotMeta, image: &[u8]) -> Result<(), OpenError> {
+    /// Begins the log of a group. The snapshot and the encoded entries after it replace all earlier ones.
+    pub(crate) fn begin_with(
+        &mut self,
+        group: Uid,
+        meta: &SnapshotMeta,
+        image: &[u8],
+        rows: &[(u64, Vec<u8>)],
+    ) -> Result<(), OpenError> {
         self.newest += 1;
         let id = self.newest;
         self.transact("found a group", |write| {
+            write.0.execute_batch("DELETE FROM log; DELETE FROM part;")?;
+            write.append(rows)?;
             let insert = "INSERT INTO part (id, part, bytes, sum) VALUES (?1, ?2, ?3, ?4)";
             let mut statement = write.0.prepare_cached(insert)?;
             for (bytes, part) in image.chunks(PART_BYTES).zip(0_i64..) {
@@ -386,6 +387,15 @@ impl Disk {
 struct Write<'a>(&'a Connection);
 
 impl Write<'_> {
+    fn append(&self, rows: &[(u64, Vec<u8>)]) -> rusqlite::Result<()> {
+        let mut statement =
+            self.0.prepare_cached("INSERT OR REPLACE INTO log (idx, bytes, sum) VALUES (?1, ?2, ?3)")?;
+        for (index, bytes) in rows {
+            statement.execute(params![to_sql(*index), bytes, checksum(&format!("log {index}"), bytes)])?;
+        }
+        Ok(())
+    }
+
     fn purge(&self, upto: LogId) -> rusqlite::Result<()> {
         self.fact(PURGED, &upto)?;
         self.0.execute("DELETE FROM log WHERE idx <= ?1", [to_sql(upto.index)]).map(drop)

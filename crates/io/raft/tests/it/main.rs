@@ -9,5 +9,6 @@ mod group;
 mod hostile;
 mod members;
 mod network;
+mod offline;
 #[path = "../../../log-store/tests/it/vfs.rs"]
 mod vfs;
