@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::{EpochId, Failure, Mutex, Name, Uid, from_base64};
 use acp_core_cdb::{Image, State};
+use acp_core_formats::one;
 use acp_core_membership::Command;
 use acp_io_daemon::new_uid;
 use acp_io_failpoint::point;
@@ -37,9 +38,6 @@ const BEGIN_LIMIT: Duration = Duration::from_secs(15);
 
 /// Time limit for calls to this node's own agent.
 const AGENT_LIMIT: Duration = Duration::from_secs(5);
-
-/// Format version of backups.
-pub(crate) const BACKUP_VERSION: u32 = 1;
 
 /// Operations on the log of the local voter.
 #[derive(Debug)]
@@ -381,9 +379,13 @@ fn is_ours(record: &Record, node: Uid) -> Result<(), Failure> {
     }
 }
 
-/// Decodes a state from its text form. Returns its bytes and the state.
+/// Decodes a state from its text form. Returns its bytes and the state. A state of format 1, from a backup, is converted.
 pub(crate) fn read_image(text: &str) -> Result<(Vec<u8>, State), Failure> {
     let image = from_base64(text).ok_or_else(|| Failure::invalid("image: the text is not valid base64"))?;
+    if one::log::is_format_1(&image) {
+        let state = one::log::state(&image)?;
+        return Ok((state.image().map(Image::encode).ok_or_else(no_log)?, state));
+    }
     let state = State::restore(&image).map_err(|error| Failure::invalid(acp_base::sentence(&error)))?;
     Ok((image, state))
 }
@@ -397,4 +399,19 @@ fn has_ended(epoch: &str, next: &str) -> bool {
 /// Returns the number of an epoch from its text form, or 0 if the text is not an epoch.
 pub(crate) fn epoch_number(text: &str) -> u64 {
     text.split_once('-').and_then(|(number, _)| number.parse().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_image_in_a_backup_of_format_1_is_converted() {
+        let file = include_bytes!("../../../crates/core/formats/tests/data/log-1.bin");
+        let records: Vec<(u8, &[u8])> = rmp_serde::from_slice(file).expect("readable");
+        let (_tag, snapshot) = records.last().expect("a snapshot");
+        let (image, state) = read_image(&acp_base::to_base64(snapshot)).expect("converted");
+        assert_eq!(state.index(), records.iter().filter(|(tag, _bytes)| *tag < 2).count() as u64);
+        assert!(State::restore(&image).expect("of today's format") == state);
+    }
 }

@@ -11,13 +11,13 @@ use acp_wire_api::{
     agent::IntroduceRequest,
     hub::{self as api, BackupReply, QuorumStatus},
 };
-use acp_wire_model::entry::Entry;
+use acp_wire_model::{entry::Entry, format::Format};
 use tokio::time::Instant;
 
 use super::{App, membership};
 use crate::{
     error::{pki_failure, rejected},
-    founding::{BACKUP_VERSION, read_image},
+    founding::read_image,
     joining_node::VerifiedNewcomer,
     local_voter::{blocking, no_log},
     orders::Draft,
@@ -52,7 +52,8 @@ pub(super) async fn export(app: &App, deadline: Instant) -> Result<BackupReply, 
     if let Err(failure) = app.linear(deadline).await {
         tracing::warn!(reason = %failure, "there is no quorum: the backup contains the state of this hub only");
     }
-    let image = app.replica.read(State::image).ok_or_else(no_log)?;
+    let (image, level) = app.replica.read(|state| (state.image(), state.feature_level()));
+    let image = image.ok_or_else(no_log)?;
     let (index, hash) = (image.index(), image.hash().to_string());
     let directory = app.local_voter.directory();
     let authority = blocking(move || Authority::export(&directory)).await?.map_err(|error| pki_failure(&error))?;
@@ -60,7 +61,7 @@ pub(super) async fn export(app: &App, deadline: Instant) -> Result<BackupReply, 
     let snapshot = app.snapshot();
 
     Ok(BackupReply {
-        version: BACKUP_VERSION,
+        version: backup_mark(level),
         cluster: app.replica.position().borrow().cluster.ok_or_else(no_log)?,
         name: snapshot.state.founded().map(|founded| founded.name.to_string()).unwrap_or_default(),
         index,
@@ -69,6 +70,14 @@ pub(super) async fn export(app: &App, deadline: Instant) -> Result<BackupReply, 
         image,
         authority: authority.unwrap_or_default(),
     })
+}
+
+/// Returns the mark of a backup. Format 2 has the mark of format 1, and refuses any other.
+fn backup_mark(level: u32) -> u32 {
+    match Format::of_level(level) {
+        Format::Two => Format::One.number(),
+        format => format.number(),
+    }
 }
 
 pub(super) async fn restore(app: Arc<App>, call: Call<api::Restore>) -> Result<QuorumStatus, Failure> {
@@ -155,15 +164,10 @@ impl App {
 
     /// Returns the state in a backup, if it is whole and this node may begin with it.
     pub(super) async fn read_backup(&self, backup: &BackupReply) -> Result<State, Failure> {
-        if backup.version > BACKUP_VERSION {
-            let text = format!(
-                "the backup has format {}, but this version reads formats up to {BACKUP_VERSION}",
-                backup.version
-            );
-            return Err(Failure::precondition(text));
-        }
+        Format::read(backup.version.into(), &"the backup")?;
         self.may_begin_with(backup).await?;
-        let (_image, state) = read_image(&backup.image)?;
+        let image = backup.image.clone();
+        let (_image, state) = blocking(move || read_image(&image)).await??;
         let is_whole = state.index() == backup.index
             && state.hash().to_string() == backup.hash
             && state.identity().is_some_and(|identity| identity.cluster == backup.cluster);

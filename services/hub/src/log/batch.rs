@@ -13,6 +13,10 @@ pub(crate) struct Batch {
     pub(crate) first: u64,
     /// The encoded entries.
     pub(crate) entries: Vec<Blob>,
+    /// The converted effect of entries of format 1, in place of them. Only the migration writes it, for a command that was
+    /// not known to be committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) amendment: Option<Blob>,
 }
 
 impl Batch {
@@ -24,10 +28,20 @@ impl Batch {
         rmp_serde::from_slice(bytes)
     }
 
+    /// Returns the state after the amendment, if this batch has one.
+    pub(crate) fn amend(&self, state: &State) -> Option<State> {
+        let amended = acp_core_formats::one::log::amend(state, &self.amendment.as_ref()?.0);
+        // Without these entries, this voter would differ from the others.
+        Some(amended.expect("the migration has converted this state, and the Raft log has checksums"))
+    }
+
     /// Applies a command to a separate state if it is the next one.
     pub(crate) fn follow(state: &mut State, command: &[u8]) {
         match Self::decode(command) {
             Ok(batch) if batch.first == state.index() + 1 => {
+                if let Some(amended) = batch.amend(state) {
+                    *state = amended;
+                }
                 for Blob(bytes) in batch.entries {
                     state.apply(&bytes);
                 }
@@ -84,7 +98,7 @@ mod tests {
     #[test]
     fn entries_are_read_back_and_have_no_overhead() {
         let entries = vec![Blob(vec![200; 1_000]), Blob(Vec::new())];
-        let bytes = Batch { first: 7, entries: entries.clone() }.encode();
+        let bytes = Batch { first: 7, entries: entries.clone(), amendment: None }.encode();
         assert!(bytes.len() < 1_020, "{} bytes", bytes.len());
         let read = Batch::decode(&bytes).expect("it was written");
         assert_eq!((read.first, read.entries), (7, entries));

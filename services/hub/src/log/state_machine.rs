@@ -242,6 +242,12 @@ impl Machine for Log {
             );
             return BatchOutcome::Void;
         }
+        if let Some(state) = batch.amend(&held.state) {
+            // There are no entries to send, so replicas continue with a snapshot.
+            *held = ReplicaState { recent: Recent::after(state.index(), state.hash()), state };
+            self.0.publish(&held, true);
+            return BatchOutcome::Decided(Vec::new());
+        }
         let before = held.state.epoch();
         let (applied, members_changed) = held.apply(batch.entries);
         let members_changed = members_changed || held.state.epoch() != before;
@@ -284,5 +290,39 @@ impl ReplicaState {
             decisions.push(Decision { index: self.state.index(), refused });
         }
         (BatchOutcome::Decided(decisions), members_changed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use acp_core_formats::one::log::{self, VoterLog};
+
+    use super::*;
+
+    #[test]
+    fn a_migrated_command_has_the_effect_of_its_entries() {
+        let file = include_bytes!("../../../../crates/core/formats/tests/data/log-1.bin");
+        let records: Vec<(u8, Blob)> = rmp_serde::from_slice(file).expect("readable");
+        let count = records.iter().position(|(tag, _bytes)| *tag == 2).expect("a snapshot");
+        let expected = log::state(&records[count].1.0).expect("converted");
+        let command = |from: usize, to: usize| {
+            let entries = records[from..to].iter().map(|(_tag, entry)| entry.clone()).collect();
+            Batch { first: from as u64 + 1, entries, amendment: None }.encode()
+        };
+        let tail = vec![command(0, 100), command(0, 1), command(100, count)];
+        let old = VoterLog { image: image::of_state(Vec::new()), committed: Vec::new(), tail };
+        let new = log::voter(&old, &BTreeSet::new()).expect("converted").expect("of format 1");
+
+        let (replica, mut recovered) = (Replica::new(), State::default());
+        replica.machine().restore(&new.image).expect("restored");
+        for command in &new.tail {
+            replica.machine().apply(command);
+            Batch::follow(&mut recovered, command);
+        }
+        assert!(replica.read(|state| *state == expected) && recovered == expected);
+        assert_eq!(replica.hash_at(expected.index()), Some(expected.hash()));
+        assert!(replica.page(100, u64::MAX).is_none(), "no replica receives entries of format 1");
     }
 }

@@ -210,7 +210,7 @@ impl Proposer {
             }
         }
         self.trial = Some(trial);
-        Ok(Batch { first, entries }.encode())
+        Ok(Batch { first, entries, amendment: None }.encode())
     }
 }
 

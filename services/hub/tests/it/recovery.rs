@@ -10,6 +10,7 @@ use acp_wire_api::{
     hub::{self as api, BackupReply, BackupRequest, CreateKeyRequest, PrepareRequest, RecoverRequest, RestoreRequest},
     principal::PrincipalKind,
 };
+use acp_wire_model::format::Format;
 use tokio::sync::watch;
 
 use crate::{
@@ -272,5 +273,17 @@ async fn a_retired_hub_deletes_its_key_and_can_create_a_cluster() {
     let again = node.found(&first).await.expect("a log");
     assert!(again.epoch.starts_with("1-"));
     assert_eq!(node.applied().await, 2, "its beginning and its level");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_backup_is_marked_and_a_newer_one_is_refused() {
+    let directory = directory();
+    let (node, _first) = Node::with_members(directory.path(), &[]).await;
+    let backup = node.call::<api::Backup>(BackupRequest {}).await.expect("a backup");
+    assert_eq!(backup.version, Format::NEWEST.number());
+    let version = backup.version + 1;
+    let newer = refused(&node, &BackupReply { version, ..backup }).await;
+    assert!(newer.message.starts_with(&format!("the backup has format {version}, and this version")), "{newer}");
     node.stop().await;
 }
