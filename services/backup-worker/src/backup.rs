@@ -191,7 +191,7 @@ impl Run {
         let is_this = |backup: &StoredBackup| backup.state.restore_point == state.restore_point;
         let done = complete.into_iter().filter_map(snapshot::read).rfind(is_this);
         let oldest = Timestamp::now() - LEFTOVER_AGE;
-        let leftovers = incomplete.into_iter();
+        let leftovers = incomplete.into_iter().filter(|other| snapshot::check_format(other).is_ok());
         let leftovers =
             leftovers.filter(|other| other.hostname == self.access.owner.node || other.time.timestamp() < oldest);
         let leftovers: Vec<SnapshotId> = leftovers.map(|other| other.id).collect();

@@ -133,6 +133,7 @@ pub(crate) fn stored_chunks(
 ) -> Result<(u64, BTreeMap<u64, Node>), WorkerError> {
     let missing = || WorkerError::NotFound(format!("backup {backup} with a disk {disk}"));
     let file = repository.get_snapshot_from_str(backup, |_any| true).map_err(|_unknown| missing())?;
+    snapshot::check_format(&file)?;
     let stored = snapshot::read(&file).ok_or_else(missing)?;
     let size_bytes = stored.disks.0.get(disk).ok_or_else(missing)?.bytes();
     let system = subtree(repository, file.tree, &stored.state.system_name)?.ok_or_else(missing)?;
@@ -164,6 +165,7 @@ pub(crate) fn read_file(access: &Access, request: &ReadFileRequest) -> Result<Ow
     let missing = || WorkerError::NotFound(format!("backup {} with a file {}", request.backup, request.file));
     let repository = access.repository(None)?.to_indexed()?;
     let file = repository.get_snapshot_from_str(&request.backup, |_any| true).map_err(|_unknown| missing())?;
+    snapshot::check_format(&file)?;
     let path = format!("{}/{}", snapshot::system_name(&file), request.file);
     let node = crate::tree::find(&repository, file.tree, &path)?.ok_or_else(missing)?;
     if node.meta.size > FILE_BYTES_MAX || node.content.is_none() {

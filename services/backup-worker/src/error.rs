@@ -33,6 +33,9 @@ pub(crate) enum WorkerError {
     /// The last backup cannot be read, so the next one cannot be based on it.
     #[error("backup {0} cannot be read, and is no base for another one: {1}")]
     Parent(String, Box<Self>),
+    /// A newer version has made the backup; the text names both formats.
+    #[error("{0}")]
+    Format(String),
     /// The key belongs to another repository.
     #[error("the key does not open the repository in {0}")]
     WrongKey(String),
@@ -102,7 +105,7 @@ impl WorkerError {
             Self::NotEmpty => Code::AlreadyExists,
             Self::MissingData | Self::Files(_) => Code::Unavailable,
             Self::Invalid(_) => Code::InvalidArgument,
-            Self::NoRepository(..) | Self::NoConfig(_) | Self::Server(_) | Self::WrongKey(_) => {
+            Self::NoRepository(..) | Self::NoConfig(_) | Self::Server(_) | Self::WrongKey(_) | Self::Format(_) => {
                 Code::FailedPrecondition
             }
             Self::Busy | Self::Locked(_) => Code::Conflict,

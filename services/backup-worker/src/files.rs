@@ -117,8 +117,9 @@ impl Helper {
         let (_lock, backup) = (Lock::take(access, Purpose::Use)?, &request.backup);
         crate::check::reading(access, backup, || {
             let repository = access.repository(None)?.to_indexed()?;
-            let tree = repository.get_snapshot_from_str(backup, |_any| true)?.tree;
-            Contents::find(&repository, tree, false).map(drop).map_err(|_missing| WorkerError::MissingData)
+            let file = repository.get_snapshot_from_str(backup, |_any| true)?;
+            crate::snapshot::check_format(&file)?;
+            Contents::find(&repository, file.tree, false).map(drop).map_err(|_missing| WorkerError::MissingData)
         })?;
         match self.run(&access.key, &access.backend(None), &Task::Restore(request.clone())) {
             Ok(Message::Restored) => Ok(()),

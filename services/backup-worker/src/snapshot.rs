@@ -1,6 +1,6 @@
 //! Metadata of a backup in the file of its snapshot. Restic shows the tags, and keeps them when it copies snapshots.
 
-use acp_wire_model::repository::BackupKind;
+use acp_wire_model::{format::Format, repository::BackupKind};
 use std::{error::Error, fmt::Display, io};
 
 use acp_base::{ByteSize, Name, Uid};
@@ -15,12 +15,16 @@ use rustic_core::{
     repofile::SnapshotFile,
 };
 
+use crate::error::WorkerError;
+
 /// Tag of a backup that is not verified yet and does not count.
 pub(crate) const INCOMPLETE: &str = "new";
 
 /// Maximum number of attempts to read the snapshot files while other nodes delete some.
 const READS_MAX: u32 = 10;
 
+/// Versions from before this mark ignore it.
+const FORMAT: &str = "format=";
 const CLUSTER: &str = "cluster=";
 const SYSTEM: &str = "system=";
 const IDENTITY: &str = "identity=";
@@ -44,6 +48,7 @@ const DISK: &str = "disk=";
 pub(crate) fn create(node: &str, state: &BackedUpState, disks: &[(Name, u64)]) -> Option<SnapshotFile> {
     let mut tags = StringList::default();
     let mut add = |key: &str, value: &dyn Display| tags.add(format!("{key}{value}"));
+    add(FORMAT, &Format::NEWEST);
     add(CLUSTER, &state.cluster);
     add(SYSTEM, &state.system);
     state.identity.iter().for_each(|identity| add(IDENTITY, identity));
@@ -113,9 +118,33 @@ pub(crate) fn system_name(snapshot: &SnapshotFile) -> &str {
     tag(snapshot, NAME).unwrap_or(&snapshot.label)
 }
 
+/// Returns the format of a backup; `None` for format 2, which has no mark.
+///
+/// Format 1 has neither a mark nor a kind. Only a later format can have a kind that this version does not know.
+fn format(snapshot: &SnapshotFile) -> Option<u64> {
+    let mark = tag(snapshot, FORMAT).map(|number| number.parse().unwrap_or_default());
+    match tag(snapshot, KIND).map(BackupKind::named) {
+        None => mark.or(Some(Format::One.number().into())),
+        Some(None) => mark.max(Some(u64::from(Format::NEWEST.number()) + 1)),
+        Some(Some(_known)) => mark,
+    }
+}
+
+/// Fails if this version cannot read the content of a backup.
+pub(crate) fn check_format(snapshot: &SnapshotFile) -> Result<(), WorkerError> {
+    let Some(number) = format(snapshot) else { return Ok(()) };
+    let read = Format::read(number, &format_args!("backup {:.8}", snapshot.id.to_hex().as_str()));
+    read.map(drop).map_err(|failure| WorkerError::Format(failure.message))
+}
+
 /// Reads the metadata of a backup. Returns `None` for snapshots that ACP has not created.
+///
+/// A backup of a newer format is always listed, as that of a system if its kind is unknown.
 pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
     let uid = |key| tag(snapshot, key)?.parse::<Uid>().ok();
+    let has_mark = tag(snapshot, FORMAT).is_some_and(|number| number.parse::<u64>().is_ok());
+    let is_newer = has_mark && check_format(snapshot).is_err();
+    let required = |key| uid(key).or(is_newer.then_some(Uid::from_u128(0)));
     let disk = |text: &str| {
         let (name, bytes) = text.rsplit_once(':')?;
         Some((name.parse::<Name>().ok()?, ByteSize(bytes.parse().ok()?)))
@@ -123,17 +152,17 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
     let disks: Named<ByteSize> = snapshot.tags.iter().filter_map(|tag| disk(tag.strip_prefix(DISK)?)).collect();
     let all = |key: &'static str| snapshot.tags.iter().filter_map(move |tag| tag.strip_prefix(key));
     let state = BackedUpState {
-        kind: BackupKind::named(tag(snapshot, KIND).unwrap_or("system"))?,
+        kind: tag(snapshot, KIND).and_then(BackupKind::named).unwrap_or_default(),
         generation: tag(snapshot, GENERATION).and_then(|number| number.parse().ok()).unwrap_or_default(),
         was_running: snapshot.tags.contains(RUNNING),
         is_before_restore: snapshot.tags.contains(BEFORE_RESTORE),
         omitted_disks: all(OMITTED_DISK).filter_map(|name| name.parse().ok()).collect(),
         images: all(IMAGE).filter_map(|image| image.parse().ok()).collect(),
-        cluster: uid(CLUSTER)?,
-        system: system(snapshot)?,
+        cluster: required(CLUSTER)?,
+        system: required(SYSTEM)?,
         identity: uid(IDENTITY),
-        system_name: system_name(snapshot).parse().ok()?,
-        restore_point: uid(RESTORE_POINT)?,
+        system_name: system_name(snapshot).parse().ok().or_else(|| "unknown".parse().ok().filter(|_| is_newer))?,
+        restore_point: required(RESTORE_POINT)?,
         sequence: tag(snapshot, SEQUENCE).and_then(|sequence| sequence.parse().ok()).unwrap_or_default(),
         taken_ms: u64::try_from(snapshot.time.timestamp().as_millisecond()).ok()?,
         until_ms: tag(snapshot, UNTIL).and_then(|until| until.parse().ok()),
@@ -144,6 +173,7 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
         snapshot.description.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
     let (node, unreadable) = (snapshot.hostname.clone(), all(UNREADABLE).map(str::to_owned).collect());
     Some(StoredBackup {
+        format: format(snapshot),
         disks,
         node,
         statistics,
@@ -188,13 +218,43 @@ mod tests {
         let done = complete(&new, effort, &["a,b".to_owned()]);
         assert!(!is_incomplete(&done));
         let read = read(&done).expect("ACP has created it");
-        assert_eq!((read.state, read.statistics), (state, effort));
+        assert_eq!((read.state, read.statistics, read.format), (state, effort, Some(3)));
         assert_eq!((read.disks.0.len(), read.unreadable), (2, vec!["a?b".to_owned()]));
         assert_eq!(read.disks.0.values().next(), Some(&ByteSize(512)));
     }
 
     #[test]
+    fn the_tags_tell_the_format() {
+        let id = Uid::from_u128(1);
+        let required = format!("cluster={id},system={id},restore-point={id}");
+        for (tags, format, is_readable) in [
+            (format!("{required},schedule={id}"), Some(1), true),
+            (format!("{required},kind=share"), None, true),
+            (format!("{required},kind=share,format=3"), Some(3), true),
+            (format!("{required},kind=share,format=7"), Some(7), false),
+            (format!("{required},kind=share,format=x"), Some(0), false),
+            (format!("{required},kind=bucket"), Some(4), false),
+            (format!("{required},kind=bucket,format=3"), Some(4), false),
+            ("format=5".to_owned(), Some(5), false),
+        ] {
+            let file =
+                SnapshotFile { tags: tags.parse().expect("tags"), label: "web".to_owned(), ..SnapshotFile::default() };
+            assert_eq!(
+                (read(&file).expect(&tags).format, check_format(&file).is_ok()),
+                (format, is_readable),
+                "{tags}"
+            );
+        }
+    }
+
+    #[test]
     fn snapshots_not_created_by_acp_are_ignored() {
-        assert_eq!(read(&SnapshotFile::default()), None);
+        for tags in ["daily", "kind=photos", "format=tar"] {
+            assert_eq!(
+                read(&SnapshotFile { tags: tags.parse().expect("tags"), ..SnapshotFile::default() }),
+                None,
+                "{tags}"
+            );
+        }
     }
 }

@@ -54,6 +54,7 @@ impl Entry {
         TreeRequest { backup, path }: &TreeRequest,
     ) -> Result<Self, WorkerError> {
         let file = repository.get_snapshot_from_str(backup, |_any| true)?;
+        snapshot::check_format(&file)?;
         let node = find(&repository, file.tree, &format!("{}/{path}", snapshot::system_name(&file)))?;
         Ok(Self { node: node.ok_or_else(|| WorkerError::NotFound(format!("path {path} in this backup")))?, repository })
     }

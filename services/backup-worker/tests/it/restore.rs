@@ -45,6 +45,29 @@ async fn an_increment_reads_only_changes_and_restic_restores_it() {
     rig.compare_with_restic(&second);
 }
 
+#[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
+async fn a_backup_of_a_newer_format_is_listed_but_not_read() {
+    let mut rig = Rig::new().await;
+    let data = [rig.write(0, 512)];
+    assert_eq!(rig.back_up(None, &data).await.expect("a backup").format, Some(3));
+    let (is_done, text) = rig.restic(&["tag", "--remove", "format=3", "--add", "format=4"]);
+    assert!(is_done, "{text}");
+    let newer = rig.list().await.remove(0);
+    assert_eq!(newer.format, Some(4));
+    let (client, backup, name) = (rig.client(), || newer.id.clone(), |text: &str| text.parse().expect("a name"));
+    let disk = api::ReadRequest { backup: backup(), disk: name("root"), base: None, salvage: false };
+    let file = api::ReadFileRequest { backup: backup(), file: name("system.json") };
+    for refusal in [
+        client.upgrade::<api::Read>(disk).await.map(drop),
+        client.call_fds::<api::ReadFile>(file, Vec::new()).await.map(drop),
+        client.call::<api::ReadSample>(api::ReadSampleRequest { backup: backup() }).await.map(drop),
+    ] {
+        let refusal = refusal.expect_err("it is refused");
+        assert!(refusal.message.contains("has format 4, and this version of ACP reads formats 1 to 3"), "{refusal}");
+    }
+}
+
 /// Applies differences to a disk, as a restore does.
 pub(crate) async fn apply(rig: &Rig, request: api::ReadRequest, disk: &mut Vec<u8>) -> u64 {
     let (reply, mut stream) = rig.client().upgrade::<api::Read>(request).await.expect("found");
