@@ -52,11 +52,20 @@ pub(crate) async fn select(
     repository: &Repository,
     request: &RestoreBackupRequest,
 ) -> Result<StoredBackup, Failure> {
+    let backup = select_any_format(api, repository, request).await?;
+    crate::format::of(&backup).map(|_format| backup)
+}
+
+async fn select_any_format(
+    api: &Api,
+    repository: &Repository,
+    request: &RestoreBackupRequest,
+) -> Result<StoredBackup, Failure> {
     let (kind, at) = (request.kind.unwrap_or_default(), request.at.as_deref().unwrap_or_default());
     let (_identity, all) = backups(api, repository, kind, &request.system, request.from.as_deref()).await?;
     let newest = find(&all, at, &request.system)?.clone();
     if kind == BackupKind::Image {
-        return Ok(all.into_iter().rfind(|one| one.damage.is_none()).unwrap_or(newest));
+        return Ok(all.into_iter().rfind(crate::maintenance::is_intact).unwrap_or(newest));
     }
     if kind == BackupKind::Volume {
         return Ok(newest);

@@ -20,6 +20,7 @@ use crate::{
     api::Api,
     bandwidth::{self, AtEnd},
     create::JobDetail,
+    format::schedule_of,
     maintenance::{self, exceeding},
     repository::Repository,
     schedules::schedule_names,
@@ -154,7 +155,7 @@ impl<'a> Destination<'a> {
                 .iter()
                 .filter(|series| series.from.is_none() && series.system == identity)
                 .flat_map(|series| &series.backups);
-            let own: Vec<&StoredBackup> = own.filter(|backup| names.owner(&backup.state) == Some(schedule)).collect();
+            let own: Vec<&StoredBackup> = own.filter(|backup| schedule_of(backup, &names) == Some(schedule)).collect();
             let backups = exceeding(&spec, wall_now(), &own);
             if backups.is_empty() { Ok(()) } else { api.forget(repository, backups).await }
         };

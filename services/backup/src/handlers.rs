@@ -196,6 +196,7 @@ async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<PreparedCall<
     let (_identity, backups) = backups(&api, &repository, BackupKind::System, &request.system, None).await?;
     let system = api.system(request.system.as_str()).await?.uid;
     let backup = find(&backups, &request.backup, &request.system)?;
+    crate::format::of(backup)?;
     if takeover::failed_node(&api, &repository, system).await?.is_none() {
         return Err(Failure::precondition(format!(
             "system {} is on this node already: restore it instead",

@@ -57,7 +57,7 @@ impl ServedDisk for ImageFile {
 }
 
 pub(crate) fn is_stored(to: &Destination<'_>, image: Uid) -> bool {
-    to.stored(image).iter().any(|backup| backup.damage.is_none())
+    to.stored(image).iter().any(crate::maintenance::is_intact)
 }
 
 /// Stores an image, unless the repository has it.

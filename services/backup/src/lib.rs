@@ -11,6 +11,7 @@ mod destination;
 mod disk_socket;
 mod files;
 mod firmware;
+mod format;
 mod freezing;
 mod guest_files;
 mod handlers;

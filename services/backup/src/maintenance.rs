@@ -103,9 +103,9 @@ impl Record {
     }
 }
 
-/// Returns whether a backup has all its data.
-pub(crate) const fn is_intact(backup: &StoredBackup) -> bool {
-    backup.damage.is_none() && backup.unreadable.is_empty()
+/// Returns whether a backup has all its data, in a format that this version can read.
+pub(crate) fn is_intact(backup: &StoredBackup) -> bool {
+    backup.damage.is_none() && backup.unreadable.is_empty() && crate::format::is_readable(backup)
 }
 
 /// Returns the ids of the backups that exceed the retention of a schedule, and are not recent. Damaged and partial ones are deleted

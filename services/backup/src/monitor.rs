@@ -22,7 +22,7 @@ use acp_wire_model::{
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
-use crate::{api::Api, maintenance, repository::Repository};
+use crate::{api::Api, format, maintenance, repository::Repository};
 
 /// First and longest pause after a failure.
 const RETRY: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(300)];
@@ -188,7 +188,7 @@ fn repair(
         return;
     };
     if repository.attempt("repair", Uid::from_u128(series.system.as_u128() ^ u128::from(found_ms))) {
-        let schedule = newest.state.schedule.clone();
+        let schedule = newest.state.schedule.clone().filter(|_name| !format::is_format_1(newest));
         let until_ms = schedule.is_none().then(|| found_ms + REPAIR_KEEP_MS);
         let order = create::JobDetail {
             repository: repository.uid,
@@ -324,7 +324,8 @@ async fn remove_expired(api: &Api, repository: &Repository, all: &[Series]) -> R
     needed.extend(all.iter().flat_map(|series| &series.backups).flat_map(|backup| &backup.state.images));
     let (record, mut unused_images, mut backups) = (repository.record(), BTreeMap::new(), Vec::new());
     for series in all.iter().filter(|series| series.from.is_none()) {
-        let regular = || series.backups.iter().rev().filter(|backup| !backup.state.is_before_restore);
+        let readable = || series.backups.iter().filter(|backup| format::is_readable(backup));
+        let regular = || readable().rev().filter(|backup| !backup.state.is_before_restore);
         let mut newest = regular().find(|backup| maintenance::is_intact(backup)).or(regular().next());
         let is_image = series.kind == BackupKind::Image;
         if is_image && !needed.contains(&series.system) {
@@ -333,7 +334,7 @@ async fn remove_expired(api: &Api, repository: &Repository, all: &[Series]) -> R
                 .or_insert(*record.unused_images.get(&series.system).unwrap_or(&now.0));
             newest.take_if(|_newest| since_ms + UNUSED_IMAGE_MS < now.0);
         }
-        let older = series.backups.iter().filter(|backup| Some(*backup) != newest);
+        let older = readable().filter(|backup| Some(*backup) != newest);
         let expired = older.filter(|backup| is_image || backup.state.until_ms.is_some_and(|until| until < now.0));
         backups.extend(expired.map(|backup| backup.id.clone()));
     }

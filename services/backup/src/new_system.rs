@@ -36,9 +36,7 @@ use acp_wire_model::{
 
 use crate::{
     api::Api,
-    create::{OBJECTS_FILE, SYSTEM_FILE},
-    files::from_file,
-    instant,
+    format, instant,
     parents::Disk,
     references::{self, References},
     repository::Repository,
@@ -136,7 +134,8 @@ pub(crate) async fn draft(
     backup: &StoredBackup,
 ) -> Result<Draft, Failure> {
     let (object, mut spec) = backed_up(repository, backup).await?;
-    let mut stored: Vec<Object> = from_file(OBJECTS_FILE, read(repository, &backup.id, OBJECTS_FILE).await?)?;
+    format::check_fields(&object)?;
+    let mut stored = format::references(repository, backup).await?;
     BackedUpImage::rename_in(api, (repository, backup), &mut spec, &mut stored).await?;
     let (mut left_out, mut notes) = (Vec::new(), object.spec[NOTES].clone());
     if new.is_copy {
@@ -193,6 +192,7 @@ pub(crate) async fn draft(
         left_out.extend(lost.iter().map(|loss| format!("system {}: {loss}", new.name)));
     }
     let references = References::compare(api, &spec, stored, &data).await?;
+    references.missing.iter().try_for_each(format::check_fields)?;
     Ok(Draft { spec, notes, disks, references, left_out })
 }
 
@@ -263,7 +263,7 @@ pub(crate) async fn check_writer(
 
 /// Returns the object of the system in the backup, and its spec.
 pub(crate) async fn backed_up(repository: &Repository, backup: &StoredBackup) -> Result<(Object, SystemSpec), Failure> {
-    let object: Object = from_file(SYSTEM_FILE, read(repository, &backup.id, SYSTEM_FILE).await?)?;
+    let object = format::system(repository, backup).await?;
     let unreadable = |error| Failure::internal(format!("the spec in the backup cannot be read: {error}"));
     let spec = object.spec_as::<SystemSpec>().map_err(unreadable)?.without_mirror(object.runtime.mirror.as_ref());
     Ok((object, spec))

@@ -35,7 +35,11 @@ pub(crate) fn common<'a>(disk: &Disk, layers: &[FrozenLayer], stored: &'a [Store
         };
         layers.iter().any(is_it)
     };
-    stored.iter().filter(is_there).max_by_key(|backup| order(backup))
+    stored
+        .iter()
+        .filter(is_there)
+        .filter(|backup| crate::format::is_readable(backup))
+        .max_by_key(|backup| order(backup))
 }
 
 /// Returns whether the disk has a layer with this restore point.

@@ -9,6 +9,7 @@ use acp_wire_api::{
 
 use crate::{
     api::Api,
+    format,
     new_system::backed_up,
     parents::Disk,
     repository::Repository,
@@ -21,7 +22,10 @@ use crate::{
 pub(crate) async fn notes(selection: &Selection) -> Vec<String> {
     let Selection { repository, backup, .. } = selection;
     let mut notes = match backed_up(repository, backup).await {
-        Ok((_object, spec)) => omissions(&spec),
+        Ok((object, spec)) => {
+            let unknown = format::check_fields(&object).err().map(|failure| failure.message);
+            omissions(&spec).into_iter().chain(unknown).collect()
+        }
         // The disks may still be intact, and a restore in place needs nothing else.
         Err(failure) => vec![format!("cannot tell what the backup leaves out: {}", failure.message)],
     };

@@ -84,7 +84,7 @@ async fn statuses(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Resu
         let (systems, stored) = (api.systems(filter).await?, repository.listed());
         let names = repository.record().schedule_names;
         let is_own = |backup: &&StoredBackup| {
-            names.owner(&backup.state) == Some(schedule.uid)
+            crate::format::schedule_of(backup, &names) == Some(schedule.uid)
                 && systems.iter().any(|system| system.uid == backup.state.system)
         };
         let taken_ms = stored.iter().flatten().rfind(is_own).map(|backup| backup.state.taken_ms);
@@ -284,12 +284,13 @@ fn is_backup_due(
 ) -> bool {
     let (own, now) = (own(series, item.identity), wall_now());
     // Only the backup that was made last counts. If its time is in the future, the next one is due.
-    let previous =
-        own.iter().rfind(|backup| backup.state.system == item.uid && names.owner(&backup.state) == Some(schedule.uid));
+    let previous = own.iter().rfind(|backup| {
+        backup.state.system == item.uid && crate::format::schedule_of(backup, names) == Some(schedule.uid)
+    });
     let newest = last(now, previous.iter().map(|backup| WallTime(backup.state.taken_ms)));
     let is_due = is_due(&schedule.spec, now, newest, WallTime::offset_ms);
     match (item.kind, &item.system) {
-        (BackupKind::Image, _) => own.iter().all(|backup| backup.damage.is_some()),
+        (BackupKind::Image, _) => !own.iter().any(crate::maintenance::is_intact),
         // A recovery needs a configuration that knows each system. The old site notices its successor by it.
         (BackupKind::Cluster, _) => {
             let firsts =
@@ -324,7 +325,7 @@ fn backup_to_test<'a>(
     let tested_ms = own.iter().filter_map(|backup| Some(backup.test.as_ref()?.tested_ms)).max();
     let due_ms =
         tested_ms.unwrap_or(created_ms(schedule.uid).max(item.since_ms)).saturating_add(schedule.spec.test_every_ms()?);
-    own.last().filter(|_| due_ms <= wall_now().0)
+    own.iter().rfind(|backup| crate::format::is_readable(backup)).filter(|_| due_ms <= wall_now().0)
 }
 
 /// Returns whether a backup contains every disk that a system has now.

@@ -11,7 +11,7 @@ use acp_io_daemon::{new_uid, wall_now};
 use acp_wire_api::backup::{RestoreBackupRequest, worker::StoredBackup};
 use serde::{Deserialize, Serialize};
 
-use crate::{api::Api, repository::Repository, takeover};
+use crate::{api::Api, format, repository::Repository, takeover};
 
 /// A system that a restore creates. It has a new id, because parts of the deleted system with the old one may still exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +48,7 @@ impl Selection {
         let (identity, backups) =
             backups(api, &repository, BackupKind::System, &request.system, request.from.as_deref()).await?;
         let backup = find(&backups, request.at.as_deref().unwrap_or_default(), &request.system)?.clone();
+        format::of(&backup)?;
         let holder = api.identities(BackupKind::System).await?.remove(&identity).map(|(id, _name)| id);
         let (exists, system) = (request.from.is_none() && holder.is_some(), holder.unwrap_or(backup.state.system));
         let name = match &request.r#as {
@@ -111,7 +112,9 @@ pub(crate) async fn backups(
     let (uid, mut backups) = select(&series, &names, SeriesName { repository: &repository.name, kind, system, from })?;
     mark_wrong_times(&mut backups, wall_now());
     for backup in &mut backups {
-        if let Some(damage) = &backup.damage {
+        if let Err(refusal) = format::of(backup) {
+            backup.warning = refusal.message;
+        } else if let Some(damage) = &backup.damage {
             backup.warning = format!("damaged: {}", damage.cause);
         } else if !backup.unreadable.is_empty() {
             backup.warning = format!("partial: it lacks {}", backup.unreadable.join("; "));

@@ -298,7 +298,8 @@ async fn store_files(to: &Destination<'_>, is_before_restore: bool) -> Result<()
     let share = find(to.api, &to.order.system.to_string()).await?;
     let (name, identity) = (to_name(&share.name)?, identity(to.api, &share).await?);
     let (helper, _end) = start_helper(to.api, &name, Task::Store).await?;
-    let parent = to.stored(identity).last().map(|backup| backup.id.clone());
+    let parent =
+        to.stored(identity).iter().rfind(|backup| crate::format::is_readable(backup)).map(|backup| backup.id.clone());
     let state = BackedUpState { is_before_restore, ..to.state(BackupKind::Share, (share.uid, identity), name) };
     conclude(
         to,

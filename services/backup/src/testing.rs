@@ -79,6 +79,8 @@ pub(crate) async fn give_up(api: Api, job: JobHandle, order: JobDetail) {
 }
 
 async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Failure> {
+    // The result of a test is recorded for all versions, and this one cannot judge a newer backup.
+    crate::format::of(&order.backup)?;
     let (repository, backup) = (api.repository_by_id(order.repository).await?, order.backup.id.clone());
     repository.open().await?;
     job.step("reading random files", None);

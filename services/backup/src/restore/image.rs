@@ -11,9 +11,7 @@ use acp_wire_model::{
 
 use crate::{
     api::{Api, to_name},
-    create::OBJECTS_FILE,
-    files::from_file,
-    images, new_system, references,
+    format, images, new_system, references,
     repository::Repository,
 };
 
@@ -42,8 +40,7 @@ impl BackedUpImage {
         if !spec.is_container() {
             return Ok(None);
         }
-        let stored: Vec<Object> =
-            from_file(OBJECTS_FILE, new_system::read(repository, &backup.id, OBJECTS_FILE).await?)?;
+        let stored = format::references(repository, backup).await?;
         match stored.iter().find(|object| is_image_of(object, &spec)) {
             Some(old) => Self::compare(api, repository, backup, old).await.map(Some),
             None => Ok(None),

@@ -1,6 +1,7 @@
 //! The daemon with a real database, and fake disks, hypervisor and worker.
 
 mod fakes;
+mod formats;
 mod restores;
 mod schedules;
 mod shares;

@@ -63,6 +63,16 @@ impl Fakes {
         change(&mut self.state.lock().restores)
     }
 
+    /// Changes the JSON in the files with this name, in all backups.
+    pub(crate) fn change_file(&self, name: &str, change: impl Fn(&mut serde_json::Value)) {
+        let mut state = self.state.lock();
+        for (_key, content) in state.restores.files.iter_mut().filter(|((_backup, file), _)| file.as_str() == name) {
+            let mut value = serde_json::from_slice(content).expect("JSON");
+            change(&mut value);
+            *content = value.to_string().into_bytes();
+        }
+    }
+
     pub(crate) fn layers(&self) -> Vec<FrozenLayer> {
         self.state.lock().layers.clone()
     }
