@@ -9,7 +9,7 @@ use std::{
 use acp_base::Failure;
 use acp_client::{RUN_DIR, key_file};
 use acp_io_platform::{DirBuilderExt as _, MetadataExt as _};
-use acp_wire_model::resource::Secret;
+use acp_wire_model::{format::Format, resource::Secret};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -21,9 +21,12 @@ use crate::{
 /// Name of the context that uses the sockets of this node.
 pub(crate) const LOCAL: &str = "local";
 
-/// All contexts of this user.
+/// Key of the file's format. Formats 1 and 2 lack it and ignore it, and have no other fields than today's.
+const FORMAT: &str = "format";
+
+/// All contexts of this user. An unknown field is refused, because the next login would drop it.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Contexts {
     /// Name of the default context; absent: [`LOCAL`].
     pub(crate) current: Option<String>,
@@ -32,7 +35,7 @@ pub(crate) struct Contexts {
 
 /// A cluster, and the credentials for it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Context {
     /// Its nodes, in the order in which they are tried.
     pub(crate) servers: Vec<Server>,
@@ -73,15 +76,27 @@ impl Contexts {
             }
             Ok(_) | Err(_) => {}
         }
+        Self::parse(&fs::read_to_string(&path).map_err(|error| broken(&error))?).map_err(|reason| broken(&reason))
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
         // Only the message, because the complete error quotes a line that may contain a token.
-        toml::from_str(&fs::read_to_string(&path).map_err(|error| broken(&error))?)
-            .map_err(|error| broken(&error.message()))
+        let message = |error: toml::de::Error| error.message().to_owned();
+        let mut fields: toml::Table = toml::from_str(text).map_err(message)?;
+        if let Some(mark) = fields.remove(FORMAT) {
+            Format::read(mark.try_into().map_err(message)?, &"it").map_err(|failure| failure.message)?;
+        }
+        fields.try_into().map_err(message)
+    }
+
+    fn text(&self) -> Result<String, toml::ser::Error> {
+        Ok(format!("{FORMAT} = {}\n{}", Format::NEWEST, toml::to_string(self)?))
     }
 
     /// Replaces the file.
     pub(crate) fn write(&self) -> Result<(), Failure> {
         let path = path().ok_or_else(|| Failure::precondition("cannot store the context: HOME is not set"))?;
-        let text = toml::to_string(self).map_err(|error| Failure::internal(error.to_string()))?;
+        let text = self.text().map_err(|error| Failure::internal(error.to_string()))?;
         let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(Path::new(".")));
         let written = created.and_then(|()| private_file::write(&path, text.as_bytes(), IfExists::Replace));
         written.map_err(|error| Failure::precondition(format!("cannot write {}: {error}", path.display())))
@@ -148,4 +163,36 @@ pub(crate) fn selected(global: &Global) -> Result<Option<Context>, Failure> {
         }
     };
     Ok(context.map(|context| Context { key_file: global.key_file.clone().or(context.key_file), ..context }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file as formats 1 and 2 have written it.
+    const UNMARKED: &str = r#"current = "site"
+
+[contexts.site]
+token = "secret"
+key_file = "/etc/key"
+
+[[contexts.site.servers]]
+address = "n1:9943"
+fingerprint = "ab"
+"#;
+
+    #[test]
+    fn a_file_without_a_mark_is_read_whole_and_written_with_one() {
+        let written = Contexts::parse(UNMARKED).expect("valid").text().expect("TOML");
+        assert_eq!(written, format!("format = 3\n{UNMARKED}"));
+        assert_eq!(Contexts::parse(&written).expect("valid").text().expect("TOML"), written);
+    }
+
+    #[test]
+    fn a_newer_file_and_an_unknown_field_are_refused() {
+        let refusal = |head: &str| Contexts::parse(&format!("{head}\n{UNMARKED}")).expect_err("it is refused");
+        let newer = "it has format 4, and this version of ACP reads formats 1 to 3: install a newer version";
+        assert_eq!(refusal("format = 4\ncolour = 1"), newer);
+        assert!(refusal("colour = 1").starts_with("unknown field `colour`"));
+    }
 }
