@@ -43,7 +43,7 @@ use crate::unit_environment::UnitEnvironment;
 type Step = fn(&Path) -> Result<(), Failure>;
 
 /// The steps from format 1, in their order.
-const STEPS: &[Step] = &[log::convert, files::convert_records, files::convert_history];
+const STEPS: &[Step] = &[log::convert, files::convert_records, files::convert_history, files::note_pools];
 
 /// Directory of an unfinished migration.
 const WORK: &str = "migration";

@@ -148,8 +148,10 @@ impl Engine for LoopEngine {
                 .get_mut(&request.volume)
                 .filter(|_volume| !is_fenced)
                 .ok_or(io::ErrorKind::NotFound)?;
-            // LVM would keep both values.
-            assert!(volume.metadata.remove(&request.key) == request.old || request.key == "wanted", "{request:?}");
+            // LVM would keep both values, unless they are equal.
+            let present = volume.metadata.remove(&request.key);
+            let is_same_mark = request.key == "format" && present == request.new;
+            assert!(present == request.old || request.key == "wanted" || is_same_mark, "{request:?}");
             volume.metadata.extend(request.new.clone().map(|new| (request.key.clone(), new)));
             Ok(())
         })

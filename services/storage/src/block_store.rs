@@ -42,6 +42,9 @@ pub const POOL_VOLUME: &str = "acp.pool";
 /// Size of that volume. Nothing is written to it.
 pub const POOL_VOLUME_BYTES: u64 = 4 << 20;
 
+/// Entry in the metadata of that volume with the format of the pool.
+pub const FORMAT_KEY: &str = "format";
+
 /// Entry in the metadata of a layer that asks another node to stop its merge.
 pub(crate) const WANTED_KEY: &str = "wanted";
 

@@ -12,6 +12,7 @@ use std::{
 };
 
 use acp_base::{Name, Uid};
+use acp_core_formats::one::pool::PREPARED_NOTE;
 use acp_io_failpoint::point;
 use acp_io_state_file::Draft;
 
@@ -57,6 +58,11 @@ impl Records {
     /// Returns whether this pool's directory has been marked before.
     pub(crate) fn is_prepared(&self, pool: Uid) -> bool {
         self.0.prepared.join(pool.to_string()).exists()
+    }
+
+    /// Returns whether this node has used the pool under format 1. The migration of its state notes that.
+    pub(crate) fn was_format_1(&self, pool: Uid) -> bool {
+        fs::read(self.0.prepared.join(pool.to_string())).is_ok_and(|text| text == PREPARED_NOTE.as_bytes())
     }
 
     /// Records that this pool's directory is marked. An error does not affect the pool: only a missing mount is detected less reliably.

@@ -422,7 +422,7 @@ impl PoolMonitor {
     }
 
     fn parameters(&self, is_prepared: bool) -> Result<SpawnUnitRequest, Failure> {
-        parameters(&Pool { is_prepared, ..self.pool.clone() })
+        parameters(&Pool { is_prepared, was_format_1: self.records.was_format_1(self.pool.uid), ..self.pool.clone() })
     }
 
     /// Returns the unit of the worker. It is named by the pool's uid, so a rename of the pool does not affect it.

@@ -269,6 +269,7 @@ impl Service {
             reserve_bytes: spec.reserve_bytes,
             provision_max_percent: spec.provision_max_percent.map(|percent| percent.get()),
             is_prepared: false,
+            was_format_1: false,
             only_joins: spec.driver == PoolDriver::Lvm && spec.nodes.iter().flatten().min() != Some(&self.here()),
             host_id: spec.host_ids.0.get(&self.here()).copied().unwrap_or_default(),
         }

@@ -15,6 +15,7 @@ mod images;
 mod inventory;
 mod layers;
 pub(crate) mod lock;
+mod migration;
 mod mirror;
 mod provisioning;
 mod reservation;
@@ -99,6 +100,9 @@ pub struct Pool {
     pub provision_max_percent: Option<u32>,
     /// Whether the directory was marked before. In that case, a missing marker file means that the file system is not mounted.
     pub is_prepared: bool,
+    /// Whether this node has used the pool under format 1. The files of a pool do not always show that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_format_1: bool,
     /// Whether another node creates the volume group. No lock exists on an empty LUN, so only the pool's first node does that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_joins: bool,
@@ -126,6 +130,7 @@ impl Pool {
             reserve_bytes,
             provision_max_percent: None,
             is_prepared: false,
+            was_format_1: false,
             only_joins: false,
             host_id: 0,
         }
@@ -169,6 +174,7 @@ struct Worker {
     layers: Arc<Mutex<covered::Layers>>,
     reservations: Arc<reservation::Reservations>,
     write_check: write_check::WriteCheck,
+    migration: Arc<migration::Migration>,
 }
 
 impl Worker {
@@ -203,6 +209,7 @@ impl Worker {
             layers,
             reservations,
             write_check,
+            migration: Arc::default(),
         }
     }
 
@@ -241,8 +248,8 @@ impl Worker {
         router
     }
 
-    /// Opens the pool's directory. Creates and checks it if necessary.
-    async fn directory(&self) -> Result<Directory, WorkerError> {
+    /// Opens the pool's directory, whatever its format is. Creates and checks it if necessary.
+    async fn open_directory(&self) -> Result<Directory, WorkerError> {
         let (pool, context) = (Arc::clone(&self.pool), self.context.clone());
         blocking(move || match &pool.block {
             Some(block) => pool.open_block(block, scratch::open(&context.paths.state)?),
@@ -280,8 +287,10 @@ impl Worker {
 
     async fn scan(self, request: api::ScanRequest) -> Result<api::ScanReply, WorkerError> {
         self.compare().await?;
+        self.migration.retry_mark();
         let directory = self.directory().await?;
-        let inventory = self.inventory(&directory).await?;
+        let (inventory, pool) = (self.inventory(&directory).await?, directory.clone());
+        let (unreadable, inventory) = blocking(move || Ok((sidecar::problem(&pool, &inventory), inventory))).await?;
         let space = directory.clone();
         let space = blocking(move || space.limit_space(request.thin_free_bytes)).await?;
         if self.may_be_untidy(&inventory) {
@@ -313,6 +322,7 @@ impl Worker {
         let warning = self.write_check.update(&directory, &files).unwrap_or(warning);
         let warning = if warning.is_empty() { inventory.left_copy.clone() } else { warning };
         // The warning of a full pool is its remedy.
+        let warning = if warning.is_empty() && !is_full { unreadable } else { warning };
         let warning = if warning.is_empty() && !is_full { self.cleanup_problem(&inventory) } else { warning };
         Ok(api::ScanReply { path, identity, is_full, is_out_of_inodes, is_read_only, warning, stats, files })
     }

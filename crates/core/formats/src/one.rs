@@ -3,10 +3,12 @@
 pub mod backup;
 pub mod catalogue;
 mod conditions;
+pub mod container;
 pub mod log;
 pub mod memory;
 mod names;
 mod object;
+pub mod pool;
 pub mod records;
 pub mod state;
 mod system;

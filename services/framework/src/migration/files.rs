@@ -4,6 +4,7 @@ use std::{fs, io, path::Path};
 
 use acp_base::{Failure, sentence};
 use acp_core_formats::one::{
+    pool::{PREPARED_DIRECTORY, PREPARED_NOTE},
     records::{self, Conversion, HYPERVISOR_BOOT, Host, UPLINKS},
     state::{self, CONVERTED, HISTORY},
 };
@@ -57,6 +58,13 @@ pub(super) fn convert_history(state: &Path) -> Result<(), Failure> {
         }
         renamed => renamed.map_err(|error| failure(io::Error::other(sentence(&error)))),
     }
+}
+
+/// Notes that the pools of this node have format 1. Their workers migrate them.
+pub(super) fn note_pools(state: &Path) -> Result<(), Failure> {
+    let all = Tree::read(state, &[PREPARED_DIRECTORY], &[]).map_err(failure)?;
+    let mut records = all.iter().filter(|(_, found)| found.is_file()).map(|(path, _)| state.join(path));
+    records.try_for_each(|path| fs::write(&path, PREPARED_NOTE).map_err(at(&path))).map_err(failure)
 }
 
 /// Returns the content of a file. A missing one is empty.

@@ -23,7 +23,7 @@ const SYSTEM: &str = "hypervisor/systems/a.json";
 const OLD_ASSIGNMENT: &str = r#"{"configured":"n1","name":"n1","withheld":[],"version":1}"#;
 
 /// Files of a node of format 1, with one for each kind of change.
-const OLD: [(&str, &str); 10] = [
+const OLD: [(&str, &str); 11] = [
     ("framework/node.json", OLD_ASSIGNMENT),
     (SYSTEM, r#"{"name":"web","spec":{"node":"n1","firmware":"uefi"},"power":"on","is_start_unreported":false}"#),
     ("hypervisor/accelerator.json", r#"{"kvm":false}"#),
@@ -32,6 +32,7 @@ const OLD: [(&str, &str); 10] = [
     ("telemetry/queue/0", "message"),
     ("agent/member.json", "{}"),
     ("storage/pools/7/volumes/web.qcow2", "disk"),
+    ("storage/prepared/7", ""),
     ("backup/uploads/box", "upload"),
     ("containers/images/1f-2e-3d/image.json", "{}"),
 ];
@@ -120,6 +121,7 @@ async fn format_1_is_converted_with_its_owners_and_kept_without_its_disks() {
     assert!(matches!(file("network/uplinks.json"), Some((text, OWNER, 0o600)) if text.contains("eth1")));
     assert_eq!(file("telemetry/progress.json"), Some((r#"{"pipelines":{"a":{"accepted":8}}}"#, OWNER, 0o640)));
     assert_eq!(file("storage/pools/7/volumes/web.qcow2"), Some(("disk", OWNER, 0o640)));
+    assert_eq!(file("storage/prepared/7"), Some(("format 1\n", OWNER, 0o640)));
     assert_eq!(file("telemetry/queue/0"), Some(("message", OWNER, 0o640)));
     for gone in ["hypervisor/accelerator.json", "backup/uploads", "containers/images/1f-2e-3d", "migration"] {
         assert!(!node.path("state").join(gone).exists(), "{gone}");

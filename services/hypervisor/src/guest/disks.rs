@@ -124,7 +124,9 @@ pub(crate) async fn look(
             (Task::Make, Err(failure)) if failure.code == Code::NotFound => {}
             (Task::Make, Ok(_)) if is_own => *task = Task::Take,
             (Task::Find, Ok(_)) => {}
-            (_, Err(failure)) if matches!(failure.code, Code::Unavailable | Code::DeadlineExceeded) => {
+            (_, Err(failure))
+                if matches!(failure.code, Code::Unavailable | Code::DeadlineExceeded | Code::DataLoss) =>
+            {
                 return Err(failure.context(format!("disk {name}")));
             }
             (Task::Find, Err(failure)) => {

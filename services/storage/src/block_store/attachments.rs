@@ -18,7 +18,7 @@ use acp_core_storage::RECORD_KEY;
 use acp_wire_api::block_store::{Access, CreateRequest, OpenRequest, ResizeRequest, SetMetadataRequest};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
-use super::{Engine, Lock, POOL_VOLUME, Takeover, WANTED_KEY, entries, failure};
+use super::{Engine, FORMAT_KEY, Lock, POOL_VOLUME, Takeover, WANTED_KEY, entries, failure};
 use crate::worker::lock::{Kind, is_locked, try_lock};
 
 /// Bytes that are locked on descriptors that need a shared lock, and an exclusive one. QEMU, the worker and the shim use
@@ -106,7 +106,8 @@ impl Attachments {
     pub(super) fn set_metadata(&self, request: &SetMetadataRequest) -> io::Result<()> {
         check_name(&request.volume)?;
         // Some keys would configure the client of Ceph.
-        if ![RECORD_KEY, WANTED_KEY].contains(&request.key.as_str()) && !request.key.starts_with("volumes/") {
+        if ![RECORD_KEY, WANTED_KEY, FORMAT_KEY].contains(&request.key.as_str()) && !request.key.starts_with("volumes/")
+        {
             return failure(format!("{:?} is not a key of ACP", request.key));
         }
         if request.needs_pool_lock && self.needed_lock(POOL_VOLUME)? != Some(Lock::Exclusive) {

@@ -1,5 +1,6 @@
 //! Access to the files in a pool's directory.
 
+pub(super) mod format;
 mod mark;
 mod space;
 
@@ -18,13 +19,13 @@ use acp_base::{ByteSize, Mutex, Uid};
 use acp_core_storage::PoolFile;
 use acp_io_daemon::NodeFile;
 use acp_io_failpoint::point;
-use acp_wire_model::{image::DiskFormat, pool::PoolDriver};
+use acp_wire_model::{format::Format, image::DiskFormat, pool::PoolDriver};
 use rustix::{
     fs::{AtFlags, Dir, Mode, OFlags, ResolveFlags},
     io::Errno,
 };
 
-use self::mark::{MARK, MARK_ASIDE, mark_identity, read_mark, write_mark};
+use self::mark::{FORMAT_MARK, MARK, MARK_ASIDE, mark_identity, read_mark, write_mark};
 use super::{
     Pool, WorkerError,
     drivers::{mount, prepared::PreparedFlag, shared},
@@ -84,6 +85,8 @@ struct Parts {
     reserve_bytes: ByteSize,
     unbacked_bytes: Arc<AtomicU64>,
     identity: String,
+    /// Format in the pool's mark at the time of opening.
+    format: Option<Format>,
 }
 
 impl Root {
@@ -134,6 +137,9 @@ impl Root {
     /// Opens the directory. Creates and marks it if the pool is new. Blocks.
     pub(super) fn open(&self) -> Result<Directory, WorkerError> {
         let root = self.open_root()?;
+        let format = read_mark(&root, FORMAT_MARK).map_err(|errno| self.refused(errno, "read the format of"))?;
+        // Nothing is written to a pool of an unknown format.
+        let format = format::parse(format.as_deref(), FORMAT_MARK)?;
         self.check_mark(root.as_fd())?;
         let images = self.subdirectory(&root, "images")?;
         let volumes = self.subdirectory(&root, "volumes")?;
@@ -152,7 +158,7 @@ impl Root {
         }
         let (reserve_bytes, unbacked_bytes) = (self.pool.reserve_bytes, Arc::clone(&self.unbacked_bytes));
         let directory =
-            Directory(Arc::new(Parts { root, files, block: None, reserve_bytes, unbacked_bytes, identity }));
+            Directory(Arc::new(Parts { root, files, block: None, reserve_bytes, unbacked_bytes, identity, format }));
         if !self.pool.shared && !self.is_swept.swap(true, Ordering::Relaxed) {
             directory.sweep()?;
         }
@@ -168,6 +174,7 @@ impl Root {
             Parts::of_scratch(scratch.root(), self.pool.reserve_bytes).map_err(WorkerError::io("open the pool"))?;
         Ok(Directory(Arc::new(Parts {
             identity: block.identity(),
+            format: block.format(),
             block: Some((Arc::clone(block), scratch)),
             ..parts
         })))
@@ -212,7 +219,7 @@ impl Root {
     }
 
     fn check_mark(&self, root: impl AsFd) -> Result<(), WorkerError> {
-        match read_mark(&root) {
+        match read_mark(&root, MARK) {
             Ok(Some(owner)) if owner == self.pool.uid.to_string() => Ok(()),
             Ok(Some(found)) if found.parse::<Uid>().is_err() => {
                 Err(WorkerError::Mark { path: self.path(), found, uid: self.pool.uid })
@@ -230,9 +237,10 @@ impl Root {
         if let Some(entry) = entries.into_iter().find(is_foreign) {
             return Err(WorkerError::NotEmpty { path: self.path(), entry });
         }
-        write_mark(&root, self.pool.uid).map_err(|errno| self.refused(errno, "mark the pool's directory"))?;
+        write_mark(&root, MARK, self.pool.uid, false)
+            .map_err(|errno| self.refused(errno, "mark the pool's directory"))?;
         // Another worker may have marked the directory at the same time.
-        match read_mark(&root) {
+        match read_mark(&root, MARK) {
             Ok(Some(owner)) if owner != self.pool.uid.to_string() => Err(self.foreign(owner)),
             Ok(_) => Ok(()),
             Err(errno) => Err(self.refused(errno, "read the pool's mark")),
@@ -274,7 +282,8 @@ impl Parts {
     fn of_scratch(root: &OwnedFd, reserve_bytes: ByteSize) -> io::Result<Self> {
         let (images, volumes, staging) = (root.try_clone()?, root.try_clone()?, root.try_clone()?);
         let (files, unbacked_bytes) = (FileStore { images, volumes, staging, is_shared: false }, Arc::default());
-        Ok(Self { root: root.try_clone()?, files, block: None, reserve_bytes, unbacked_bytes, identity: String::new() })
+        let (root, identity) = (root.try_clone()?, String::new());
+        Ok(Self { root, files, block: None, reserve_bytes, unbacked_bytes, identity, format: None })
     }
 }
 

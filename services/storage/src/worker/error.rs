@@ -100,10 +100,22 @@ pub enum WorkerError {
         /// How to remove the marker file.
         remedy: String,
     },
-    /// This version does not know the content of the marker file.
+    /// The pool has a format that this version cannot use, or not yet.
+    #[error("{0}")]
+    Format(String),
+    /// An owner or a label is damaged, or has an unknown field.
+    #[error("the file {file} cannot be read: {reason}; repair it, or delete it and lose {loss}")]
+    Sidecar {
+        /// Path of the file in the pool.
+        file: String,
+        /// Error of the parser or the kernel.
+        reason: String,
+        /// The data that only this file has.
+        loss: &'static str,
+    },
+    /// The marker file is damaged.
     #[error(
-        "{path}/.acp-pool contains {found:?} instead of a pool's uid, and this version of ACP supports only that \
-         (layout 1): install the newer version again; if the file is damaged, write {uid} into it"
+        "{path}/.acp-pool contains {found:?} instead of a pool's uid: if this is the pool's directory, write {uid} into it"
     )]
     Mark {
         /// The directory.
@@ -304,11 +316,12 @@ impl WorkerError {
             | Self::NotEmpty { .. }
             | Self::Foreign { .. }
             | Self::Mark { .. }
+            | Self::Format(_)
             | Self::Local { .. }
             | Self::Hollow(_)
             | Self::InUseElsewhere(_)
             | Self::InUse(_) => Code::FailedPrecondition,
-            Self::NotMounted(_) | Self::Gone(_) => Code::DataLoss,
+            Self::NotMounted(_) | Self::Gone(_) | Self::Sidecar { .. } => Code::DataLoss,
             Self::Io { source, .. } => io_code(source),
             Self::NoSpace { .. }
             | Self::NoThickSpace { .. }
@@ -348,6 +361,8 @@ impl WorkerError {
                 | Self::NotEmpty { .. }
                 | Self::Foreign { .. }
                 | Self::Mark { .. }
+                | Self::Format(_)
+                | Self::Sidecar { .. }
                 | Self::Io { .. }
         )
     }

@@ -178,11 +178,10 @@ impl Worker {
         let _using = self.use_files().await?;
         let directory = self.directory().await?;
         let is_change = request.if_label.is_some();
-        if let Some(was) = request.if_label {
-            let (directory, place) = (directory.clone(), layer.clone());
-            if blocking(move || directory.label(&place)).await? != Some(was) {
-                return Err(WorkerError::Relabelled(layer));
-            }
+        let (pool, place) = (directory.clone(), layer.clone());
+        let present = blocking(move || pool.label(&place)).await?;
+        if is_change && present != request.if_label {
+            return Err(WorkerError::Relabelled(layer));
         }
         let Some(label) = request.label else {
             let forget = move || {

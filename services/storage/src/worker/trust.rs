@@ -43,7 +43,7 @@ fn volume_of(file: &PoolFile) -> Option<PoolFile> {
 }
 
 fn has_layers(inventory: &Inventory, file: &PoolFile) -> bool {
-    inventory.labels.keys().any(|layer| layer.volume_name() == file.volume_name())
+    inventory.labels.keys().chain(inventory.unclear.keys()).any(|layer| layer.volume_name() == file.volume_name())
 }
 
 /// Returns whether containers may use a volume or a layer. Blocks.

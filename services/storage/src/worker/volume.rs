@@ -28,6 +28,7 @@ use super::{
     enlarge::enlarge,
     inventory::{self, Inventory},
     layers::firmware,
+    sidecar,
     staged::StagedFile,
     store::{Claim, Room},
     tool::{self, OutputFormat},
@@ -215,6 +216,7 @@ impl Worker {
         let inventory = self.inventory(&directory).await?;
         let Some(facts) = inventory.files.get(place) else { return Ok(()) };
         inventory.files.check_remove(place)?;
+        sidecar::check(&directory, &inventory, place).await?;
         if facts.problem.is_empty() {
             check_free(&directory, &inventory, place, facts.format).await?;
         }

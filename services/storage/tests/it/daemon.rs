@@ -1,6 +1,7 @@
 //! The daemon with real workers and fake peers.
 
 mod copies;
+mod formats;
 mod interruptions;
 mod left_snapshots;
 mod restores;

@@ -330,7 +330,12 @@ async fn freeze_errors_are_reported_and_labels_expire() {
     std::fs::write(rig.file(&unclear[1]), "memory").expect("written");
     assert_eq!(rig.info(&volume("a@00000001")).await.expect("there").label, None);
     drop(rig.open("a").await.expect("opened"));
-    rig.remove(volume("a")).await.expect("removed");
+    let refusal = rig.remove(volume("a")).await.expect_err("it may have a snapshot");
+    assert!(refusal.message.contains(&unclear[0]), "{refusal}");
+    for file in ["volumes/a.qcow2", "volumes/a@00000002.label"] {
+        std::fs::remove_file(rig.file(file)).expect("removed");
+    }
+    rig.scan().await.expect("scans");
     rig.wait_files("the layer above it to go", |files| *files == unclear).await;
 }
 

@@ -7,6 +7,7 @@ mod daemon;
 mod download;
 mod fakes;
 mod firmware;
+mod formats;
 mod images;
 mod layers;
 mod restore_points;

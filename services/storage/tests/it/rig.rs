@@ -9,6 +9,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Uid};
+use acp_dev_fakes::ClusterStandIn;
 use acp_dev_wait::{seen, wait_for_async};
 use acp_io_daemon::Context;
 use acp_io_rpc::ServiceClient;
@@ -50,6 +51,11 @@ impl Rig {
         let context = worker_context(directory.path(), "p");
         worker::serve(config, pool.clone(), &context).expect("serves");
         Self { directory, context, pool }
+    }
+
+    /// Starts a cluster service next to the worker.
+    pub(crate) fn cluster(&self) -> ClusterStandIn {
+        ClusterStandIn::start(self.directory.path(), "storage")
     }
 
     /// Restarts the worker.

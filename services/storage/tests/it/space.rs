@@ -64,7 +64,7 @@ async fn an_image_above_the_bound_is_refused() {
 }
 
 /// Mounts a small file system in this thread's own mount namespace. Threads that it starts for blocking work are in the same namespace.
-fn small_file_system(directory: &std::path::Path) -> Result<(), nix::Error> {
+pub(crate) fn small_file_system(directory: &std::path::Path) -> Result<(), nix::Error> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
     fs::create_dir_all(directory).expect("made");

@@ -28,7 +28,7 @@ fn an_inaccessible_parent_directory_of_the_pool_is_named() {
 }
 
 #[test]
-fn a_mark_of_a_newer_version_is_refused_and_left_alone() {
+fn a_damaged_marker_file_is_refused_and_left_alone() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let pool = Pool::for_test(directory.path().join("pool"));
     let (path, uid) = (pool.path.clone(), pool.uid);
@@ -39,7 +39,7 @@ fn a_mark_of_a_newer_version_is_refused_and_left_alone() {
         std::fs::write(path.join(MARK), text).expect("written");
         let error = root().open().expect_err("not understood");
         let said = error.to_string();
-        assert!(matches!(error, WorkerError::Mark { .. }) && said.contains("(layout 1)"), "{said}");
+        assert!(matches!(error, WorkerError::Mark { .. }), "{said}");
         assert!(said.contains(&format!("write {uid} into it")), "{said}");
         assert_eq!(std::fs::read_to_string(path.join(MARK)).expect("kept"), text);
     }

@@ -22,7 +22,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard};
 
 use crate::worker::{
     Worker, WorkerError, blocking,
-    directory::{CONFINED, names, remove_unfinished},
+    directory::{CONFINED, Directory, names, remove_unfinished},
     lock::{Kind, is_locked, try_lock},
     store::PoolLock,
 };
@@ -79,6 +79,19 @@ impl Worker {
         }
         let among_nodes = self.among_nodes(move |turns| wait(turns, CHANGE, Kind::Exclusive, limit)).await?;
         Ok(Change { _among_nodes: among_nodes.map(Arc::new), _here: here })
+    }
+
+    /// Waits until no other node changes the pool. A migration takes this lock, because the directory is not usable yet.
+    pub(crate) async fn exclude_nodes(&self, directory: &Directory) -> Result<Option<File>, WorkerError> {
+        if !self.pool.is_shared() {
+            return Ok(None);
+        }
+        let (directory, limit) = (directory.clone(), self.config.lock_limit(self.pool.spec().driver));
+        blocking(move || {
+            let turns = open(directory.root(), TURNS)?;
+            wait(&turns, CHANGE, Kind::Exclusive, limit).map(|()| Some(turns))
+        })
+        .await
     }
 
     /// Stops merges and prevents new ones, on all nodes.

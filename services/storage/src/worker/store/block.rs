@@ -21,6 +21,7 @@ use acp_io_daemon::new_uid;
 use acp_io_failpoint::point;
 use acp_io_rpc::ServiceClient;
 use acp_wire_api::{Empty, Method, block_store as api};
+use acp_wire_model::format::Format;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 pub(in crate::worker) use claims::Claim;
 use rustix::{fs::OFlags, io::Errno};
@@ -28,7 +29,10 @@ use tokio::{runtime::Handle, sync::Notify};
 use tokio_util::sync::CancellationToken;
 
 use super::{Folder, Properties, Room, Store, StorePath};
-use crate::block_store::POOL_VOLUME;
+use crate::{
+    block_store::{FORMAT_KEY, POOL_VOLUME},
+    worker::{WorkerError, directory::format},
+};
 
 /// Time limit of a call to the helper. A scan has a shorter one, after which this process is replaced.
 const CALL_LIMIT: Duration = Duration::from_secs(3_600);
@@ -76,6 +80,10 @@ impl KnownVolumes {
     fn entry(&self, volume: &str, key: &str) -> Option<String> {
         self.list.volumes.get(volume)?.metadata.get(key).cloned()
     }
+
+    fn format(&self) -> Result<Option<Format>, WorkerError> {
+        format::parse(self.entry(POOL_VOLUME, FORMAT_KEY).as_deref(), "the entry `format` of the volume acp.pool")
+    }
 }
 
 impl BlockStore {
@@ -114,6 +122,17 @@ impl BlockStore {
         self.listing.lock().list.warning.clone()
     }
 
+    /// Returns the format in the pool's mark. Does not block.
+    pub(in crate::worker) fn format(&self) -> Option<Format> {
+        // A list with an unknown format is not kept.
+        self.listing.lock().format().ok().flatten()
+    }
+
+    /// Marks the pool. All nodes write the same value, so this needs no lock, for which a failover would have to wait.
+    pub(in crate::worker) fn set_format(&self, format: Format) -> io::Result<()> {
+        self.set_entry(POOL_VOLUME, FORMAT_KEY, Some(format.to_string()), false)
+    }
+
     /// Writes a small text file as metadata.
     pub(in crate::worker) fn write_text(&self, path: StorePath<'_>, text: &[u8]) -> io::Result<()> {
         self.set_entry(POOL_VOLUME, &key(path), Some(String::from_utf8_lossy(text).into()), true)
@@ -142,6 +161,11 @@ impl BlockStore {
         let (_calls, is_current) = (self.calls.lock(), self.pool_lock.lock().strong_count() > 0);
         let mut listing =
             KnownVolumes { list: self.call::<api::List>(Empty {})?, is_current, ..KnownVolumes::default() };
+        if let Err(unknown) = listing.format() {
+            // Without volumes and an identity, every operation fails.
+            *self.listing.lock() = KnownVolumes::default();
+            return Err(io::Error::other(unknown));
+        }
         listing.index();
         *self.listing.lock() = listing;
         Ok(())
