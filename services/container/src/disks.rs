@@ -3,6 +3,8 @@
 //!
 //! **Invariant**: no link on a disk or a share is resolved in the file system of the host.
 
+mod written;
+
 use std::{
     fs, io,
     os::{
@@ -27,6 +29,7 @@ use rustix::{
 };
 use serde_json::Value;
 
+use self::written::WrittenDirectory;
 use crate::{
     children, copy,
     error::{ContainerError, ErrorContext as _, or_not},
@@ -139,7 +142,8 @@ impl Disks {
 
     /// Fills each new disk with the container's files at its path, including owners and modes. So programs find the
     /// files of their image and can write to them. An empty disk belongs to the user of the container's program.
-    pub(crate) fn fill(&self, root: &str, user: (u32, u32)) -> Result<(), ContainerError> {
+    /// `upper` is the upper directory of the overlay at `root`.
+    pub(crate) fn fill(&self, root: &str, upper: &Path, user: (u32, u32)) -> Result<(), ContainerError> {
         // A disk that is mounted within another one comes after it.
         let mut others = Vec::from_iter(&self.others);
         others.sort();
@@ -147,7 +151,10 @@ impl Disks {
         for (place, files) in others {
             if !is_directory(Path::new(files)).trying(format!("use its disk {place}"))? {
                 let (above, inside) = self.covered(&shown, place).unwrap_or((root, place));
-                take_over(above, inside, files, user)
+                // Hard links are possible only within one disk.
+                let can_link = above == root && Path::new(files).starts_with(&self.own);
+                let written = can_link.then(|| WrittenDirectory::open(upper, place)).flatten();
+                take_over(above, inside, files, user, written.as_ref())
                     .trying(format!("copy the image's files to its new disk {place}"))?;
             }
             shown.push((place.as_str(), files.as_str()));
@@ -284,31 +291,45 @@ fn fill_share(root: &str, inside: &str, share: &str) -> io::Result<()> {
     }
 }
 
-/// Copies the directory `inside` of `root`, and replaces the target in one step. Links are resolved within `root`.
-fn take_over(root: &str, inside: &str, files: &str, (uid, gid): (u32, u32)) -> io::Result<()> {
+/// Copies the directory `inside` of `root`, and replaces the target in one step. Links are resolved within `root`. The files in
+/// `written` are moved instead.
+fn take_over(
+    root: &str,
+    inside: &str,
+    files: &str,
+    (uid, gid): (u32, u32),
+    written: Option<&WrittenDirectory>,
+) -> io::Result<()> {
     // No directory of a volume has this ending.
     let new = format!("{files}%new");
     remove_leftover(Path::new(&new))?;
-    match open_inside(root, inside) {
-        Ok(covered) => {
+    match (open_inside(root, inside), written) {
+        (Ok(covered), Some(written)) => written.link_to(&covered, &new)?,
+        (Ok(covered), None) => {
             let mut copy = Command::new("cp");
             copy.args(["--archive", ".", &new]).current_dir(format!("/proc/self/fd/{}", covered.as_raw_fd()));
             children::check(copy)?;
         }
-        Err(Errno::NOENT) => {
+        (Err(Errno::NOENT), _) => {
             fs::create_dir(&new)?;
             chown(&new, Some(uid), Some(gid))?;
         }
-        Err(error) => return Err(error.into()),
+        (Err(error), _) => return Err(error.into()),
     }
     syncfs(open(&new, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)?;
     // Another container may have mounted the disk as a share meanwhile.
     match renameat_with(CWD, &new, CWD, files, RenameFlags::NOREPLACE) {
-        Err(Errno::EXIST) => remove_leftover(Path::new(&new)),
+        Err(Errno::EXIST) => return remove_leftover(Path::new(&new)),
         // The file system does not support the flag, so it is not one of a disk.
-        Err(Errno::INVAL) => fs::rename(new, files),
-        renamed => Ok(renamed?),
+        Err(Errno::INVAL) => fs::rename(new, files)?,
+        renamed => renamed?,
     }
+    if let Some(written) = written {
+        syncfs(fs::File::open(files)?)?;
+        // The volume hides what remains.
+        or_not(written.clear(&open_inside(root, inside)?));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -335,16 +356,17 @@ mod tests {
         let others = others.map(|(place, disk)| (place.to_owned(), path(&format!("{disk}/files")))).into();
         let disks = Disks { others, ..Disks::default() };
         fs::create_dir(path("a/files%new")).expect("what a crash has left");
-        disks.fill(&path("root"), own()).expect("filled");
+        disks.fill(&path("root"), Path::new(&path("upper")), own()).expect("filled");
         assert_eq!(fs::read_to_string(path("a/files/index")).expect("copied"), "hello");
         assert_eq!(fs::metadata(path("a/files")).expect("made").mode() & 0o7777, 0o2750);
         assert!(Path::new(&path("c/files")).is_dir() && Path::new(&path("b/files")).is_dir());
         fs::remove_file(path("a/files/index")).expect("the container may");
-        disks.fill(&path("root"), own()).expect("nothing is left to do");
+        disks.fill(&path("root"), Path::new(&path("upper")), own()).expect("nothing is left to do");
         assert!(!Path::new(&path("a/files/index")).exists(), "what was removed is back");
 
         fs::remove_dir(path("b/files")).and_then(|()| symlink(path("root"), path("b/files"))).expect("a link");
-        let refused = disks.fill(&path("root"), own()).expect_err("the link leads to the host");
+        let refused =
+            disks.fill(&path("root"), Path::new(&path("upper")), own()).expect_err("the link leads to the host");
         assert!(refused.to_string().contains("not a directory"), "{refused}");
     }
 
@@ -361,7 +383,7 @@ mod tests {
             let mut disks = Disks { own: path("own"), others, ..Disks::default() };
             disks.add_volumes(&settings, &SystemSpec::on("n1".parse().expect("a name"))).expect("added");
             let user = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
-            disks.fill(&path("root"), user).expect("filled");
+            disks.fill(&path("root"), Path::new(&path("upper")), user).expect("filled");
             disks.others.into_iter().map(|(place, _files)| place).collect::<Vec<_>>()
         };
         assert_eq!(start(&[("/srv", "a/files")]), ["/srv", "/data"], "the disk above a volume keeps its files");

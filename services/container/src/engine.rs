@@ -85,14 +85,12 @@ impl PreparedContainer {
         console: &Console,
     ) -> Result<Self, ContainerError> {
         let (spec, settings) = (&container.spec, &image.settings);
-        layer::move_to_disk(Path::new(OWN), Path::new(&disks.own), children::check)
-            .trying("move its files to its new disk at /")?;
-        let layer = layer::select(
-            Path::new(&disks.own),
-            [&image.id, spec.container.revision.as_deref().unwrap_or_default()].concat().as_bytes(),
-            SystemTime::now(),
-            |text| console.say(text),
-        );
+        let (own, id) =
+            (Path::new(&disks.own), [&image.id, spec.container.revision.as_deref().unwrap_or_default()].concat());
+        layer::adopt(Path::new(OWN), own, id.as_bytes(), |text| console.say(text))
+            .trying("take over its files of format 1")?;
+        layer::move_to_disk(Path::new(OWN), own, children::check).trying("move its files to its new disk at /")?;
+        let layer = layer::select(own, id.as_bytes(), SystemTime::now(), |text| console.say(text));
         let layer = layer.trying("create the directory for its changes")?;
         disks.add_volumes(settings, spec).trying("keep the volumes of its image")?;
         let line = options::command_line(container, settings).map_err(io::Error::other).trying("parse its command")?;
@@ -123,7 +121,7 @@ impl PreparedContainer {
         process["rlimits"] = json!(resource_limits(spec, console));
         let completion = json!({ "process": process, "tmpfs": options::tmpfs_options(spec) });
         fs::write(runtime::SETTINGS, completion.to_string()).trying("write its settings")?;
-        disks.fill(ROOT, owner)?;
+        disks.fill(ROOT, &layer.join("written"), owner)?;
         for (number, (place, files)) in disks.others.iter().enumerate() {
             mount_bind(files, stand_in(number)).trying(format!("mount its disk {place}"))?;
         }

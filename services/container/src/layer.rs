@@ -11,6 +11,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use acp_core_formats::one::container::{UPPER_DIRECTORY, WORK_DIRECTORY};
 use acp_wire_model::container::{LAYER_DIRECTORY, VOLUMES_DIRECTORY};
 use rustix::fs::{Mode, OFlags, open, syncfs};
 
@@ -51,6 +52,29 @@ pub(crate) fn select(own: &Path, image: &[u8], now: SystemTime, say: impl Fn(&st
     }
     ["written", "work"].into_iter().try_for_each(|part| ensure_directory(&current.join(part)))?;
     Ok(current)
+}
+
+/// Makes the files that the container has written in format 1 the layer of its image. They are on `disk`, or in `node` if the container
+/// had no disk at `/` then. Each step is a rename, so the next start continues after an interruption.
+pub(crate) fn adopt(node: &Path, disk: &Path, image: &[u8], say: impl Fn(&str)) -> io::Result<()> {
+    let has = |own: &Path, name: &str| is_directory(&own.join(name));
+    let own = if has(disk, UPPER_DIRECTORY)? || has(disk, LAYER_DIRECTORY)? { disk } else { node };
+    if !has(own, UPPER_DIRECTORY)? {
+        return Ok(());
+    }
+    let layer = own.join(LAYER_DIRECTORY);
+    if !is_directory(&layer)? {
+        fs::rename(create(own, image)?, &layer)?;
+    } else if has(&layer, "written")? {
+        // Format 2 has started it without these files.
+        say(&format!(
+            "its files of format 1 stay unused in `{UPPER_DIRECTORY}` on its disk, because it has written others since"
+        ));
+        return Ok(());
+    }
+    remove_leftover(&own.join(WORK_DIRECTORY))?;
+    fs::rename(own.join(UPPER_DIRECTORY), layer.join("written"))?;
+    File::open(layer)?.sync_all()
 }
 
 /// Moves the layers and the image's volumes from `node`, where a container without a disk at `/` has them, to its new disk. A disk
@@ -133,6 +157,47 @@ mod tests {
         assert_eq!(fs::read_to_string(file("one", 207)).expect("it is back"), "first");
         assert!(file("one", 215).exists());
         assert!(!file("two", 216).exists(), "the layer is kept for ever");
+    }
+
+    #[test]
+    fn the_files_of_format_1_become_the_layer_of_the_current_image() {
+        crate::children::reap();
+        // A disk of format 1, one whose conversion was interrupted, and a new disk.
+        for (place, interrupted) in [("disk", false), ("disk", true), ("node", false)] {
+            let top = tempfile::tempdir().expect("a directory");
+            let [node, disk, old] = ["node", "disk", place].map(|name| top.path().join(name));
+            for directory in [&node, &disk, &old.join("written"), &old.join("work/work")] {
+                fs::create_dir_all(directory).expect("made");
+            }
+            fs::write(old.join("written/file"), "kept").expect("written");
+            if interrupted {
+                fs::rename(create(&disk, b"one").expect("a layer"), disk.join(LAYER_DIRECTORY)).expect("renamed");
+            }
+            for _start in 0..2 {
+                adopt(&node, &disk, b"one", |text| panic!("{text}")).expect("adopted");
+                move_to_disk(&node, &disk, crate::children::check).expect("moved");
+                let layer = select(&disk, b"one", SystemTime::now(), |text| panic!("{text}")).expect("a layer");
+                assert_eq!(fs::read_to_string(layer.join("written/file")).expect(place), "kept");
+            }
+            assert!(!old.join("written").exists() && !old.join("work").exists());
+        }
+    }
+
+    #[test]
+    fn files_of_format_1_replace_no_layer_and_follow_no_link() {
+        let [node, disk, host] = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));
+        let said = std::cell::Cell::new(0);
+        let adopt = || adopt(node.path(), disk.path(), b"one", |_text| said.set(said.get() + 1));
+        symlink(host.path(), disk.path().join("written")).expect("a link");
+        assert!(adopt().expect_err("it leads to the host").to_string().contains("not a directory"));
+
+        fs::remove_file(disk.path().join("written"))
+            .and_then(|()| fs::create_dir(disk.path().join("written")))
+            .expect("made");
+        let newer = select(disk.path(), b"one", SystemTime::now(), |_text| ()).expect("a layer").join("written/newer");
+        fs::write(&newer, "").expect("written");
+        adopt().expect("nothing to do");
+        assert!(newer.exists() && disk.path().join("written").exists() && said.get() == 1);
     }
 
     #[test]

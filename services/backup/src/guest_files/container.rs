@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use acp_base::{Failure, Name};
+use acp_core_formats::one::container::UPPER_DIRECTORY;
 use acp_wire_model::{
     container::{LAYER_DIRECTORY, VOLUMES_DIRECTORY, volume_directory},
     system::{DiskSpec, SystemSpec},
@@ -29,10 +30,15 @@ pub(super) fn locate<'a>(spec: &'a SystemSpec, path: &str) -> Result<Location<'a
     let Some((disk, mount, rest)) = nearest else {
         return Err(Failure::not_found(format!("{path} is on none of the container's disks, which are at {all}")));
     };
-    // These are the directories in which `acp-container` keeps the files.
+    // These are the directories in which `acp-container` keeps the files, and last the one of format 1.
     let (paths, note) = match mount {
         "/" => (
-            in_volumes(Path::new(path)).chain([format!("/{LAYER_DIRECTORY}/written/{}", rest.display())]).collect(),
+            in_volumes(Path::new(path))
+                .chain(
+                    [format!("{LAYER_DIRECTORY}/written"), UPPER_DIRECTORY.to_owned()]
+                        .map(|upper| format!("/{upper}/{}", rest.display())),
+                )
+                .collect(),
             format!("only files that the container has written to disk {} are here; its disks are at {all}", disk.0),
         ),
         _ => (vec![format!("/files/{}", rest.display())], format!("the files below {mount} are from disk {}", disk.0)),
@@ -86,7 +92,8 @@ mod tests {
         };
         assert_eq!(place(&spec, "/srv/data/a b").as_deref(), Some("data:/files/a b"));
         assert_eq!(place(&spec, "/srv/data/").as_deref(), Some("data:/files"));
-        let own = "own:/volumes/%2Fsrv%2Fdatabase /volumes/%2Fsrv/database /layer/written/srv/database";
+        let own =
+            "own:/volumes/%2Fsrv%2Fdatabase /volumes/%2Fsrv/database /layer/written/srv/database /written/srv/database";
         assert_eq!(place(&spec, "/srv/database").as_deref(), Some(own));
         spec.shares = serde_json::from_value(json!({ "db": { "mount": "/srv", "subpath": "a" } })).expect("shares");
         let refusal = locate(&spec, "/srv/database").expect_err("the share hides the files of the disk");
