@@ -39,7 +39,7 @@ def open_site(number, programs, directory, command):
     # The path of a node determines the names of its namespace and cgroups.
     n1 = node.Node("n1", (node.SITE / "n1").rename(node.SITE / f"n1-{os.getpid()}"), programs / "xtask")
     try:
-        n1.start()
+        n1.resume()
         enter = ["nsenter", "--net", "--target", str(n1.guard())]
         return subprocess.run(enter + (command or ["bash"]), env={**n1.environment, "NODE_DIR": n1.dir}).returncode
     finally:

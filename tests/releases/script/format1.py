@@ -7,6 +7,8 @@ PORT = 80
 SNAPSHOT = "system snapshot"
 POWER_OFF = "system stop"
 SHUTDOWN = "system shutdown"
+ROLLBACK = "back"
+ON_N2 = {"node": "n2", "only": "site=b"}
 REPLICATION = {}
 # The OpenAPI document of this release lacks the spec of a node. These are the fields of `NodeSpec` and `Maintenance` in its source.
 MISSING_SCHEMAS = {"NodeSpec": {"properties": {
@@ -25,7 +27,7 @@ def systems():
         ("system", "vault", {**machine, **specs.VAULT, "nics": {"lan": {"network": "default"}},
                              "disks": {"root": {"image": "base"}, "data": {"size_bytes": MIB, "pool": "bulk"}}}),
         ("system", "rover", {**machine, "floating": True, "hotplug": True, "disks": {"root": {"size_bytes": MIB, "pool": "nas"}}}),
-        ("system", "far", {**machine, "node": "n2", "only": "site=b", "disks": {"root": {"image": "base"}}}),
+        ("system", "far", {**machine, **ON_N2, "disks": {"root": {"image": "base"}}}),
         ("system", "app", {**container, **check, "disks": disks, "autostart": True, "stop_s": 7, "init": True,
                            "nics": {"lan": {"network": "default", "aliases": ["shop"]}}, "shares": {"docs": {"mount": "/docs"}},
                            "tmpfs": {"tmp": {"mount": "/tmp", "size_bytes": 8 * MIB}}}),
@@ -63,7 +65,7 @@ def of_absent_node():
         *specs.lan(),
         ("repository", "vault", {"location": f"rest:https://{SERVER}/acp", "login": "acp:of the server", "nodes": ["n2"],
                                  "append_only": True}),
-        ("system", "restoring", {"node": "n2", "only": "site=b", "disks": {"root": {"size_bytes": MIB, "restoring": "vault"}}}),
+        ("system", "restoring", {**ON_N2, "disks": {"root": {"size_bytes": MIB, "restoring": "vault"}}}),
     ]
 
 

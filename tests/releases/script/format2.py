@@ -2,7 +2,6 @@
 
 import inputs
 import specs
-from node import wait_for
 from specs import MIB, SERVER
 
 PORT = "80,8000-8100"
@@ -10,6 +9,8 @@ SNAPSHOT = "snapshot create"
 POWER_OFF = "system stop --force"
 SHUTDOWN = "system stop"
 BANDWIDTH = {"bandwidth_bytes": MIB, "bandwidth_hours": "07:00-19:00"}
+ROLLBACK = "rollback"
+ON_N2 = {"node": "n2", "placement": {"node_selector": "site=b"}}
 REPLICATION = BANDWIDTH
 MISSING_SCHEMAS = {}
 COMPOSE = """name: blog
@@ -32,10 +33,10 @@ def systems():
     disks = {"root": {"image": "probe"}, "data": {"size_bytes": 16 * MIB, "mount": "/data"}}
     check = {"probe": "/probe read /home/kept", "interval_s": 20, "timeout_s": 15, "failures": 5, "grace_s": 90, "start_interval_s": 1}
     return [
-        ("system", "vault", {**machine, "vm": specs.VAULT, "nics": {"lan": {"network": "default"}},
+        ("system", "vault", {**machine, "vm": {**specs.VAULT, "hardware": 0}, "nics": {"lan": {"network": "default"}},
                              "disks": {"root": {"image": "base"}, "data": {"size_bytes": MIB, "pool": "bulk"}}}),
         ("system", "rover", {**machine, "floating": True, "vm": {"hotplug": True}, "disks": {"root": {"size_bytes": MIB, "pool": "nas"}}}),
-        ("system", "far", {**machine, "node": "n2", "placement": {"node_selector": "site=b"}, "disks": {"root": {"image": "base"}}}),
+        ("system", "far", {**machine, **ON_N2, "disks": {"root": {"image": "base"}}}),
         ("system", "app", {**container, "disks": disks, "autostart": True, "stop_timeout_s": 7,
                            "nics": {"lan": {"network": "default", "aliases": ["shop"]}}, "shares": {"docs": {"mount": "/docs"}},
                            "container": {**specs.PROGRAM, "health_check": check, "init": True}}),
@@ -51,7 +52,8 @@ def idle_systems():
         "read_only": True, "burst_memory": True, "burst_cpus": True, "layered_disks": True, "init": False, "cap_add": ["NET_ADMIN"],
         "cap_drop": ["NET_RAW"], "depends_on": {"app": {"condition": "healthy", "optional": True}}, "dns": ["10.77.0.53"],
         "dns_search": ["example.org"], "group_add": ["44"], "host_files": {"/etc/localtime": "/etc/localtime"}, "log_size_bytes": MIB,
-        "no_new_privileges": True, "pids_limit": 100, "restart_unhealthy": True, "restarts_max": 3, "revision": "second",
+        "no_new_privileges": True, "pids_limit": 100, "restart_unhealthy": True, "health_check": {"probe": "tcp:80"},
+        "restarts_max": 3, "revision": "second",
         "shm_size_bytes": 8 * MIB, "stdin_open": True, "tty": True, "ulimits": {"nofile": "1024:4096"},
         "tmpfs": {"tmp": {"mount": "/tmp", "size_bytes": 8 * MIB, "uid": 1000, "gid": 1000, "mode": "750", "no_exec": True}}}
     image = {"root": {"image": "probe"}}
@@ -63,7 +65,7 @@ def idle_systems():
             "placement": {"anti_affinity": "desks", "affinity": "floor", "node_selector": "site=a", "balance": False},
             "nics": {"lan": {**specs.NIC, "connected": False, "rate": "100Mbit", "management": True}},
             "shares": {"mail": {"read_only": True}}, "devices": {"key": {"mapping": "dongle"}},
-            "disks": {"root": disk, "copy": {"snapshot": "vault-root@first"}}}),
+            "disks": {"root": disk, "copy": {"snapshot": "vault-root@first"}, "extra": {"size_bytes": MIB, "pool": "bulk"}}}),
         ("mapping", "null", {"paths": {"n1": "/dev/full"}}),
         ("system", "spare", {"node": "n1", "disks": image, "container": container, "devices": {"full": {"mapping": "null", "path": "/dev/sink"}},
                              "shares": {"docs": {"mount": "/docs", **mount, "also": {"again": {"mount": "/again", **mount}}}}}),
@@ -79,7 +81,6 @@ def others():
     return [
         ("node", "n1", {"migration_address": "10.99.0.1", "migration_rate_bytes": 64 * MIB, "overcommit_percent": 150}),
         ("image", "base", {"template": template}),
-        ("image", "probe-2", {"template": {"system_container": True}}),
         ("network", "default", {"reachable": True}),
         ("share", "films", {"nodes": ["n1"], "path": "/srv/films", "read_only": True}),
         *idle_systems(),
@@ -98,7 +99,7 @@ def others():
         ("project", "team", {"cpus": 8, "disk_bytes": 1024 * MIB, "memory_bytes": 2048 * MIB, "systems": 5, "ports": ["8200-8299"],
                              "hosts": ["*.team.example.org"], "subnets": ["10.80.0.0/20"], "uses": ["pool/bulk"]}),
         ("schedule", "backups", {**specs.SCHEDULE, "systems": "rover", "backup": "local", "test_every_s": 86_400}),
-        ("schedule", "snapshots", {**specs.SCHEDULE, "systems": "tag=snapshot", "project": "team", "time_zone": "Europe/Oslo"}),
+        ("schedule", "snapshots.team", {**specs.SCHEDULE, "systems": "tag=snapshot", "project": "team", "time_zone": "Europe/Oslo"}),
         ("user", "robot", {"service": True, "may": "write"}),
         ("grant", "members", {"users": ["robot"], "may": "write", "projects": ["team"]}),
         ("grant", "support", {"users": ["eve"], "may": "exec", "systems": ["db"]}),
@@ -108,7 +109,6 @@ def others():
 
 def of_absent_node():
     """Returns objects of n2, which are declared after it has stopped."""
-    pinned = {"node": "n2", "placement": {"node_selector": "site=b"}}
     remote = {"nodes": ["n2"], "login": "acp:of the server"}
     return [
         *specs.lan(),
@@ -120,7 +120,7 @@ def of_absent_node():
                                  "adopt": ["01020304-0506-4708-890a-0b0c0d0e0f10"]}),
         ("repository", "bucket", {**remote, "location": f"s3:https://{SERVER}/bucket/acp", "immutable_s": 30 * 86_400}),
         ("repository", "archive", {"nodes": ["n2"], "location": "/srv/archive", "key": "key of the archive, long enough", "read_only": True}),
-        ("system", "restoring", {**pinned, "disks": {"root": {"size_bytes": MIB, "restoring": "vault"}}}),
+        ("system", "restoring", {**ON_N2, "disks": {"root": {"size_bytes": MIB, "restoring": "vault"}}}),
     ]
 
 
@@ -129,7 +129,7 @@ def alarm(version, now_ms):
 
 
 def add_features(node, files):
-    """Adds a directory, a stack, a proposal, the recycle bin, exports and a kit."""
+    """Adds a directory, a stack, a proposal, runtime state, the recycle bin, exports and a kit."""
     ca = node.get("issuer", "own")["spec"]["ca"]
     node.declare("provider", "directory", {"ldap": f"ldaps://{SERVER}", "base": "dc=example,dc=org", "bind_user": "acp@example.org",
                                            "bind_password": "of the directory", "ca": ca})
@@ -146,10 +146,20 @@ def add_features(node, files):
     key.touch(0o600)
     key.write_text(node.acpctl("key create proposer --scope write --mode propose"))
     try:
-        node.acpctl(f"--key-file {key} zone set shop --public=no")
+        node.acpctl(f"--key-file {key} set rover --memory 192MiB")
     except RuntimeError as error:
         if "status 9" not in str(error):
             raise
+
+    node.acpctl("set office --disk extra,size=2MiB")
+    node.acpctl("snapshot create rover first")
+    node.acpctl("snapshot restore rover first")
+    node.declare("system", "updated", {"node": "n1", "memory_bytes": 64 * MIB, "container": {"init": True},
+                                       "disks": {"root": {"image": "probe"}, "own": {"size_bytes": 16 * MIB, "mount": "/"}}})
+    node.acpctl("system update updated --image probe-2")
+    node.acpctl("stop updated")
+    node.acpctl("start updated --hold")
+    node.declare("image", "probe-2", {"template": {"system_container": True}})
 
     node.acpctl("clone vault old --snapshot first")
     node.acpctl("delete old")
@@ -167,10 +177,4 @@ def add_features(node, files):
 
 def interrupt_job(node):
     """Starts a clone, whose second step fails until the node stops."""
-    points = node.dir / "run/failpoints"
-    points.mkdir()
-    points.chmod(0o777)
-    (points / "jobs.step.ran").write_text("errors 2")
-    job = node.json("clone vault halfway --snapshot first --no-wait")["job"]
-    wait_for("the second step", (points / "jobs.step.ran.fired").exists)
-    return job
+    return node.fail("jobs.step.ran", "errors 2", "clone vault halfway")

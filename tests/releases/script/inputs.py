@@ -24,6 +24,13 @@ def overwrite(volume, letter):
     run("qemu-io", "-f", "qcow2", "-c", f"write -P {ord(letter)} 0 {FIRST_BYTES}", volume)
 
 
+def uefi_disk(path):
+    """Writes a raw disk that has only an EFI system partition."""
+    path.write_bytes(bytes(DISK_BYTES))
+    run("parted", "--script", path, *"mklabel gpt mkpart boot 64s 1023s set 1 esp on".split())
+    return path
+
+
 def iso(path):
     """Writes an ISO 9660 image without files."""
     blocks = 20

@@ -79,6 +79,7 @@ class Site:
         for kind, name in [("pool", "default"), ("pool", "bulk"), ("pool", "nas"), ("repository", "local")]:
             wait_for(f"{kind} {name}", lambda: self.n1.status(kind, name).get("state") == "ready")
         images = {"base": inputs.disk(INPUTS / "base.qcow2", "i"), "installer": inputs.iso(INPUTS / "installer.iso"),
+                  "efi": inputs.uefi_disk(INPUTS / "efi.raw"),
                   "probe": inputs.container_image(INPUTS / "probe.tar", 1), "probe-2": inputs.container_image(INPUTS / "probe-2.tar", 2)}
         for name, path in images.items():
             self.n1.acpctl(f"image import {name} {path}")
@@ -180,13 +181,21 @@ class Site:
         wait_for("the transfer", lambda: self.n2.acpctl("replica sync n1/far"))
 
     def upgrade(self):
-        self.n1.acpctl("upgrade start --to 0.1.0 --host --reboot needed --move-all --stop --watch 1s --no-wait")
-        wait_for("the upgrade", lambda: self.n1.get("upgrade", "cluster")["spec"]["state"] == "done")
+        """Upgrades the hosts, which the script `host` only pretends, and rolls that back."""
+        for command in ["start --to 0.1.1 --host --reboot needed --move-all --stop --watch 1s", self.format.ROLLBACK]:
+            self.n1.acpctl(f"upgrade {command}")
 
     def lose_node(self):
-        """Leaves n2 drained and off. Nothing acts on its objects then, so they can have fields that need hardware."""
+        """Leaves n2 drained and off, amid two moves of disks. Nothing acts on its objects then, so they can have fields that need hardware."""
+        for system in ["moved", "moving"]:
+            self.n1.declare("system", system, {**self.format.ON_N2, "memory_bytes": 64 * specs.MIB, "disks": {"root": {"size_bytes": specs.MIB}}})
+            self.n2.acpctl(f"system start {system}")
+            self.n2.acpctl(f"{self.format.POWER_OFF} {system}")
+        self.n2.fail("hypervisor.move-disk.deleted", "errors 1", "system move-disk moved root nas")
         self.n1.acpctl("node drain n2 --stop --no-wait")
         wait_for("the drain", lambda: "maintenance" in self.n1.get("node", "n2")["spec"])
+        self.n2.fail("hypervisor.move-disk.declared", "stop 1", "system move-disk moving root nas")
+        self.n2.inside("ip", "link", "set", "eth0", "down")
         self.n2.stop()
         self.declare(self.format.of_absent_node())
 

@@ -73,8 +73,21 @@ class Node:
         self.environment = {"PATH": f"{BIN}:/usr/sbin:/usr/bin:/sbin:/bin", "ACP_RUN_DIR": str(directory / "run")}
 
     def start(self):
+        run(*self.up_command())
+
+    def resume(self):
+        """Starts a stored node. `xtask up` would wait in vain for a node without problems, because the other one is off."""
+        with subprocess.Popen(self.up_command(), stdout=subprocess.DEVNULL) as up:
+            try:
+                wait_for("the guard", self.guard)
+                self.inside("ip", "address", "add", f"{self.address}/24", "dev", "lo")
+                wait_for("the default pool", lambda: self.status("pool", "default"))
+            finally:
+                up.terminate()
+
+    def up_command(self):
         up = [self.xtask, "up", "--no-demo", "--dir", self.dir, "--bin-dir", BIN]
-        run("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name, *up)
+        return ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name, *up]
 
     def stop(self):
         run(self.xtask, "down", "--dir", self.dir)
@@ -93,6 +106,17 @@ class Node:
 
     def json(self, line):
         return json.loads(run(BIN / "acpctl", "--yes", "-o", "json", *line.split(), env=self.environment))
+
+    def fail(self, point, action, line):
+        """Starts a job that meets a failpoint, and returns its ID."""
+        points = self.dir / "run/failpoints"
+        points.mkdir(exist_ok=True)
+        points.chmod(0o777)
+        (points / point).write_text(action)
+        (points / point).chmod(0o666)
+        job = self.json(f"{line} --no-wait")["job"]
+        wait_for(point, (points / f"{point}.fired").exists)
+        return job
 
     def call(self, method, **parameters):
         """Calls a Varlink method such as `cluster.Get`."""

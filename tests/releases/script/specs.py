@@ -15,7 +15,7 @@ NIC = {"network": "default", "mac": "52:54:00:12:34:56", "address": "10.77.0.50"
 LIMITS = {"cpus": 2, "cpu_max_percent": 150, "cpu_reserve_percent": 20, "priority": "high", "memory_bytes": 512 * MIB, "start_order": 10}
 HARDWARE = {"os": "windows", "firmware": "uefi", "secure_boot": False, "tpm": False, "hugepages": True, "numa_nodes": 2, "nic_queues": 2,
             "cpu_model": "x86-64-v2", "cpu_features": ["pdpe1gb"], "clock": "local", "time_zone": "Europe/Oslo", "watchdog": True}
-VAULT = {"firmware": "uefi", "secure_boot": True, "tpm": True}
+VAULT = {"cpu_model": "x86-64-v2", "firmware": "uefi", "secure_boot": True, "tpm": True}
 PIPELINE = {"nodes": ["n1"], "run": "echo 1", "every_s": 604_800, "changed_only": True, "on": False, "restart": "on_failure",
             "restarts_max": 4, "environment": {"PASSWORD": "of the pipeline"}, "memory_bytes": 64 * MIB, "cpu_percent": 50,
             "started_ms": 1_700_000_000_000}
