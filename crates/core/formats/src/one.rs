@@ -14,4 +14,4 @@ pub mod state;
 mod system;
 pub mod terraform;
 
-pub use object::{Converted, is_format_1, object};
+pub use object::{ConvertedObject, is_format_1, object};

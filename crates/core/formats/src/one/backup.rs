@@ -3,7 +3,7 @@
 use acp_base::Uid;
 use acp_wire_model::{Kind, Object};
 
-use super::{Converted, object};
+use super::{ConvertedObject, object};
 use crate::MigrationError;
 
 /// Converts the system in a backup, or an object that it refers to.
@@ -11,7 +11,7 @@ use crate::MigrationError;
 /// # Errors
 /// See [`object`].
 pub fn stored_object(old: Object) -> Result<Object, MigrationError> {
-    let Converted { kind, spec, runtime } = object(old.kind.name(), &old.name, old.spec)?;
+    let ConvertedObject { kind, spec, runtime } = object(old.kind.name(), &old.name, old.spec)?;
     Ok(Object { kind, spec, runtime, ..old })
 }
 

@@ -21,7 +21,7 @@ use crate::MigrationError;
 
 /// An object in format 2.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Converted {
+pub struct ConvertedObject {
     /// Kind of the object.
     pub kind: Kind,
     /// The spec with its notes, as the cluster stores it.
@@ -34,7 +34,7 @@ pub struct Converted {
 ///
 /// # Errors
 /// If format 1 has no such kind, field or value, and for a pool on a SAN or on RBD.
-pub fn object(kind: &str, name: &str, spec: Value) -> Result<Converted, MigrationError> {
+pub fn object(kind: &str, name: &str, spec: Value) -> Result<ConvertedObject, MigrationError> {
     convert(kind, spec).map_err(|reason| MigrationError { what: format!("{kind} {name}"), reason })
 }
 
@@ -59,7 +59,7 @@ pub(super) fn declared(kind: &str) -> Result<(Kind, Fields), String> {
     known.ok_or_else(|| "that format has no such kind".to_owned())
 }
 
-fn convert(kind: &str, spec: Value) -> Result<Converted, String> {
+fn convert(kind: &str, spec: Value) -> Result<ConvertedObject, String> {
     let (kind, fields) = declared(kind)?;
     let (mut spec, runtime) = rename(kind, fields, spec)?;
     if kind == Kind::Pool && (spec["driver"] == "lvm" || spec["driver"] == "rbd") {
@@ -76,7 +76,7 @@ fn convert(kind: &str, spec: Value) -> Result<Converted, String> {
         read::<Notes>(&notes)?;
         spec[NOTES] = notes;
     }
-    Ok(Converted { kind, spec, runtime: read(&runtime)? })
+    Ok(ConvertedObject { kind, spec, runtime: read(&runtime)? })
 }
 
 /// Gives the fields of a spec their new paths, types and values. Returns the spec and the runtime state.

@@ -127,7 +127,8 @@ impl Replay {
 
     fn changed_after(&self, index: u64) -> Result<Vec<NewObject>, MigrationError> {
         let converted = self.objects.all().filter(|object| object.version > index).map(|object| {
-            let one::Converted { kind, spec, runtime } = one::object(&object.kind, &object.name, object.value.clone())?;
+            let one::ConvertedObject { kind, spec, runtime } =
+                one::object(&object.kind, &object.name, object.value.clone())?;
             Ok(NewObject { kind, name: object.name.clone(), uid: object.uid, version: object.version, spec, runtime })
         });
         converted.collect()
