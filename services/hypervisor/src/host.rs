@@ -162,6 +162,11 @@ pub(crate) fn cpu_name() -> &'static str {
     &NAME
 }
 
+/// Returns the feature flags of the processors, as the kernel lists them.
+pub(crate) fn cpu_flags() -> String {
+    cpu_line(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default(), "flags").to_owned()
+}
+
 /// Returns the memory that the kernel saves by merging equal pages, if any.
 pub(crate) fn merged_bytes() -> Option<u64> {
     let pages: u64 = std::fs::read_to_string("/sys/kernel/mm/ksm/pages_sharing").ok()?.trim().parse().ok()?;

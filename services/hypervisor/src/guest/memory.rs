@@ -187,7 +187,10 @@ impl SavedMachine {
     fn read_from(file: &OwnedFd) -> io::Result<Self> {
         let mut head = vec![0; HEAD_BYTES];
         File::from(file.try_clone()?).read_exact(&mut head)?;
-        Ok(serde_json::from_slice(&head)?)
+        let saved: Self = serde_json::from_slice(&head)?;
+        let processor =
+            acp_core_formats::one::memory::processor(&saved.processor, &crate::host::cpu_flags()).to_owned();
+        Ok(Self { processor, ..saved })
     }
 }
 
