@@ -226,7 +226,9 @@ impl Repository {
 
     /// Returns the durable state. A damaged one is replaced.
     pub(crate) fn record(&self) -> Record {
-        acp_io_state_file::read(&self.path(), VERSION).ok().flatten().unwrap_or_else(Record::new)
+        let read = acp_io_state_file::read(&self.path(), VERSION)
+            .inspect_err(|error| tracing::error!(%error, "cannot read the state of a repository; starting a new one"));
+        read.ok().flatten().unwrap_or_else(Record::new)
     }
 
     pub(crate) fn save(&self, record: &Record) -> Result<(), Failure> {

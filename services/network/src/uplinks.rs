@@ -129,7 +129,10 @@ impl Uplinks {
     ) -> io::Result<Self> {
         let records = match acp_io_state_file::read(&context.paths.state.join(RECORDS), VERSION) {
             // The links of the host show everything that is needed to continue.
-            Err(acp_io_state_file::RecordError::Damaged { .. }) => None,
+            Err(error @ acp_io_state_file::RecordError::Damaged { .. }) => {
+                tracing::error!(%error, "cannot read the records of uplinks; starting new ones");
+                None
+            }
             records => records?,
         };
         let reconciler =
