@@ -65,7 +65,7 @@ const RELEASE_FILES: [(&str, &str); 3] = [
 ];
 
 /// Maintainer scripts, which run when the package is installed or removed.
-const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
+const SCRIPTS: [&str; 4] = ["preinst", "postinst", "prerm", "postrm"];
 
 /// Completion directory of each shell.
 const COMPLETIONS: [(&str, &str); 3] = [
@@ -227,6 +227,22 @@ mod tests {
         assert!(said.contains("acpctl service restart --outdated goes on"), "{said}");
         let said = staged("FAIL='systemctl systemd-tmpfiles deb-systemd-invoke' script postinst configure");
         assert!(said.contains("systemctl status acp says why"), "{said}");
+    }
+
+    #[test]
+    fn a_running_node_of_format_1_is_not_upgraded() {
+        let upgrade = |field: &str, before: &str| {
+            staged(&format!(
+                "state=$root/var/lib/acp; mkdir -p $state/framework; echo '{{\"{field}\":[]}}' >$state/framework/node.json
+                {before}
+                script preinst upgrade 0.1 || echo refused"
+            ))
+        };
+        let said = upgrade("withheld", "");
+        assert!(said.contains("systemctl stop acp") && said.ends_with("refused\n"), "{said}");
+        assert_eq!(upgrade("withheld", "export FAIL=systemctl"), "", "the node is stopped");
+        assert_eq!(upgrade("withheld", "echo 3 >$state/format"), "");
+        assert_eq!(upgrade("disabled_units", ""), "");
     }
 
     #[test]
