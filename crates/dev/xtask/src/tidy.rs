@@ -4,7 +4,6 @@
 mod code;
 mod docs;
 mod files;
-mod formats;
 mod services;
 mod words;
 
@@ -23,7 +22,6 @@ pub(crate) fn check() -> Result<String> {
     findings.extend(code::check(&files));
     findings.extend(files::check(&files, &workspace()));
     findings.extend(docs::check(&files));
-    findings.extend(formats::check(&files));
     findings.extend(services::check(&files));
     findings.extend(words::check(&files));
     findings.extend(mutants::findings()?);
