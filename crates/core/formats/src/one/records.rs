@@ -1,6 +1,7 @@
 //! The small JSON files of the daemons. Those that [`record`] does not name are the same in format 2.
 
 mod jobs;
+mod member;
 mod systems;
 mod uplinks;
 
@@ -56,6 +57,7 @@ pub fn record(path: &str, content: &[u8], host: Host<'_>) -> Result<Conversion, 
         // This cache also held failed tests of KVM, which would now count as passed. The hypervisor tests again.
         ("hypervisor", "accelerator") => return Ok(Conversion::Delete),
         ("framework", "node") => assignment,
+        ("agent", "member") => member::convert,
         ("hypervisor/systems", _) => systems::convert,
         ("backup/jobs", _) => jobs::convert,
         ("backup/repositories", _) => repository,
