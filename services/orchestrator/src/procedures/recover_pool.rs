@@ -48,7 +48,16 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverPoolRequest) -> Res
         Some((slot.node()?.parse().ok().filter(|node| !offline.contains(node))?, status.state == PoolState::Failed))
     });
     let is_shared = pool.spec_as::<PoolSpec>().is_ok_and(|spec| spec.shared);
-    let nodes = select_nodes(&name, is_shared, statuses.collect(), request.on.as_ref())?;
+    let (statuses, systems): (BTreeMap<Name, bool>, _) = (statuses.collect(), acp.systems().list().await?);
+    let mut users = Vec::new();
+    for spec in systems.iter().map(spec_of) {
+        let spec = spec?;
+        let has_disk = spec.disks.0.values().any(|disk| disk.place().is_some_and(|(pool, _volume)| *pool == name));
+        let is_meant = request.on.as_ref().is_none_or(|on| *on == spec.node) && !offline.contains(&spec.node);
+        users.extend((has_disk && is_meant).then_some(spec.node));
+    }
+    check_reported(&name, &statuses, &users)?;
+    let nodes = select_nodes(&name, is_shared, statuses, request.on.as_ref())?;
     let mut survey = Survey::new(Copies::new(&acp, None).await?, name.clone(), is_shared).await?;
     for (node, _has_failed) in nodes.iter().filter(|(_node, has_failed)| **has_failed) {
         let reset = acp.on(Some(node)).service(STORAGE)?.plan::<ResetPool>(PoolRequest { name: name.clone() }).await?;
@@ -61,7 +70,7 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverPoolRequest) -> Res
         let loss = volumes::Loss { node, former_name: node.as_str(), pool: Some(&name), targets };
         survey.volumes.extend(volumes::plan(&survey.copies, &loss, &mut survey.plan).await?);
     }
-    for system in acp.systems().list().await? {
+    for system in systems {
         let spec = spec_of(&system)?;
         if let Some(has_failed) = nodes.get(&spec.node) {
             survey.add_system(&system, spec, *has_failed).await?;
@@ -69,6 +78,16 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverPoolRequest) -> Res
     }
     let on = request.on.map(|node| format!(" --on {node}")).unwrap_or_default();
     Ok(survey.finish(request.no_start, format!("to continue with the lost disks: acpctl recover pool {name}{on}")))
+}
+
+/// Fails if the state of the pool is unknown on all nodes, or on one with disks in it. Nothing would seem to be lost there.
+fn check_reported(pool: &Name, statuses: &BTreeMap<Name, bool>, users: &[Name]) -> Result<(), Failure> {
+    let silent = match users.iter().find(|node| !statuses.contains_key(*node)) {
+        Some(node) => format!("{node} has not"),
+        None if statuses.is_empty() => "no node that is online has".to_owned(),
+        None => return Ok(()),
+    };
+    Err(Failure::unavailable(format!("{silent} reported the state of pool {pool} yet: try again")))
 }
 
 /// Selects the nodes to work on. `failed` and the result say for each node whether the pool has failed there.
@@ -303,6 +322,17 @@ fn start_order(systems: &[AffectedSystem]) -> Vec<PoolUser> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pool_whose_state_is_unknown_does_not_count_as_complete() {
+        let [pool, n1, n2] = ["bulk", "n1", "n2"].map(|text| text.parse::<Name>().expect("a name"));
+        let reported = BTreeMap::from([(n1.clone(), false)]);
+        assert!(check_reported(&pool, &BTreeMap::new(), &[]).is_err());
+        assert!(
+            check_reported(&pool, &reported, &[n2]).is_err_and(|failure| failure.message.starts_with("n2 has not"))
+        );
+        assert!(check_reported(&pool, &reported, &[n1]).is_ok());
+    }
 
     #[test]
     fn only_a_node_that_is_meant_gives_up_its_data() {
