@@ -95,7 +95,7 @@ fn forward_and_back(cluster: &Cluster) -> Result<()> {
     expect("wiki", "new")?;
     run(cluster, n1, "backup restore nas/wiki --as copy --on n1 --start")?;
     expect("copy", "new")?;
-    run(cluster, n1, &format!("import {} imported", archive.display()))?;
+    run(cluster, n1, &format!("import {} imported --trust", archive.display()))?;
 
     install(cluster, n1, &new)?;
     let refused = cluster.acpctl(n1, &["--yes", "upgrade", "finish"])?;
