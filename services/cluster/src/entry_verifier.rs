@@ -18,6 +18,7 @@ use std::{cmp::Ordering, collections::VecDeque};
 
 use acp_base::{Uid, from_base64};
 use acp_core_cdb::{Hash, Stall, State, decode};
+use acp_core_formats::one;
 use acp_wire_api::cluster::{Checkpoint, FollowReply, FollowRequest};
 use acp_wire_model::entry::{Action, Entry};
 
@@ -293,6 +294,11 @@ impl EntryVerifier {
             let entry = decode(&bytes, position.index + 1);
             if let Ok(entry) = &entry {
                 position.epoch = Some(position.epoch_after(entry)?);
+            }
+            // Today's rules would give such an entry another result than the cluster has acknowledged.
+            let has_ruling = entry.as_ref().is_ok_and(|entry| entry.ruling.is_some());
+            if !has_ruling && !matches!(self.trust, Trust::Own { .. }) && one::log::is_entry(&bytes) {
+                return Err(VerifyError::OldFormat);
             }
             position = Position { index: position.index + 1, hash, ..position };
             entries.push(VerifiedEntry { bytes, hash, entry });

@@ -72,6 +72,9 @@ pub(crate) enum VerifyError {
         /// Position of the snapshot.
         to: String,
     },
+    /// The source has not been migrated yet.
+    #[error("its entries have format 1: upgrade ACP on all nodes")]
+    OldFormat,
     /// A text is malformed.
     #[error("it is malformed")]
     Encoding,

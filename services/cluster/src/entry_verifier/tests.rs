@@ -38,7 +38,8 @@ impl World {
 
     fn enter(&mut self, action: Action) {
         let index = u64::try_from(self.states.len()).expect("small");
-        let bytes = encode(&Entry {
+        let mut state = self.states.last().expect("one").clone();
+        let (bytes, _outcome) = state.rule_on(Entry {
             index,
             epoch: self.epoch,
             time: WallTime(index),
@@ -47,8 +48,6 @@ impl World {
             action,
             ruling: None,
         });
-        let mut state = self.states.last().expect("one").clone();
-        state.apply(&bytes);
         assert_eq!(state.index(), index);
         self.states.push(state);
         self.entries.push(bytes);
@@ -121,6 +120,18 @@ fn entries_are_released_up_to_their_checkpoint() {
     assert_eq!(through(&mut ahead, world.reply(4, 6, None), &keys).expect("vouched"), world.entries[2..6]);
     let mut own = world.verifier(Trust::Own { alone: false }, 2);
     assert_eq!(through(&mut own, world.reply(2, 6, None), &Keys::default()).expect("believed"), world.entries[2..6]);
+}
+
+#[test]
+fn entries_of_format_1_are_rejected() {
+    let world = World::new();
+    let old = encode(&Entry { ruling: None, ..decode(&world.entries[2], 3).expect("an entry") });
+    let hash = world.state(2).hash().link(&old).to_string();
+    let checkpoint = world.signed(Checkpoint { hash, ..world.checkpoint(3) });
+    let reply = FollowReply { entries: vec![to_base64(&old)], ..world.reply(2, 2, Some(checkpoint)) };
+    for trust in [Trust::Controller, Trust::Neighbour] {
+        assert_eq!(through(&mut world.verifier(trust, 2), reply.clone(), &world.keys()), Err(VerifyError::OldFormat));
+    }
 }
 
 #[test]

@@ -45,6 +45,11 @@ pub struct StoredEntry {
     pub is_refused: bool,
 }
 
+/// Whether these bytes are an entry of format 1.
+pub fn is_entry(bytes: &[u8]) -> bool {
+    !entry::has_ruling(bytes) && entry::decode::<entry::Entry>(bytes).is_ok()
+}
+
 /// Converts a snapshot of format 1.
 ///
 /// # Errors
