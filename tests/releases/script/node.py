@@ -80,7 +80,7 @@ class Node:
         with subprocess.Popen(self.up_command(), stdout=subprocess.DEVNULL) as up:
             try:
                 wait_for("the guard", self.guard)
-                self.inside("ip", "address", "add", f"{self.address}/24", "dev", "lo")
+                self.inside("ip", "address", "add", f"{self.address}/32", "dev", "lo")
                 wait_for("the default pool", lambda: self.status("pool", "default"))
             finally:
                 up.terminate()
