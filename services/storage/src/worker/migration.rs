@@ -6,7 +6,6 @@
 //! **Invariants**: no operation uses a pool before its migration has ended. Nothing is written unless all files can be converted.
 
 use std::{
-    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -14,8 +13,8 @@ use std::{
     time::Duration,
 };
 
-use acp_base::{Failure, Uid};
-use acp_core_formats::one::pool::{Content, PoolFiles, place_of_sidecar};
+use acp_base::Failure;
+use acp_core_formats::one::pool::{Containers, Content, PoolFiles, place_of_sidecar};
 use acp_core_storage::PoolFile;
 use acp_io_failpoint::point;
 use acp_io_rpc::{Change, Mirror};
@@ -118,15 +117,16 @@ impl Worker {
     }
 
     /// Lists the containers of all nodes. Only a watch includes the recycle bin.
-    async fn containers(&self) -> BTreeSet<Uid> {
-        let mut systems = Mirror::new(self.context.client.clone(), vec![Kind::System]).brief();
-        let mut containers = BTreeSet::new();
+    async fn containers(&self) -> Containers {
+        let mut systems = Mirror::new(self.context.client.clone(), vec![Kind::System]).with_uids().brief();
+        let mut containers = Containers::new();
         loop {
             match systems.next().await {
-                Change::Put(system) if system.spec_as::<SystemSpec>().is_ok_and(|spec| spec.is_container()) => {
-                    containers.insert(system.uid);
+                Change::Put(system) => {
+                    let spec = system.spec_as::<SystemSpec>().ok().filter(SystemSpec::is_container);
+                    containers.extend(spec.map(|spec| (system.uid, spec.container_image())));
                 }
-                Change::Put(_) | Change::Ended(_) | Change::Missing(_) => {}
+                Change::Ended(_) | Change::Missing(_) => {}
                 Change::Whole => return containers,
             }
         }
@@ -134,7 +134,7 @@ impl Worker {
 }
 
 /// Converts the files and marks the pool, unless another node has done that. Blocks.
-fn convert(directory: &Directory, mut containers: BTreeSet<Uid>, was_format_1: bool) -> Result<(), WorkerError> {
+fn convert(directory: &Directory, mut containers: Containers, was_format_1: bool) -> Result<(), WorkerError> {
     let marked = directory.read_format()?;
     if marked > Some(Format::One) {
         return Ok(());

@@ -17,13 +17,14 @@ use crate::{
 const MARK: &str = ".acp-pool.newest-format";
 const CONTAINER: Uid = Uid::from_u128(11);
 const MACHINE: Uid = Uid::from_u128(12);
+const IMAGE: Uid = Uid::from_u128(13);
 
 /// Starts the cluster service of a node, with a container and a virtual machine.
 fn cluster(rig: &Rig) -> ClusterStandIn {
     let cluster = rig.cluster();
     cluster.declare(Kind::Pool, "default", json!({}));
     let image = json!({ "pool": "default", "format": "oci", "size_bytes": 1, "virtual_size_bytes": 1, "sha256": "a".repeat(64) });
-    cluster.declare(Kind::Image, "box", image);
+    cluster.declare_as(IMAGE, Kind::Image, "box", image);
     let container = json!({ "node": "test", "type": "container", "disks": { "root": { "image": "box" } } });
     cluster.declare_as(CONTAINER, Kind::System, "app", container);
     cluster.declare_as(MACHINE, Kind::System, "web", json!({ "node": "test" }));
@@ -80,7 +81,9 @@ async fn open(rig: &Rig, name: &str, created_for: Option<VolumeOwner>) -> Result
 
 async fn check_migrated(rig: &Rig) {
     let layer = rig.info(&volume("app-files@00000001")).await.expect("there");
-    assert_eq!((json!(layer.label), mark(rig).as_deref()), (label("started_ms"), Some("3\n")));
+    let mut converted = label("started_ms");
+    converted["image"] = json!(IMAGE);
+    assert_eq!((json!(layer.label), mark(rig).as_deref()), (converted, Some("3\n")));
     let machine = VolumeOwner { system: MACHINE, origin: "debian".into(), has_files: false };
     open(rig, "web-root", Some(machine)).await.expect("it is still the disk of its system");
     let refusal = open(rig, "web-root", None).await.expect_err("a virtual machine has written it");

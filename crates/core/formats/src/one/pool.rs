@@ -3,7 +3,7 @@
 //!
 //! **Invariant**: a conversion accepts files of both formats, so an interrupted one can be repeated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use acp_base::{Name, Uid};
 use acp_core_storage::PoolFile;
@@ -30,6 +30,9 @@ struct Sidecar {
 
 const OWNER: Sidecar = Sidecar { extension: "owner", renamed: ("made_from", "origin"), added: "has_files" };
 const LABEL: Sidecar = Sidecar { extension: "label", renamed: ("begun_ms", "started_ms"), added: "image" };
+
+/// The IDs of all containers, with those of their present images.
+pub type Containers = BTreeMap<Uid, Option<Uid>>;
 
 /// The files in the directory `volumes` of a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,14 +94,16 @@ impl PoolFiles {
         }
     }
 
-    /// Converts all owners and labels. `containers` are the IDs of the systems that are containers.
+    /// Converts all owners and labels.
+    ///
+    /// A snapshot of a container gets the container's present image, because a revert in format 1 kept that.
     ///
     /// Containers may mount a volume if a container has had it last, and containers have taken all its snapshots. The kernel has
     /// mounted these file systems before, so it gets none that an upload or a virtual machine has brought since.
     ///
     /// # Errors
     /// If a file is damaged, or has a field that neither format knows.
-    pub fn convert(&self, containers: &BTreeSet<Uid>) -> Result<Conversion, MigrationError> {
+    pub fn convert(&self, containers: &Containers) -> Result<Conversion, MigrationError> {
         let mut conversion = Conversion::default();
         let mut volumes = BTreeMap::<&Name, VolumeHistory>::new();
         for (place, text) in &self.sidecars {
@@ -109,15 +114,19 @@ impl PoolFiles {
                 continue;
             }
             let (label, is_renamed) = read::<Label>(place, text)?;
-            let is_of_container = containers.contains(&label.system) || self.is_copy(place, name);
+            let is_of_container = containers.contains_key(&label.system) || self.is_copy(place, name);
             history.has_container_layer |= is_of_container;
             history.has_other_layer |= !is_of_container;
-            conversion.labels.extend(is_renamed.then(|| (place.clone(), label)));
+            let present = containers.get(&label.system).copied().flatten().filter(|_image| label.snapshot.is_some());
+            let image = label.image.or(present);
+            if is_renamed || image != label.image {
+                conversion.labels.push((place.clone(), Label { image, ..label }));
+            }
         }
         for (name, history) in volumes {
             let volume = PoolFile::Volume(name.clone());
             let is_of_container = match &history.owner {
-                Some((owner, _is_renamed)) => containers.contains(&owner.system),
+                Some((owner, _is_renamed)) => containers.contains_key(&owner.system),
                 // A restore writes the layers before their volume exists.
                 None => history.has_container_layer && !self.disks.contains_key(&volume),
             };

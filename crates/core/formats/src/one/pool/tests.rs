@@ -6,6 +6,7 @@ use super::*;
 
 const CONTAINER: Uid = Uid::from_u128(1);
 const MACHINE: Uid = Uid::from_u128(2);
+const IMAGE: Uid = Uid::from_u128(4);
 const DELETED: Uid = Uid::from_u128(3);
 
 /// Builds a pool from the names of its files, and the content of owners and labels.
@@ -24,7 +25,7 @@ fn label(system: Uid) -> Value {
 }
 
 fn convert(files: &PoolFiles) -> Conversion {
-    files.convert(&BTreeSet::from([CONTAINER])).expect("converts")
+    files.convert(&Containers::from([(CONTAINER, Some(IMAGE))])).expect("converts")
 }
 
 #[test]
@@ -53,6 +54,17 @@ fn every_field_of_an_owner_and_a_label_is_kept() {
     full["started_ms"] = full.as_object_mut().and_then(|fields| fields.remove("begun_ms")).expect("there");
     assert_eq!(json!(conversion.labels[0].1), full);
     assert_eq!(json!(conversion.owners[0].1), json!({ "system": MACHINE, "origin": "db-root@one" }));
+}
+
+#[test]
+fn a_snapshot_of_a_container_gets_its_present_image() {
+    let mut base = label(CONTAINER);
+    base["snapshot"] = Value::Null;
+    let files =
+        [("a@00000001.label", label(CONTAINER)), ("a@00000002.label", base), ("b@00000001.label", label(MACHINE))];
+    let images =
+        convert(&pool(&files)).labels.into_iter().map(|(layer, label)| (layer.file_name(DiskFormat::Raw), label.image));
+    assert_eq!(Vec::from_iter(images), [("a@00000001.raw".to_owned(), Some(IMAGE))]);
 }
 
 #[test]
@@ -111,7 +123,7 @@ fn a_conversion_continues_after_any_file() {
         Vec::from_iter(labels.chain(owners.into_iter().map(|(place, owner)| (place, json!(owner)))))
     };
     let all = writes(&files);
-    assert_eq!(all.len(), 5);
+    assert_eq!(all.len(), 6);
     for (number, (place, content)) in all.iter().enumerate() {
         files.sidecars.insert(place.clone(), content.to_string().into_bytes());
         assert_eq!(writes(&files), all[number + 1..]);
@@ -128,7 +140,7 @@ fn a_damaged_file_or_an_unknown_field_is_named() {
         ("a.owner", json!({ "system": MACHINE, "made_from": "a", "origin": "b" }), "it has both"),
         ("a@00000001.label", newer, "unknown field `colour`"),
     ] {
-        let error = pool(&[(name, content)]).convert(&BTreeSet::new()).expect_err(name);
+        let error = pool(&[(name, content)]).convert(&Containers::new()).expect_err(name);
         assert_eq!(error.what, format!("the file volumes/{name}"));
         assert!(error.reason.contains(reason), "{error}");
     }
