@@ -6,6 +6,7 @@
 //! **Invariant**: a migration drops no field silently. It converts the field, says that it has ended, or fails.
 
 pub mod one;
+pub mod terraform;
 
 /// Data that cannot be migrated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

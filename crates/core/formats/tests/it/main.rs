@@ -1,3 +1,4 @@
 //! Tests of the migrations.
 
 mod objects;
+mod terraform;
