@@ -130,6 +130,9 @@ pub(crate) struct StoredState {
 pub(crate) struct UpgradeRequest {
     #[prost(string, tag = "1")]
     pub(crate) type_name: String,
+    /// Version of the schema with which the state was written.
+    #[prost(uint64, tag = "2")]
+    pub(crate) version: u64,
     #[prost(message, optional, tag = "3")]
     pub(crate) state: Option<StoredState>,
 }

@@ -124,11 +124,17 @@ impl Provider {
 
     fn upgrade(&self, request: UpgradeRequest) -> Result<ReadReply, ProtocolError> {
         let state: Value = serde_json::from_slice(&request.state.unwrap_or_default().json)?;
-        let state = match UndeclaredKind::named(&request.type_name) {
-            Some(ty) => encode(&ty.shape(), &state),
-            None => encode(&self.resource_type(&request.type_name)?.shape, &state),
+        let (kind, shape) = match UndeclaredKind::named(&request.type_name) {
+            Some(ty) => (None, ty.shape()),
+            None => self.resource_type(&request.type_name).map(|ty| (Some(ty.about.kind), ty.shape.clone()))?,
         };
-        Ok(ReadReply { state, ..ReadReply::default() })
+        Ok(match acp_core_formats::terraform::state(kind, &shape, request.version, state) {
+            Ok(state) => ReadReply { state: encode(&shape, &state), ..ReadReply::default() },
+            Err(failure) => {
+                let summary = format!("cannot read the state of a resource {}", request.type_name);
+                ReadReply { diagnostics: vec![Diagnostic::new(ERROR, summary, failure)], ..ReadReply::default() }
+            }
+        })
     }
 
     async fn refresh(&self, request: ReadRequest) -> Result<ReadReply, ProtocolError> {
@@ -145,8 +151,8 @@ impl Provider {
                 return Ok(ReadReply { state: request.value, diagnostics, private: request.private });
             }
         };
-        let imported = |_none| Baseline { given: Value::Null, seen: defaults(ty.about.kind, &actual), planned: None };
-        let Baseline { given, seen, .. } = serde_json::from_slice(&request.private).unwrap_or_else(imported);
+        let imported = || Baseline { given: Value::Null, seen: defaults(ty.about.kind, &actual), planned: None };
+        let Baseline { given, seen, .. } = Baseline::read(ty.about.kind, &request.private)?.unwrap_or_else(imported);
         let mut new = state::refresh(&ty.shape, &old, &given, &seen, &actual);
         // These only count if the configuration sets them, and the power only if the system's node has reported it.
         for name in [RUNNING, PROTECTED] {
@@ -185,7 +191,7 @@ impl Provider {
     async fn plan(&self, request: ChangeRequest) -> Result<PlanReply, ProtocolError> {
         let (ty, objects) = self.objects(&request.type_name)?;
         let (config, prior) = (decode(request.config.as_ref())?, decode(request.prior.as_ref())?);
-        let baseline: Baseline = serde_json::from_slice(&request.private).unwrap_or_default();
+        let baseline = Baseline::read(ty.about.kind, &request.private)?.unwrap_or_default();
         let planned = (!has_unknown(&config)).then(|| state::fields(&ty.shape, &config));
         let replaced =
             if baseline.given.is_null() || config.is_null() { vec![] } else { sources(ty.about.kind, &prior, &config) };
@@ -259,7 +265,7 @@ impl Provider {
         let (ty, objects) = self.objects(&request.type_name)?;
         let (prior, planned) = (decode(request.prior.as_ref())?, decode(request.planned.as_ref())?);
         let Baseline { seen, planned: given, given: last } =
-            serde_json::from_slice(&request.private).unwrap_or_default();
+            Baseline::read(ty.about.kind, &request.private)?.unwrap_or_default();
         let given = given.unwrap_or(state::fields(&ty.shape, &decode(request.config.as_ref())?));
         // The next refresh finds the parts of a failed change that were made.
         let failed =

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use acp_base::ByteSize;
-use acp_wire_model::resource::CONCEALED;
+use acp_base::{ByteSize, Failure};
+use acp_wire_model::{Kind, resource::CONCEALED};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -24,6 +24,14 @@ pub(crate) struct Baseline {
     /// The fields that the plan was made for. Terraform applies `ignore_changes` to them, but not to the configuration of the apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) planned: Option<Value>,
+}
+
+impl Baseline {
+    /// Reads the private data of a resource, also that of an earlier format. Returns `None` if there is none.
+    pub(crate) fn read(kind: Kind, private: &[u8]) -> Result<Option<Self>, Failure> {
+        let Ok(data) = serde_json::from_slice(private) else { return Ok(None) };
+        Ok(serde_json::from_value(acp_core_formats::terraform::private_data(kind, data)?).ok())
+    }
 }
 
 /// Returns the fields that a configuration gives.

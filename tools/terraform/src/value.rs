@@ -44,7 +44,7 @@ fn unpack(packed: &Packed) -> Value {
     }
 }
 
-/// Encodes a value with exactly the attributes of its shape. So a state of another version of the provider is valid.
+/// Encodes a value with exactly the attributes of its shape.
 pub(crate) fn encode(shape: &Shape, value: &Value) -> Option<DynamicValue> {
     let mut msgpack = Vec::new();
     rmpv::encode::write_value(&mut msgpack, &pack(shape, value)).ok().map(|()| DynamicValue { msgpack })
