@@ -40,6 +40,9 @@ impl Diagnostic {
 /// Schema of the provider, a resource or a data source.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Schema {
+    /// For a resource: the format of its state.
+    #[prost(uint64, tag = "1")]
+    pub(crate) version: u64,
     #[prost(message, optional, tag = "2")]
     pub(crate) block: Option<Block>,
 }

@@ -2,14 +2,17 @@
 
 pub(crate) use acp_core_terraform::*;
 
+use acp_wire_model::format::Format;
+
 use crate::protocol::{self, Block, Capabilities, LIST, MAP, NestedType, SINGLE, Schema, SchemaReply};
 
 /// Returns the schema of the provider.
 pub(crate) fn reply() -> SchemaReply {
     let named = |ty: BlockType| (ty.name, block(&ty.shape, ty.description));
+    let versioned = |(name, schema)| (name, Schema { version: Format::NEWEST.number().into(), ..schema });
     SchemaReply {
         provider: Some(block(&settings(), "Objects of an ACP cluster.")),
-        resources: resources().into_iter().map(named).collect(),
+        resources: resources().into_iter().map(named).map(versioned).collect(),
         data_sources: data_sources().into_iter().map(named).collect(),
         capabilities: Some(Capabilities { plan_destroy: true }),
     }
@@ -17,7 +20,7 @@ pub(crate) fn reply() -> SchemaReply {
 
 fn block(shape: &Shape, description: &str) -> Schema {
     let attributes = shape.attributes().iter().map(describe).collect();
-    Schema { block: Some(Block { attributes, description: description.trim().to_owned() }) }
+    Schema { version: 0, block: Some(Block { attributes, description: description.trim().to_owned() }) }
 }
 
 fn describe(attribute: &Attribute) -> protocol::Attribute {

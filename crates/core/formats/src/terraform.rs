@@ -1,7 +1,7 @@
 //! Reads the states that other versions of the Terraform provider have written.
 //!
-//! The schema has the version 0 in formats 1 to 3, so that the provider of format 2 still reads the state after a rollback. A format
-//! that changes the state sets the version to its number. Format 1 is told by the attribute `protected`, which it lacks.
+//! The version of a resource's schema is the format. Formats 1 and 2 have the version 0, and only format 2 has the attribute `protected`.
+//! Terraform itself drops unknown attributes from a state of the provider's own version, so each rename needs a new format.
 
 use acp_base::Failure;
 use acp_core_terraform::{ID, NAME, OWN_PREFIX, PROTECTED, Shape, own_field};
@@ -18,7 +18,7 @@ pub fn state(kind: Option<Kind>, shape: &Shape, version: u64, mut state: Value) 
     if version > 0 {
         Format::read(version, &"the state")?;
     }
-    if let Some(kind) = kind.filter(|_kind| state.get(PROTECTED).is_none()) {
+    if let Some(kind) = kind.filter(|_kind| version == 0 && state.get(PROTECTED).is_none()) {
         let is_own = |key: &str| shape.attributes().iter().any(|one| one.name == key && one.field != key);
         state = convert(kind, &state, state[NAME].as_str().unwrap_or_default(), is_own)?;
     }
