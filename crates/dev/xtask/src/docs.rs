@@ -4,7 +4,7 @@
 //!
 //! **Invariant**: only `docs` and `release` install mdBook, and only `docs` installs lychee.
 
-mod configuration;
+pub(crate) mod configuration;
 mod pages;
 mod scripts;
 
@@ -80,7 +80,7 @@ pub(crate) fn build(programs: &Path) -> Result<PathBuf> {
 }
 
 /// Lists the files below a directory, by their paths relative to it.
-fn files(dir: &Path) -> Result<Vec<String>> {
+pub(crate) fn files(dir: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
         let entry = entry?;
@@ -95,12 +95,12 @@ fn files(dir: &Path) -> Result<Vec<String>> {
     Ok(found)
 }
 
-fn read(path: &Path) -> Result<String> {
+pub(crate) fn read(path: &Path) -> Result<String> {
     fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Writes a file, and creates its parent directory.
-fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
+pub(crate) fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
     let dir = path.parent().context("a file has a parent directory")?;
     let written = fs::create_dir_all(dir).and_then(|()| fs::write(path, content));
     written.with_context(|| format!("cannot write {}", path.display()))

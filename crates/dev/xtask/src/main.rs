@@ -2,13 +2,14 @@
 //!
 //! xtask never does the work of a node. It starts the real daemons and calls them.
 //!
-//! **Invariant**: `test` and `check` do not change the sources; `fix` does, and `test --all` records its results.
-//! Everything else is written to the workspace's `target`, except for Debian packages, whose installation is reported.
+//! **Invariant**: `test` and `check` do not change the sources; `fix` and `interfaces --renew` do, and `test --all` records
+//! its results. Everything else is written to the workspace's `target`, except for Debian packages, whose installation is reported.
 
 mod bench;
 mod check;
 mod compose_corpus;
 mod docs;
+mod interfaces;
 mod journey;
 mod lab;
 mod layers;
@@ -78,6 +79,8 @@ enum Action {
     Check,
     /// Fixes formatting, simple lints and generated pages.
     Fix,
+    /// Compares the public interfaces with those of the last release, as the gate does. Needs root.
+    Interfaces(interfaces::Arguments),
     /// Checks the direction of dependencies between the crates.
     Layers,
     /// Checks the house rules that the compiler does not know.
@@ -147,6 +150,7 @@ fn dispatch(action: Action) -> Result<ExitCode> {
         Action::Check => check::check(),
         Action::Fix => check::fix(),
         Action::Layers => out::step("layers", |_note| layers::check(&metadata::Metadata::load()?)),
+        Action::Interfaces(arguments) => interfaces::interfaces(arguments),
         Action::Ui => ui::make(),
         Action::Tidy => out::step("tidy", |note| {
             *note = tidy::check()?;

@@ -18,26 +18,34 @@ const WORKERS: [&str; 1] = ["storage-worker"];
 pub(super) fn page(programs: &Path) -> Result<String> {
     let root = workspace();
     let mut page = read(&root.join("docs/reference/configuration.md"))?;
+    for (noun, schema) in schemas(&root, programs)? {
+        page.push_str(&section(&noun, &schema));
+    }
+    for file in files(&root.join("config"))? {
+        write!(page, "\n## Built-in {file}\n\n```toml\n{}```\n", read(&root.join("config").join(&file))?)?;
+    }
+    Ok(page)
+}
+
+/// Returns the daemons that have a configuration in these sources, each with the schema that its program prints.
+pub(crate) fn schemas(sources: &Path, programs: &Path) -> Result<Vec<(String, Value)>> {
     let mut nouns = WORKERS.map(str::to_owned).to_vec();
-    for entry in root.join("services").read_dir().context("cannot read the directory services")? {
+    for entry in sources.join("services").read_dir().context("cannot read the directory services")? {
         let entry = entry?;
         if entry.path().join("src/config.rs").is_file() {
             nouns.push(entry.file_name().to_string_lossy().into_owned());
         }
     }
     nouns.sort();
-    for noun in &nouns {
+    let mut schemas = Vec::new();
+    for noun in nouns {
         let name = format!("acp-{noun}");
         // The program `acp` becomes the daemon whose name it is called by.
         let program = programs.join(if name == BACKUP_WORKER { BACKUP_WORKER } else { "acp" });
         let schema = output(Command::new(program).arg0(&name).arg("--config-schema"))?;
-        let schema: Value = serde_json::from_str(&schema).with_context(|| format!("{name} has printed no schema"))?;
-        page.push_str(&section(noun, &schema));
+        schemas.push((noun, serde_json::from_str(&schema).with_context(|| format!("{name} has printed no schema"))?));
     }
-    for file in files(&root.join("config"))? {
-        write!(page, "\n## Built-in {file}\n\n```toml\n{}```\n", read(&root.join("config").join(&file))?)?;
-    }
-    Ok(page)
+    Ok(schemas)
 }
 
 /// Returns the table of a daemon's settings, or nothing if it has none.

@@ -16,10 +16,13 @@ use super::{
 use crate::{
     check,
     command::{cargo, output},
-    needs_root, out,
-    programs::EVERYTHING,
+    interfaces, needs_root, out,
+    programs::{Build, EVERYTHING},
     promises,
 };
+
+/// Check that needs the programs and a node.
+const INTERFACES: check::Check = ("interfaces", |note| interfaces::check(&Build::Debug.dir(), note));
 
 /// Numbers of tests or checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,6 +73,9 @@ pub(super) fn run(options: &Test) -> Result<()> {
         Ok(())
     })?;
     report.add_checks("rest of the preparation", 0);
+    if has_checks {
+        report.add_checks("interfaces", check::failed(&[INTERFACES]).len());
+    }
     let has_nextest = options.shuffle || find_tool(nextest::PROGRAM).is_some();
     let mut runner = has_nextest.then(|| Nextest::ensure(options)).transpose()?;
     let mut names = runner.as_ref().map_or_else(names_without_nextest, Nextest::names)?;
