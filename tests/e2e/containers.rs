@@ -68,7 +68,7 @@ fn protected(world: &World) -> Result<()> {
     run(&[&["system", "create", "scribe", "--image", "writer", "--command", WRITER, "--start"][..], &disks].concat())?;
     let inside = |name: &str, script: &str| run(&["system", "exec", name, "--", "sh", "-c", script]);
     inside("scribe", "echo first > /a/word; busybox chown 33:44 /a/word")?;
-    run(&["system", "snapshot", "scribe", "first"])?;
+    run(&["snapshot", "create", "scribe", "first"])?;
     inside("scribe", "echo second > /a/word")?;
     run(&["backup", "create", "boxes/scribe"])?;
     inside("scribe", "echo third > /a/word")?;
@@ -96,7 +96,7 @@ fn protected(world: &World) -> Result<()> {
     world.stop_system("scribe")?;
     run(&["system", "move-disk", "scribe", "a", "shelf"])?;
     world.start_system("scribe")?;
-    run(&["--yes", "system", "revert", "scribe", "first"])?;
+    run(&["--yes", "snapshot", "restore", "scribe", "first"])?;
     ensure!(inside("scribe", state)?.starts_with("first\n33:44"), "the snapshot differs");
     run(&["system", "set", "scribe", "--image", "reviser"])?;
     run(&["--yes", "backup", "restore", "boxes/scribe", "--start"])?;

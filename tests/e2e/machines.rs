@@ -70,9 +70,9 @@ const HUGE_PAGES: &str = "/sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages
 fn reverted_tpm(cluster: &Cluster) -> Result<()> {
     run(cluster, "system create pc --on n1 --image demo --firmware uefi --tpm --start")?;
     store(cluster, "pc", 1)?;
-    run(cluster, "system snapshot pc one --memory")?;
+    run(cluster, "snapshot create pc one --memory")?;
     store(cluster, "pc", 2)?;
-    run(cluster, "system revert pc one")?;
+    run(cluster, "snapshot restore pc one")?;
     has(cluster, "pc", 1)
 }
 
@@ -83,11 +83,11 @@ fn tpm_everywhere(cluster: &Cluster) -> Result<()> {
 fn snapshots(cluster: &Cluster) -> Result<()> {
     run(cluster, "system create pc --on n1 --image demo --tpm --start")?;
     store(cluster, "pc", 1)?;
-    run(cluster, "system snapshot pc one")?;
+    run(cluster, "snapshot create pc one")?;
     store(cluster, "pc", 2)?;
-    run(cluster, "system snapshot pc two --memory")?;
+    run(cluster, "snapshot create pc two --memory")?;
     store(cluster, "pc", 3)?;
-    run(cluster, "system revert pc two")?;
+    run(cluster, "snapshot restore pc two")?;
     has(cluster, "pc", 2)?;
     eventually(cluster, "event list", "snapshot one taken")?;
     eventually(cluster, "event list", "reverted to snapshot two")?;
@@ -96,9 +96,9 @@ fn snapshots(cluster: &Cluster) -> Result<()> {
     run(cluster, "system stop --force pc")?;
     let points = Failpoints::open(cluster.layout(NodeId::N1))?;
     points.arm("storage-worker.freeze.disk-reverted", Mode::Kill, 1)?;
-    ensure!(run(cluster, "system revert pc before-revert").is_err(), "the revert was to be interrupted");
+    ensure!(run(cluster, "snapshot restore pc before-revert").is_err(), "the revert was to be interrupted");
     says(cluster, "system start pc", "was interrupted")?;
-    eventually(cluster, "system revert pc before-revert", "")?;
+    eventually(cluster, "snapshot restore pc before-revert", "")?;
     run(cluster, "system start pc")?;
     has(cluster, "pc", 3)?;
 
@@ -160,10 +160,10 @@ fn adapts(cluster: &Cluster) -> Result<()> {
     answers(cluster, "old", "echo 1 | tee /sys/bus/virtio/drivers_autoprobe", "1")?;
     // This fails if the disk of the test is still there.
     run(cluster, "system move old n1")?;
-    run(cluster, "system snapshot old sata --memory")?;
+    run(cluster, "snapshot create old sata --memory")?;
     eventually(cluster, "system adapt old", "acpctl system set old --disk data,bus=sata")?;
-    says(cluster, "--yes system revert old sata", "error: the memory in old/sata is from a different machine")?;
-    says(cluster, "--yes system revert old sata --disk typo", "error: snapshot old/sata has no disk typo")?;
+    says(cluster, "--yes snapshot restore old sata", "error: the memory in old/sata is from a different machine")?;
+    says(cluster, "--yes snapshot restore old sata --disk typo", "error: snapshot old/sata has no disk typo")?;
     says(cluster, "system adapt old", "has no SATA disks")?;
     run(cluster, "system restart old")?;
     answers(cluster, "old", "cat /sys/block/vdb/serial", "data")
@@ -190,7 +190,7 @@ fn migrations(cluster: &Cluster) -> Result<()> {
         "system stop --force pc; system set pc --tpm=no; system move pc n3; system set pc --tpm; system start pc",
     )?;
     has(cluster, "pc", 5)?;
-    run(cluster, "system revert pc one")?;
+    run(cluster, "snapshot restore pc one")?;
     has(cluster, "pc", 1)
 }
 
@@ -286,7 +286,7 @@ fn grows(cluster: &Cluster) -> Result<()> {
     has_size("2 896")?;
     ensure!(points.has_fired("vmm.apply.stepped"), "the monitor was not killed");
     eventually(cluster, "system move db n2", "")?;
-    run(cluster, "system set db --memory 1GiB; system snapshot db large --memory; system revert db large")?;
+    run(cluster, "system set db --memory 1GiB; snapshot create db large --memory; snapshot restore db large")?;
     answers(cluster, "db", &format!("cat /mark; {size}"), "online 2 1024")?;
     says(
         cluster,
@@ -347,7 +347,7 @@ fn numa_and_queues(cluster: &Cluster) -> Result<()> {
     points.disarm("vmm.apply.stepped")?;
     says(cluster, "system set db --nic-queues 9", "the maximum is 16")?;
     eventually(cluster, "system move db n2", "")?;
-    run(cluster, "system snapshot db warm --memory; system revert db warm")?;
+    run(cluster, "snapshot create db warm --memory; snapshot restore db warm")?;
     answers(cluster, "db", &format!("test -e /p && {script}"), "0 1 4")?;
     says(cluster, "system set db --unset numa-nodes,nic-queues,nic.second", "numa-nodes, nic-queues")?;
     run(cluster, "system restart db")?;
@@ -381,7 +381,7 @@ fn huge_pages(cluster: &Cluster) -> Result<()> {
     run(cluster, "system set db --memory 384MiB")?;
     available(384)?;
     eventually(cluster, "system move db n2", "")?;
-    run(cluster, "system snapshot db warm --memory; system revert db warm")?;
+    run(cluster, "snapshot create db warm --memory; snapshot restore db warm")?;
     answers(cluster, "db", "cat /mark", "online")?;
     says(cluster, "system set db --hugepages=no", "with its next start or reboot: hugepages")?;
     run(cluster, "system restart db")?;

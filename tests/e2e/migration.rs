@@ -46,7 +46,7 @@ fn goes_on(cluster: &Cluster) -> Result<()> {
     let (name, data) = ("nomad", "nomad-data");
     begin_to_count(cluster, name)?;
     let early = last_tick(cluster, NodeId::N1, name)?;
-    cluster.run(NodeId::N1, &["system", "snapshot", name, "early"])?;
+    cluster.run(NodeId::N1, &["snapshot", "create", name, "early"])?;
     let planned = cluster.run(NodeId::N1, &["system", "move", name, "n2", "--plan"])?;
     ensure!(planned.contains("can go to n2 while it runs"), "unexpected plan: {planned:?}");
     let before = last_tick(cluster, NodeId::N1, name)?;
@@ -82,7 +82,7 @@ fn goes_on(cluster: &Cluster) -> Result<()> {
     let home = if volume(cluster, NodeId::N1, data)?.is_some() { NodeId::N1 } else { NodeId::N3 };
     let kept = first_line(&volume(cluster, home, data)?.context("its disk is nowhere")?)?;
     ensure!(kept.parse::<u64>()? >= after, "the disk has {kept:?}, and the guest had counted to {after}");
-    cluster.run(NodeId::N1, &["--yes", "system", "revert", name, "early"])?;
+    cluster.run(NodeId::N1, &["--yes", "snapshot", "restore", name, "early"])?;
     let kept: u64 = first_line(&volume(cluster, home, data)?.context("its disk is there")?)?.parse()?;
     ensure!(
         (early..=before + 1).contains(&kept),
@@ -94,7 +94,7 @@ fn goes_on(cluster: &Cluster) -> Result<()> {
     })?;
     wait_for("its snapshots to be known", LIMIT, || {
         cluster
-            .run(NodeId::N2, &["--yes", "system", "revert", name, "before-revert"])
+            .run(NodeId::N2, &["--yes", "snapshot", "restore", name, "before-revert"])
             .map_err(|error| format!("{error:#}"))
     })?;
     let kept: u64 = first_line(&volume(cluster, NodeId::N2, data)?.context("its disk is there")?)?.parse()?;

@@ -63,9 +63,9 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
     let run = |arguments: &[&str]| cluster.run(NodeId::N1, arguments);
     begin_to_count(cluster, name)?;
     let early = last_tick(cluster, NodeId::N1, name)?;
-    run(&["system", "snapshot", name, "early"])?;
+    run(&["snapshot", "create", name, "early"])?;
     let late = last_tick(cluster, NodeId::N1, name)? + 1;
-    run(&["system", "snapshot", name, "deleted"])?;
+    run(&["snapshot", "create", name, "deleted"])?;
     run(&["replica", "sync", "n2/twin"])?;
     let first = wait_for_replica(cluster, "n2/twin", |replica| {
         replica["stats"]["sent_bytes"].as_u64() > Some(INCREMENT_BYTES_MAX)
@@ -126,7 +126,7 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
     run(&["--yes", "system", "stop", "--force", name])?;
     run(&["system", "move", name, "n2"])?;
     wait_for_snapshots(cluster, name, &["early"])?;
-    run(&["--yes", "system", "revert", name, "early"])?;
+    run(&["--yes", "snapshot", "restore", name, "early"])?;
     let kept: u64 = first_line(&file(cluster, NodeId::N2, data)?)?.parse()?;
     ensure!((early..=late).contains(&kept), "its snapshot has {kept}, and was taken between {early} and {late}");
 
@@ -144,11 +144,11 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
 fn never_twice(cluster: &Cluster) -> Result<()> {
     let run = |arguments: &[&str]| cluster.run(NodeId::N1, arguments);
     run(&["system", "create", "once", "--on", "n3", "--disk", "root,size=8MiB", "--autostart"])?;
-    run(&["system", "snapshot", "once", "early"])?;
+    run(&["snapshot", "create", "once", "early"])?;
     run(&["replica", "sync", "n1/once"])?;
     run(&["system", "move", "once", "n2"])?;
     wait_for_snapshots(cluster, "once", &["early"])?;
-    run(&["--yes", "system", "revert", "once", "early"])?;
+    run(&["--yes", "snapshot", "restore", "once", "early"])?;
     run(&["system", "start", "once"])?;
     run(&["volume", "create", "default/once-root", "--size", "1MiB"])?;
     let (directory, mut labels) = (volumes(cluster, NodeId::N2)?, layers(cluster, NodeId::N2, "once-root")?);
@@ -210,13 +210,13 @@ fn at_random(cluster: &Cluster) -> Result<()> {
         match random.below(7) {
             0 | 1 if snapshots.len() < 4 => {
                 snapshots.push(format!("s{round}"));
-                patiently(&["system", "snapshot", name, &format!("s{round}")])?;
+                patiently(&["snapshot", "create", name, &format!("s{round}")])?;
             }
             2 if !snapshots.is_empty() => {
                 patiently(&["--yes", "snapshot", "delete", &format!("{name}/{}", snapshots.remove(0))])?;
             }
             3 if !snapshots.is_empty() => {
-                patiently(&["--yes", "system", "revert", name, snapshots.last().context("there is one")?])?;
+                patiently(&["--yes", "snapshot", "restore", name, snapshots.last().context("there is one")?])?;
                 patiently(&["--yes", "snapshot", "delete", &format!("{name}/before-revert")])?;
             }
             4 => {

@@ -38,13 +38,13 @@ fn goes_on_where_it_stood(world: &World, mut inside: Terminal) -> Result<()> {
     let write = |word: &str| format!("echo {word} | dd of=/dev/vda seek={FREE} conv=notrunc,fsync 2>&-");
     inside.write(format!("\rknown=$((40+2)); {}; echo stood-$known\r", write("then")).as_bytes())?;
     inside.wait_for_text("stood-42", LIMIT)?;
-    world.node.run(&["system", "snapshot", "days", "stood", "--memory"])?;
+    world.node.run(&["snapshot", "create", "days", "stood", "--memory"])?;
     let kept = world.node.json(&["snapshot", "show", "days/stood"])?;
     ensure!(kept["status"]["consistency"] == "memory", "{kept}");
     inside.write(format!("\rknown=no; {}; echo later-$((1+1))\r", write("late")).as_bytes())?;
     inside.wait_for_text("later-2", LIMIT)?;
     world.stop_system("days")?;
-    world.node.run(&["--yes", "system", "revert", "days", "stood"])?;
+    world.node.run(&["--yes", "snapshot", "restore", "days", "stood"])?;
     let read = format!(
         "\recho 3 > /proc/sys/vm/drop_caches; echo $known-$(dd if=/dev/vda skip={FREE} count=1 2>&- | head -c 4)\r"
     );
@@ -74,7 +74,7 @@ fn one_a_day(world: &World) -> Result<()> {
     let mut inside = world.terminal("days")?;
     for day in 1..=DAYS {
         write_day(&mut inside, day)?;
-        world.node.run(&["system", "snapshot", "days", "day"])?;
+        world.node.run(&["snapshot", "create", "days", "day"])?;
         world.node.run(&["--yes", "snapshot", "delete", "days/day"])?;
     }
     read_days(&mut inside, DAYS)?;
@@ -138,7 +138,7 @@ fn killed_merges(world: &World) -> Result<()> {
     let mut snapshot = |name: &str| -> Result<()> {
         day += 1;
         write_day(&mut world.terminal("merges")?, day)?;
-        world.node.run(&["system", "snapshot", "merges", name]).map(drop)
+        world.node.run(&["snapshot", "create", "merges", name]).map(drop)
     };
     let delete = || world.node.run(&["--yes", "snapshot", "delete", "merges/day"]).map(drop);
     (0..KEPT).try_for_each(|number| snapshot(&format!("kept-{number}")))?;

@@ -32,7 +32,7 @@ eventually prints '^sdb +1G +1$' ssh lsblk --nodeps --output name,size,rota
 step "Scattered data in almost as many layers as a disk can have"
 for layer in $(seq 12); do
     ssh "for n in \$(seq 16); do echo $layer | sudo dd of=/dev/sda bs=4k seek=\$((n * 120000000 + $layer * 7000000)) conv=fsync status=none; done"
-    run acpctl system snapshot db layer-$layer
+    run acpctl snapshot create db layer-$layer
 done
 # This fills the memory of the guest with its page cache.
 run ssh 'sudo dd if=/dev/sda of=/dev/null bs=1M count=1200 status=none'
@@ -41,12 +41,12 @@ has_data() { [ "$(ssh "sudo sh -c '$read_layers'")" = "$(seq 12)" ]; }
 run has_data
 
 step "A migration keeps the generation ID and takes a snapshot with memory along. A revert changes the ID"
-run acpctl system snapshot db running --memory
+run acpctl snapshot create db running --memory
 run acpctl system move db n2
 run has_data
 run test "$(du --summarize --block-size 1M lab/n2/state | cut -f 1)" -lt 3000
 run reseeded 0
-run acpctl system revert db running --yes
+run acpctl snapshot restore db running --yes
 eventually reseeded 1
 run has_data
 

@@ -47,7 +47,7 @@ fn values(matches: &ArgMatches, id: &str) -> Vec<OsString> {
 pub(crate) fn slots(root: &Command, matches: &ArgMatches) -> Vec<Slot> {
     let ((command, own), group) = (innermost(root, matches), matches.subcommand_name().unwrap_or_default());
     let (kind, verb) = (group.parse::<Kind>().ok(), command.get_name());
-    let is_of_snapshots = kind == Some(Kind::Snapshot) || matches!(verb, "snapshot" | "revert");
+    let is_of_snapshots = kind == Some(Kind::Snapshot);
     let has_names = COMMANDS.split_whitespace().any(|one| one == group)
         || kind.is_some_and(|kind| kind.is_in_project() || [Kind::Backup, Kind::Replica].contains(&kind));
     let slot = |arg: &clap::Arg| {

@@ -71,7 +71,7 @@ fn all_file_systems(world: &World) -> Result<()> {
     fish.stdin.take().context("its input")?.write_all(DISKS.as_bytes())?;
     let made = fish.wait_with_output()?;
     ensure!(made.status.success(), "guestfish: {}", String::from_utf8_lossy(&made.stderr));
-    run(&["system", "snapshot", "tree", "full"])?;
+    run(&["snapshot", "create", "tree", "full"])?;
     run(&["backup", "create", "files/tree"])?;
 
     let out = world.scratch("restored")?;

@@ -31,11 +31,11 @@ fn changes(world: &World) -> Result<()> {
     Repository::create(world, "ids", &world.scratch("ids")?)?;
     run("system create domain --memory 64MiB --disk root,size=8MiB")?;
     let mut seen = BTreeSet::from([at_next_start("domain")?]);
-    run("system snapshot domain early")?;
+    run("snapshot create domain early")?;
     run("backup create ids/domain")?;
     ensure!(seen.contains(&at_next_start("domain")?), "a restart has changed the ID");
     for (command, name) in [
-        ("--yes system revert domain early", "domain"),
+        ("--yes snapshot restore domain early", "domain"),
         ("--yes backup restore ids/domain", "domain"),
         ("system clone domain cloned", "cloned"),
         ("backup restore ids/domain --as restored", "restored"),

@@ -35,7 +35,7 @@ fn survives(world: &World) -> Result<()> {
     wait_for("the guest to start", BOOT_LIMIT, || {
         points.has_fired("backup.instant.started").then_some(()).ok_or("not yet")
     })?;
-    let refused = world.node.acpctl(&["system", "snapshot", "lost", "early"])?;
+    let refused = world.node.acpctl(&["snapshot", "create", "lost", "early"])?;
     ensure!(refused.stderr.contains("still being restored"), "an incomplete disk was frozen: {refused:?}");
     let unmarked = world.node.acpctl(&["system", "set", "lost", "--unset", "disk.root.restoring"])?;
     ensure!(unmarked.stderr.contains("only the restore changes this"), "{unmarked:?}");
@@ -65,7 +65,7 @@ fn survives(world: &World) -> Result<()> {
     ensure!(points.has_fired("backup.instant.fetched"), "the daemon was not killed after the copy");
     drop((points, inside));
     ensure!(world.show("lost")?.status["pending"].as_array().is_none_or(Vec::is_empty), "a restart is pending");
-    run(&["system", "snapshot", "lost", "complete"])?;
+    run(&["snapshot", "create", "lost", "complete"])?;
     world.stop_system("lost")?;
     run(&["--yes", "system", "set", "lost", "--unset", "disk.huge"])?;
     let disks = nas.present("lost")?;

@@ -31,7 +31,7 @@ fn foreign_disks(world: &World) -> Result<()> {
         writer(&format!("volume upload DIR/{name}.raw default/{name} --format raw"), 0, "")?;
         writer(&format!("system create {name} {IDLE} --disk d,volume={name},mount=/host --start"), 64, FOREIGN)?;
         // A restore would trust the disk.
-        writer(&format!("system snapshot {name} first"), 64, FOREIGN)?;
+        writer(&format!("snapshot create {name} first"), 64, FOREIGN)?;
         writer(&format!("volume trust default/{name}"), 77, "")?;
         bench.run(&format!("volume trust default/{name}"), 0, "")?;
     }
@@ -50,7 +50,7 @@ fn foreign_disks(world: &World) -> Result<()> {
     bench.run("system delete --purge --force copy", 0, "")?;
     writer("system create machine --memory 64MiB --disk d,volume=copy --start", 0, "")?;
     writer("system stop --force machine", 0, "")?;
-    writer("system snapshot machine written", 0, "")?;
+    writer("snapshot create machine written", 0, "")?;
     writer(&format!("system create child {IDLE} --disk d,snapshot=copy@written,mount=/d"), 4, FOREIGN)?;
     writer("system set machine --unset disk.d", 0, "")?;
     writer(&format!("system create again {IDLE} --disk d,volume=copy,mount=/d --start"), 64, FOREIGN)

@@ -47,7 +47,7 @@ a system create scribe --image box --command "sh -c '$program'" --memory 64MiB \
 start scribe
 measure loop
 inside scribe 'echo copied > /b/word'
-a system snapshot scribe copied
+a snapshot create scribe copied
 
 step "it gets layered disks, and a larger one"
 a system set scribe --layered-disks --disk a,size=64MiB
@@ -62,7 +62,7 @@ inside scribe 'busybox dd if=/dev/urandom of=/b/data bs=1M count=48 2>/dev/null'
 sum=$(inside scribe 'busybox md5sum /b/data')
 for name in first second third; do
     inside scribe "echo $name > /b/word"
-    a system snapshot scribe $name
+    a snapshot create scribe $name
 done
 a snapshot delete scribe/second
 ! is_merged || fail "no layer is unused"
@@ -102,7 +102,7 @@ inside scribe 'busybox dd if=/dev/urandom of=/b/large bs=1M count=160 conv=fsync
 
 step "its monitor, the hypervisor and the framework are killed, and it continues"
 kill -9 "$(pid_of 'vmm@.*-disks')" "$(pid_of hypervisor)" "$(pgrep -x acp-framework)"
-wait_for a system snapshot scribe later
+wait_for a snapshot create scribe later
 expect "$(pid_of 'container@.*')" "$container" "process of the container"
 
 step "a stop keeps what was not synced, and leaves nothing"
@@ -121,7 +121,7 @@ expect "$(word scribe)" stopped "word after a stop"
 step "revert to a layer and to a copy, restore, and clone"
 for name in first copied; do
     a system stop --force scribe
-    a system revert scribe $name
+    a snapshot restore scribe $name
     start scribe
     expect "$(word scribe)" $name "word of the snapshot"
 done

@@ -71,13 +71,13 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
     // A container moves while it is off, and the overlay connects it with the others.
     let refused = cluster.acpctl(NodeId::N1, &["system", "move", "fleet-db", "n2"])?;
     ensure!(refused.stderr.contains("acpctl system stop fleet-db"), "{refused:?}");
-    run(NodeId::N1, "system snapshot fleet-db first")?;
+    run(NodeId::N1, "snapshot create fleet-db first")?;
     inside("fleet-db", "echo second > /data/rows")?;
     for line in ["system shutdown fleet-db", "system move fleet-db n2", "system start fleet-db"] {
         run(NodeId::N1, line)?;
     }
     web_reads("second\n")?;
-    run(NodeId::N1, "system revert fleet-db first")?;
+    run(NodeId::N1, "snapshot restore fleet-db first")?;
     web_reads("first\n")?;
 
     run(NodeId::N1, "stack down fleet --volumes")?;

@@ -105,8 +105,8 @@ if [ -n "$dpdk" ]; then
     prints ' 0% packet loss' on n1 ping -c 20 -i 0.3 192.0.2.3 || fail "the guest depends on the network service"
 
     step "a snapshot with memory, and live migrations"
-    a system snapshot fast once --memory
-    a system revert fast once
+    a snapshot create fast once --memory
+    a snapshot restore fast once
     wait_for pings 192.0.2.3
     a snapshot delete fast/once fast/before-revert
     for name in plain fast; do a system move $name n2; done

@@ -72,7 +72,7 @@ a_guest_uses_its_devices() {
     for text in '2 ports, virtio at 02:01.0' 'nvme0n1 had <>' 'sda had <>'; do wait_for guest_says "$text"; done
     pgrep '^vhost-' || fail "vhost-net is not used"
     wait_for prints 'is up at' system log one
-    rejects 'leave out --memory' system snapshot one now --memory
+    rejects 'leave out --memory' snapshot create one now --memory
     wait_for prints unavailable device show $controller
 }
 

@@ -33,7 +33,7 @@ says other 'another system uses it'
 a system delete --purge --force other
 server=$(on n2 'cat /sys/fs/cgroup/*/usb-server@*/cgroup.procs')
 a mapping rename stick other
-a system snapshot cad first
+a snapshot create cad first
 a mapping rename other stick
 a snapshot delete cad/first
 [ "$(on n2 'cat /sys/fs/cgroup/*/usb-server@*/cgroup.procs')" = "$server" ] || fail "the device was unplugged"

@@ -52,7 +52,7 @@ SCRIPT
 a system create scribe --memory 128MiB --disk root,image=demo,pool=ceph --disk data,size=16MiB,pool=ceph --user-data /run/script
 wait_for a system start scribe
 wait_for is_at_least wrote 1
-for name in one two; do a system snapshot scribe $name; done
+for name in one two; do a snapshot create scribe $name; done
 a snapshot delete scribe/one
 inside sh -c 'kill -9 $(cat /sys/fs/cgroup/*/storage-mount@*/cgroup.procs)'
 kill -9 "$(cat "$ceph/mds.pid")"

@@ -131,14 +131,14 @@ fn with_snapshots(world: &World) -> Result<()> {
     let taken = guest.run("system move-disk NAME root NAME").err().context("an existing volume was replaced")?;
     ensure!(format!("{taken:#}").contains("mover/mover-root already exists"), "{taken:#}");
     guest.run(
-        "--yes volume delete --purge NAME/NAME-root; system snapshot NAME early --memory; system move-disk NAME root NAME",
+        "--yes volume delete --purge NAME/NAME-root; snapshot create NAME early --memory; system move-disk NAME root NAME",
     )?;
     ensure!(guest.free_pool()? == "default");
     let events = world.node.json(&["event", "list"])?.to_string();
     ensure!(events.contains("system mover: moved disk root to pool mover"), "no event: {events}");
     let device = LoopDevice::new(&world.scratch("mover")?.join("device"), 2 << 30)?;
     guest.run(&format!("pool create btrfs --driver btrfs --nodes n1 --source {}", device.path))?;
-    guest.run("system snapshot NAME later; system move-disk NAME root btrfs; system move-disk NAME root default")?;
+    guest.run("snapshot create NAME later; system move-disk NAME root btrfs; system move-disk NAME root default")?;
     let (written, status) = (guest.stop_writing()?, world.show("mover")?.status);
     ensure!(status["pid"] == pid && status["reason"] == "" && status["pending"][0].is_null(), "{status}");
 
@@ -153,9 +153,9 @@ fn with_snapshots(world: &World) -> Result<()> {
     kill_process(Pid::from_raw(worker.parse()?).context("the worker has no process")?, Signal::CONT)?;
     ensure!(guest.free_pool()? == "mover");
 
-    guest.run("system snapshot NAME last; --yes system revert NAME early")?;
+    guest.run("snapshot create NAME last; --yes snapshot restore NAME early")?;
     guest.stop_writing()?;
-    guest.run("--yes system stop --force NAME; system move-disk NAME root NAME; --yes system revert NAME last")?;
+    guest.run("--yes system stop --force NAME; system move-disk NAME root NAME; --yes snapshot restore NAME last")?;
     ensure!(guest.free_pool()? == "default");
     guest.run("--yes pool delete btrfs")?;
     guest.reboot_and_delete(written)
@@ -164,7 +164,7 @@ fn with_snapshots(world: &World) -> Result<()> {
 /// Each step of a move fails once, and each process is killed there. The guest keeps running and loses nothing.
 fn with_faults(world: &World) -> Result<()> {
     let guest = Writer::create(world, "shaken")?;
-    guest.run("system snapshot NAME first; system move-disk NAME root NAME")?;
+    guest.run("snapshot create NAME first; system move-disk NAME root NAME")?;
     // Once the snapshot is merged with the copy of the image, all moves have the same number of steps.
     let volumes = objects::pool_dir(world.node.layout(), "shaken")?.join("volumes");
     wait_for("the merge", LIMIT, || {
@@ -192,7 +192,7 @@ fn with_faults(world: &World) -> Result<()> {
         // On a fast host, it would be killed too often within a minute. A restart resets that count.
         guest.run("service restart hypervisor")?;
     }
-    guest.run("system snapshot NAME second; snapshot show NAME/first")?;
+    guest.run("snapshot create NAME second; snapshot show NAME/first")?;
     guest.reboot_and_delete(guest.stop_writing()?)
 }
 
@@ -201,11 +201,11 @@ fn with_namesake(world: &World) -> Result<()> {
     let guest = Writer { world, name: "namesake" };
     guest.run("pool create NAME; system create NAME --image demo --disk spare,size=1MiB --start")?;
     guest.run(
-        "system snapshot NAME then --memory; --yes system stop --force NAME; --yes system set NAME --unset disk.spare",
+        "snapshot create NAME then --memory; --yes system stop --force NAME; --yes system set NAME --unset disk.spare",
     )?;
     guest.run("system set NAME --disk spare,size=1MiB,pool=NAME")?;
     let refused =
-        guest.run("--yes system revert NAME then").err().context("the guest has resumed with another disk")?;
+        guest.run("--yes snapshot restore NAME then").err().context("the guest has resumed with another disk")?;
     ensure!(format!("{refused:#}").contains("does not match the current disks"), "{refused:#}");
     guest
         .run("--yes system delete --purge NAME; --yes volume delete --purge default/NAME-spare; --yes pool delete NAME")

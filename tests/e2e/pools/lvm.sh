@@ -86,7 +86,7 @@ a system create scribe --memory 128MiB --disk root,image=demo,pool=vms --disk da
 wait_for a system start scribe
 wait_for guest_says waiting
 a system move-disk scribe data vms
-for name in one two; do a system snapshot scribe $name; done
+for name in one two; do a snapshot create scribe $name; done
 a snapshot delete scribe/one
 a system clone scribe twin
 a system delete --purge twin

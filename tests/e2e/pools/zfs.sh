@@ -91,19 +91,19 @@ echo "scribe: found <$found>"
 SCRIPT
 a system create scribe --memory 128MiB --disk root,image=demo,pool=vms --disk data,size=128MiB,pool=vms --user-data /run/script
 boots ''
-a system snapshot scribe once
+a snapshot create scribe once
 kill -9 $(cat /sys/fs/cgroup/*/storage-mount@*/cgroup.procs)
 zpool offline tank "$left"
 a system stop --force scribe
 boots x
 a system stop --force scribe
-a system revert scribe once
+a snapshot restore scribe once
 wait_for a system start scribe
 wait_for sh -c '[ "$(acpctl logs scribe | grep -c "found <x>")" = 2 ]'
 
 step "a disk in use grows, is merged and cloned, and has no second writer"
 a system set scribe --disk data,size=160MiB
-for name in two three; do a system snapshot scribe $name; done
+for name in two three; do a snapshot create scribe $name; done
 a snapshot delete scribe/two
 prints 'scribe' volume expand vms/scribe-data --size 1GiB && prints 160MiB volume show vms/scribe-data || fail "a disk in use was changed"
 a system clone scribe twin

@@ -146,7 +146,7 @@ fn disc_and_cloud(world: &World) -> Result<()> {
         ensure!(console.contains(word), "cloud-init did not get {word}: {console}");
     }
     is_shared(world, "from-told")?;
-    let said = world.refused(&["system", "snapshot", "told", "now", "--memory"], 4)?;
+    let said = world.refused(&["snapshot", "create", "told", "now", "--memory"], 4)?;
     ensure!(said.contains("leave out --memory"), "memory of a guest with shares: {said:?}");
     world.node.run(&["--yes", "system", "delete", "--purge", "--force", "told"])?;
     world.node.run(&["--yes", "share", "delete", "docs", "small", "fixed"]).map(drop)
@@ -208,7 +208,7 @@ fn debian(world: &World) -> Result<()> {
     is_shared(world, "from-debian")?;
     let boot = wait("its boot", "cat /proc/sys/kernel/random/boot_id")?;
     wait("its agent", "systemctl is-active qemu-guest-agent")?;
-    world.node.run(&["system", "snapshot", "deb", "still"])?;
+    world.node.run(&["snapshot", "create", "deb", "still"])?;
     let kept = world.node.json(&["snapshot", "show", "deb/still"])?;
     ensure!(kept["status"]["consistency"] == "files", "its file systems were not kept still: {kept}");
     wait("its file systems to take writes again", "touch written && sync written")?;

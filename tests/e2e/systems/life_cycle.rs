@@ -111,7 +111,7 @@ fn changes(world: &World) -> Result<()> {
     inside.wait_for_text("has-2", LIMIT)?;
     inside.write(b"echo first | dd of=/dev/vdc conv=fsync 2>&-; echo wrote-$((1+1))\r")?;
     inside.wait_for_text("wrote-2", LIMIT)?;
-    world.node.run(&["system", "snapshot", "parts", "before", "--keep", "7d"])?;
+    world.node.run(&["snapshot", "create", "parts", "before", "--keep", "7d"])?;
     inside.write(b"echo later | dd of=/dev/vdc conv=fsync 2>&-; echo wrote-$((2+1))\r")?;
     inside.wait_for_text("wrote-3", LIMIT)?;
     set(&["--unset", "nic.second"])?;
@@ -133,10 +133,10 @@ fn changes(world: &World) -> Result<()> {
     let line = process::command_line(i32::try_from(status["pid"].as_i64().context("it has a process")?)?);
     ensure!(line.contains("size=320M") && line.contains("serial=data"), "{line}");
 
-    let running = world.refused(&["--yes", "system", "revert", "parts", "before"], 4)?;
+    let running = world.refused(&["--yes", "snapshot", "restore", "parts", "before"], 4)?;
     ensure!(running.contains("stop it first"), "unexpected output: {running:?}");
     world.stop_system("parts")?;
-    world.node.run(&["--yes", "system", "revert", "parts", "before"])?;
+    world.node.run(&["--yes", "snapshot", "restore", "parts", "before"])?;
     world.start_system("parts")?;
     world.wait_greeting("parts", 3)?;
     let mut inside = world.terminal("parts")?;

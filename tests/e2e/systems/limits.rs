@@ -73,7 +73,7 @@ fn many_layers(world: &World) -> Result<()> {
     let top = String::from_utf8(found)?;
     for round in 1..=12 {
         write_into_every_table(Path::new(top.trim()), round)?;
-        run(&format!("system snapshot deep s{round}"))?;
+        run(&format!("snapshot create deep s{round}"))?;
     }
     world.start_system("deep")?;
     let pid = world.show("deep")?.status["pid"].take();

@@ -25,10 +25,8 @@ const OF_KIND: &[(&str, &str, &[&str])] = &[
     ("system", "resume", &["unpause"]),
     ("system", "move", &["migrate"]),
     ("system", "cp", &["copy"]),
-    ("system", "revert", &["restore"]),
     ("snapshot", "restore", &["revert", "rollback"]),
     ("trash", "purge", &["empty"]),
-    ("image", "search", &["catalogue"]),
     ("system", "console", &["attach", "terminal"]),
     ("node", "drain", &["evacuate"]),
     ("node", "undrain", &["uncordon"]),
@@ -116,7 +114,7 @@ pub(crate) fn instead_of(word: &str) -> Option<String> {
     let has = |group: &&Command| group.find_subcommand(word).is_some();
     // Prefer the command for systems, which most users mean.
     let group = command.find_subcommand("system").filter(has).or_else(|| command.get_subcommands().find(has))?;
-    let verb = group.find_subcommand(word).filter(|verb| !is_destructive(verb.get_name()) && !verb.is_hide_set())?;
+    let verb = group.find_subcommand(word).filter(|verb| !is_destructive(verb.get_name()))?;
     Some(format!("acpctl {} {}", group.get_name(), verb.get_name()))
 }
 

@@ -14,7 +14,7 @@ const WRITTEN: [(&str, &[&str]); 11] = [
     ("backup", &["test"]),
     ("image", &["build", "import", "prune", "publish"]),
     ("node", &["undrain"]),
-    ("system", &["clone", "move", "rebuild", "revert", "snapshot", "stop", "update"]),
+    ("system", &["clone", "move", "rebuild", "stop", "update"]),
     ("upgrade", &["abort", "pause", "resume", "rollback", "skip"]),
     ("user", &["reset"]),
     ("volume", &["clone", "copy"]),

@@ -5,10 +5,7 @@ use std::path::PathBuf;
 use acp_base::Name;
 use clap::{Args, Subcommand};
 
-use super::{
-    ExportArgs, ImportArgs, NamesArg, SnapshotCreateArgs, SnapshotRestoreArgs, Span, SshArgs, StopArgs, TunnelArgs,
-    Wait,
-};
+use super::{ExportArgs, ImportArgs, NamesArg, Span, SshArgs, StopArgs, TunnelArgs, Wait};
 
 /// Arguments of `system update`.
 #[derive(Clone, Debug, Args)]
@@ -46,12 +43,6 @@ pub enum SystemVerb {
     Tunnel(TunnelArgs),
     /// Write a system with its disks to a file; it can run meanwhile
     Export(ExportArgs),
-    /// Same as `acpctl snapshot create`
-    #[command(hide = true)]
-    Snapshot(SnapshotCreateArgs),
-    /// Same as `acpctl snapshot restore`
-    #[command(hide = true)]
-    Revert(SnapshotRestoreArgs),
     /// Move a system to another node, with its disks; a running guest keeps running (live migration)
     Move {
         /// The system

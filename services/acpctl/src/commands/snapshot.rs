@@ -132,7 +132,7 @@ pub(super) async fn of_system(session: &Session, system: &Name) -> Result<Vec<Sn
     Ok(all)
 }
 
-pub(super) async fn create(
+async fn create(
     session: &mut Session,
     SnapshotCreateArgs { name, keep, memory }: SnapshotCreateArgs,
 ) -> Result<u8, Failure> {
@@ -164,7 +164,7 @@ pub(super) async fn create(
     session.out.done(&done, &request).map(|()| crate::DONE)
 }
 
-pub(super) async fn restore(
+async fn restore(
     session: &mut Session,
     SnapshotRestoreArgs { name, disk, no_memory, wait }: SnapshotRestoreArgs,
 ) -> Result<u8, Failure> {

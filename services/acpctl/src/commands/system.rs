@@ -100,8 +100,6 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
             calls.conditions = conditions;
             method::run(session, calls).await
         }
-        SystemVerb::Snapshot(args) => super::snapshot::create(session, args).await,
-        SystemVerb::Revert(args) => super::snapshot::restore(session, args).await,
         SystemVerb::Shell { name } => guest::shell(session, &name).await,
         SystemVerb::Ssh(args) => guest::ssh::run(session, args).await,
         SystemVerb::Tunnel(args) => guest::tunnel::run(session, args).await,

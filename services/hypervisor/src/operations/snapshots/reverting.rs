@@ -59,8 +59,8 @@ impl DiskChains {
         // The saved machine only has the names of the volumes, and another pool can have a volume of the same name.
         if memory.is_some() && back.len() < self.disks.len() {
             return Err(Failure::precondition(format!(
-                "the memory in {name}/{snapshot} does not match the current disks; to revert only the disks: acpctl system \
-                 revert {name} {snapshot} --no-memory",
+                "the memory in {name}/{snapshot} does not match the current disks; to revert only the disks: acpctl snapshot \
+                 restore {name} {snapshot} --no-memory",
                 name = self.name
             )));
         }
