@@ -152,38 +152,6 @@ fn every_public_change_has_a_plan_or_a_reason() {
     assert!(found == listed, "these differ: {:?}", found.symmetric_difference(&listed));
 }
 
-/// Names that fields, values, types and methods had before they got the usual terms.
-const FORMER_NAMES: &str = "why trouble troubles clashes about what here blame of only begun_ms is_cut goes stays stops loses \
-    back untouched does with when told told_end gone_ms largest judged standing heard_ms hub_heard_ms unheard behind \
-    asked_ms unsaid withheld place serves way way_for_ms hears is_heard is_whole heard_slots heard_bytes dialled \
-    conversations how holds reached made made_ms made_for made_from promised_bytes places effort back_to in_pieces \
-    lacks_files takes gives taken is_taken taken_total given_total alive_s silent_s coming is_coming gone ending is_kept \
-    kept was resting left_version came went by_hand with_node put_back everybody circumstances unanswered newcomer \
-    horizon apart together cloud stop_s leftover_in ended_turn Trouble Judgement GiveSystem KeepSystem CarryPart \
-    CarryFirmware Line Found NoteReplica";
-
-#[test]
-fn no_interface_has_a_former_name() {
-    let former: BTreeSet<&str> = FORMER_NAMES.split_whitespace().collect();
-    let is_former = |word: &&str| former.contains(word);
-    let mut found = Vec::new();
-    for interface in acp_wire_api::all() {
-        let definition = interface.to_idl();
-        let code = definition.lines().map(|line| line.split('#').next().unwrap_or_default());
-        let words = code.flat_map(|line| line.split(|letter: char| !letter.is_alphanumeric() && letter != '_'));
-        found.extend(words.filter(is_former).map(|word| format!("{}: {word}", interface.name)));
-    }
-    // The document has one key or value on each line. Texts have spaces, and examples are no names.
-    let document = include_str!("../../services/webapi/ui/openapi.json");
-    let words = document.lines().flat_map(|line| line.split('"').skip(1).step_by(2));
-    found.extend(words.filter(is_former).map(|word| format!("OpenAPI: {word}")));
-    // This is the state of a QEMU that has ended.
-    found.retain(|word| word != "acp.vmm: gone");
-    found.sort();
-    found.dedup();
-    assert!(found.is_empty(), "{found:?}");
-}
-
 #[test]
 fn the_page_of_interfaces_is_up_to_date() {
     let mut text = String::from(

@@ -50,7 +50,7 @@ pub(crate) fn is_of_earlier_epoch(one: &Directory, other: &Directory) -> bool {
     epoch_number(&one.epoch) < epoch_number(&other.epoch)
 }
 
-/// Returns the number of an epoch in the form `<number>-<id>`. Older versions had no epochs, which counts as 0.
+/// Returns the number of an epoch in the form `<number>-<id>`. Any other text counts as 0, which precedes all epochs.
 fn epoch_number(epoch: &str) -> u64 {
     epoch.split_once('-').and_then(|(number, _id)| number.parse().ok()).unwrap_or(0)
 }

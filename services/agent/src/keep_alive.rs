@@ -1,11 +1,10 @@
 //! Sends keep-alives to the hub of this node's session, so often that a silence is meaningful.
 //!
-//! Not part of this module: the session itself (`hub_session.rs`). A hub of an older version that does not support
-//! keep-alives receives no more of them, and ignores silences.
+//! Not part of this module: the session itself (`hub_session.rs`).
 
 use std::{sync::Arc, time::Duration};
 
-use acp_base::{Code, Failure};
+use acp_base::Failure;
 use acp_io_daemon::every;
 use acp_wire_api::{
     Empty,
@@ -29,9 +28,6 @@ pub(crate) async fn run(node: &Node, member: &Arc<Member>, with: hub::Member) ->
             Err(failure) => failure,
         };
         tracing::debug!(controller = %with.name, reason = %failure, "cannot send keep-alives to a controller");
-        if failure.code == Code::Unimplemented {
-            std::future::pending::<()>().await;
-        }
         dial::pause(PAUSE_MIN).await;
     }
 }

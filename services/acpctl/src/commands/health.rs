@@ -52,9 +52,8 @@ pub(super) async fn run(session: &mut Session, args: HealthArgs) -> Result<u8, F
         asked => asked?,
     };
     if session.out.is_for_people() {
-        // Calculate ages with the monitor's clock. Monitors of earlier versions do not report it.
-        let now = if score.at_ms == 0 { now_ms() } else { score.at_ms };
-        session.out.writer().text(&render(&score, now))?;
+        // Calculate ages with the monitor's clock.
+        session.out.writer().text(&render(&score, score.at_ms))?;
     } else {
         session.out.object(&to_value(&score)?)?;
     }

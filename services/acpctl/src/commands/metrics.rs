@@ -90,16 +90,13 @@ async fn targets(session: &Session) -> Result<Vec<Target>, Failure> {
     let ask = async |member: &Member| {
         let node = session.acp().on(Some(&member.name)).timeout(NODE_LIMIT);
         let endpoint = node.call::<GetEndpoint>("webapi", Empty {}).await?;
-        if endpoint.chain.is_empty() {
-            return Err(Failure::precondition("it has an older version of ACP"));
-        }
         // A node that is in no cluster has no address.
         let address = match (member.address.parse::<SocketAddr>(), session.server()) {
             (Ok(address), _) => SocketAddr::new(address.ip(), endpoint.port).to_string(),
             (Err(_), Some(server)) => server,
             (Err(_), None) => SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), endpoint.port).to_string(),
         };
-        Ok(Target { node: member.name.clone(), address, endpoint })
+        Ok::<_, Failure>(Target { node: member.name.clone(), address, endpoint })
     };
     let mut targets = Vec::new();
     for (member, answer) in members.iter().zip(join_all(members.iter().map(ask)).await) {

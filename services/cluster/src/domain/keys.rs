@@ -20,7 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// reported that they have it.
 const LOOK_OFTEN: Duration = Duration::from_millis(500);
 
-/// Pause after a failed attempt. Hubs of an earlier version provide no keys.
+/// Pause after a failed attempt.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Minimum pause between two attempts, so that datagrams from outside cannot make this node ask more often.

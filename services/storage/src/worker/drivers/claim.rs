@@ -30,15 +30,18 @@ pub(crate) fn label(node: Uid) -> String {
     format!("{LABEL}{node}")
 }
 
-/// Checks that this node may use a file system. Pools from earlier versions have no node in their label.
-pub(crate) fn check_label(device: &str, found: &str, node: Uid, allows_unlabelled: bool) -> Result<(), WorkerError> {
+/// Returns whether a label assigns its file system to a node.
+pub(crate) fn is_assigned(label: &str) -> bool {
+    label.starts_with(LABEL)
+}
+
+/// Checks that the label of a file system names this node.
+pub(crate) fn check_label(device: &str, found: &str, node: Uid) -> Result<(), WorkerError> {
     let own = label(node);
-    let problem = match found.strip_prefix(LABEL) {
-        _ if found == own => return Ok(()),
-        None if allows_unlabelled => return Ok(()),
-        None => "is not assigned to a node",
-        Some(_) => "belongs to another node",
-    };
+    if found == own {
+        return Ok(());
+    }
+    let problem = if is_assigned(found) { "belongs to another node" } else { "is not assigned to a node" };
     Err(WorkerError::Mount(format!(
         "{device} {problem}, and nodes cannot share btrfs: remove this node from the pool's --nodes, or, if no other \
          host has it mounted, run: btrfs filesystem label {device} {own}"
@@ -99,7 +102,7 @@ mod tests {
                 assert_ne!(nodes.map(|node| node.join().expect("ends")), [true, true]);
             });
         }
-        let mounts = |found: &str| [false, true].map(|is_old| check_label(device, found, uid(1), is_old).is_ok());
-        assert_eq!([&label(uid(1)), &label(uid(2)), "data"].map(mounts), [[true; 2], [false; 2], [false, true]]);
+        let mounts = |found: &str| check_label(device, found, uid(1)).is_ok();
+        assert_eq!([&label(uid(1)), &label(uid(2)), "data"].map(mounts), [true, false, false]);
     }
 }

@@ -97,7 +97,7 @@ fn btrfs(pool: &Pool, node: Option<Uid>) -> Result<OwnedFd, WorkerError> {
         None => prepare(&source, pool.uid, node).map(|()| source.to_string())?,
     };
     let label = probe(&["--probe", "--output=value", "--match-tag=LABEL", &device])?.unwrap_or_default();
-    claim::check_label(&device, &label, node, pool.is_prepared)?;
+    claim::check_label(&device, &label, node)?;
     let failed = |errno: Errno| WorkerError::Mount(format!("{device} cannot be mounted: {errno}"));
     let root = acp_io_linux::mount::attach("btrfs", &[("source", &device)]).map_err(failed)?;
     without_copy_on_write(own_directory(&root, &device, failed)?).map_err(failed)
@@ -127,7 +127,9 @@ fn prepare(device: &str, pool: Uid, node: Uid) -> Result<(), WorkerError> {
     };
     let value = |key: &str| found.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     // The advice to erase the device would destroy the pool of another node.
-    claim::check_label(device, value("LABEL").unwrap_or_default(), node, true)?;
+    if let Some(label) = value("LABEL").filter(|label| claim::is_assigned(label)) {
+        claim::check_label(device, label, node)?;
+    }
     let what = match (value("TYPE"), value("PTTYPE")) {
         (Some(kind), _) => kind.to_owned(),
         (None, Some(table)) => format!("partitions ({table})"),
