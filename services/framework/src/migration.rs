@@ -158,8 +158,8 @@ impl Migration {
             if let Err(error) = leftovers::convert_catalogue(config, &self.old) {
                 tracing::error!(%error, "cannot convert the catalogue of images; the next import names its old keys");
             }
-            if let Err(error) = leftovers::move_uploads(&self.state, &self.old) {
-                tracing::warn!(%error, "cannot move the uploads of format 1 to the copy of its state");
+            if let Err(error) = leftovers::clear_away(&self.state, &self.old) {
+                tracing::warn!(%error, "cannot clear away uploads and unpacked images of format 1");
             }
             let later = (2_u32..).map(|number| format!("{KEPT}.{number}"));
             let mut paths = std::iter::once(KEPT.to_owned()).chain(later).map(|name| self.state.join(name));

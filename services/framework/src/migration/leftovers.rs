@@ -2,8 +2,10 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path};
 
-use acp_core_formats::one::{catalogue, state::UPLOADS};
+use acp_core_formats::one::{catalogue, state};
 use acp_io_failpoint::point;
+
+use super::tree::{self, at};
 
 /// Directory in the copy of the old state for the configuration files that were changed.
 const CONFIGURATION: &str = "etc";
@@ -25,10 +27,17 @@ pub(super) fn convert_catalogue(config: &Path, kept: &Path) -> io::Result<()> {
     Ok(point("framework.migration.catalogue-converted")?)
 }
 
-/// Moves the uploads to `kept`, because no daemon would delete them any more.
-pub(super) fn move_uploads(state: &Path, kept: &Path) -> io::Result<()> {
-    match fs::rename(state.join(UPLOADS), kept.join(UPLOADS)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        moved => moved,
+/// Clears away the large files that no daemon would delete any more. Uploads move to `kept`. Unpacked images are a cache.
+pub(super) fn clear_away(state: &Path, kept: &Path) -> io::Result<()> {
+    let uploads = state.join(state::UPLOADS);
+    if uploads.exists() {
+        fs::rename(&uploads, kept.join(state::UPLOADS)).map_err(at(&uploads))?;
     }
+    for entry in fs::read_dir(state.join(state::UNPACKED_IMAGES)).into_iter().flatten() {
+        let entry = entry?;
+        if state::is_unpacked_image(&entry.file_name().to_string_lossy()) {
+            tree::remove(&entry.path())?;
+        }
+    }
+    Ok(())
 }

@@ -34,7 +34,7 @@ const OLD: [(&str, &str); 11] = [
     ("storage/pools/7/volumes/web.qcow2", "disk"),
     ("storage/prepared/7", ""),
     ("backup/uploads/box", "upload"),
-    ("containers/9/written/rows", "rows"),
+    ("containers/images/1f-2e-3d/image.json", "{}"),
 ];
 
 /// Content, owner and mode of files, by their paths.
@@ -122,9 +122,8 @@ async fn format_1_is_converted_with_its_owners_and_kept_without_its_disks() {
     assert_eq!(file("telemetry/progress.json"), Some((r#"{"pipelines":{"a":{"accepted":8}}}"#, OWNER, 0o640)));
     assert_eq!(file("storage/pools/7/volumes/web.qcow2"), Some(("disk", OWNER, 0o640)));
     assert_eq!(file("storage/prepared/7"), Some(("format 1\n", OWNER, 0o640)));
-    assert_eq!(file("containers/9/written/rows"), Some(("rows", OWNER, 0o640)));
     assert_eq!(file("telemetry/queue/0"), Some(("message", OWNER, 0o640)));
-    for gone in ["hypervisor/accelerator.json", "backup/uploads", "migration"] {
+    for gone in ["hypervisor/accelerator.json", "backup/uploads", "containers/images/1f-2e-3d", "migration"] {
         assert!(!node.path("state").join(gone).exists(), "{gone}");
     }
     assert_eq!(catalogue, "# ours\n[a]\ndescription = 'x'\n");

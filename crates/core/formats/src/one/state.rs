@@ -39,6 +39,9 @@ pub const DISKS: &[&str] =
 /// Uploads for imports. They have ended: format 1 deleted them after a day, and the orchestrator has its own.
 pub const UPLOADS: &str = "backup/uploads";
 
+/// Directory with the unpacked images of containers. Podman's store is now in the same place.
+pub const UNPACKED_IMAGES: &str = "containers/images";
+
 /// Time series of the monitor.
 pub const HISTORY: &str = "monitor/series.sqlite";
 
@@ -56,6 +59,12 @@ pub fn format(assignment: Option<&[u8]>, exists: impl Fn(&str) -> bool) -> Forma
     if has_old_assignment || has_old_daemons { Format::One } else { Format::Two }
 }
 
+/// Returns whether an entry of [`UNPACKED_IMAGES`] is an image of format 1, which is named after the inode and the time of its archive.
+pub fn is_unpacked_image(name: &str) -> bool {
+    let is_number = |part: &str| u64::from_str_radix(part, 16).is_ok();
+    name == ".half" || name.split('-').count() == 3 && name.split('-').all(is_number)
+}
+
 /// Returns the new name of a field in the time series of an object, if it has changed.
 pub fn history_field(object: &str, field: &str) -> Option<&'static str> {
     // Only pools and networks have a node in their key. Users choose the fields of sources.
@@ -65,6 +74,12 @@ pub fn history_field(object: &str, field: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_store_of_podman_is_no_unpacked_image() {
+        let names = ["1f-65a1b2c3-0", ".half", "ready", "overlay-layers", "overlay", "db.sql"];
+        assert_eq!(names.map(is_unpacked_image), [true, true, false, false, false, false]);
+    }
 
     #[test]
     fn unmarked_directories_are_told_apart_by_their_content() {
