@@ -114,7 +114,7 @@ impl Records {
     /// Returns the copies of mirrors on this node. Unreadable records are ignored.
     pub(crate) fn mirrors(&self) -> Vec<CopyRecord> {
         let entries = fs::read_dir(&self.0.mirrors).into_iter().flatten().flatten();
-        entries.filter_map(|entry| serde_json::from_slice(&fs::read(entry.path()).ok()?).ok()).collect()
+        entries.filter_map(|entry| read(&entry.path())).collect()
     }
 
     pub(crate) fn set_mirror(&self, record: &CopyRecord) -> io::Result<()> {
@@ -130,7 +130,7 @@ impl Records {
         let Ok(entries) = fs::read_dir(&self.0.users) else { return BTreeMap::new() };
         let user = |entry: fs::DirEntry| {
             let volume = entry.file_name().to_string_lossy().parse().ok()?;
-            Some((volume, serde_json::from_slice(&fs::read(entry.path()).ok()?).ok()?))
+            Some((volume, read(&entry.path())?))
         };
         entries.flatten().filter_map(user).collect()
     }
@@ -195,6 +195,12 @@ fn remove_unfinished(directory: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Reads a JSON record, and logs one that cannot be used.
+fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Option<T> {
+    let record = fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+    record.inspect_err(|error| tracing::error!(file = %path.display(), %error, "ignoring an unreadable record")).ok()
 }
 
 /// Writes a record durably. After an error, it may exist or not.
