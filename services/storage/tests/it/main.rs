@@ -1,6 +1,7 @@
 //! The storage service inside one process: real directories, real `qemu-img`, `curl` and QEMU, fake peers.
 
 mod attacks;
+mod block_mark;
 mod btrfs;
 mod covered;
 mod daemon;
