@@ -49,9 +49,13 @@ impl serde::Serialize for Bytes<'_> {
 
 /// Returns the log of a node with these systems. Without a ruling, its entries have the same bytes in all formats.
 fn rows(systems: impl Iterator<Item = String>) -> Vec<Row> {
+    rows_with_pool(json!({}), systems)
+}
+
+fn rows_with_pool(pool: Value, systems: impl Iterator<Item = String>) -> Vec<Row> {
     let system = json!({ "node": "n1", "firmware": "uefi", "disks": { "root": { "size_bytes": 1 << 30 } }, "nics": { "lan": {} } });
     let objects: [(Kind, String, Value); 2] =
-        [(Kind::Pool, "default".into(), json!({})), (Kind::Network, "lan".into(), json!({ "address": "10.0.0.1/16" }))];
+        [(Kind::Pool, "default".into(), pool), (Kind::Network, "lan".into(), json!({ "address": "10.0.0.1/16" }))];
     let objects = objects.into_iter().chain(systems.map(|name| (Kind::System, name, system.clone()))).zip(10..);
     let creations = objects.map(|((kind, name, spec), uid)| Action::Create {
         kind,
@@ -97,6 +101,16 @@ fn read(state: &Path) -> [State; 2] {
     assert!(snapshot.at == recovered.last && hub.committed().is_empty() && hub.tail().is_empty());
     let (_layout, image, ..): (u32, &[u8], Hash, [u8; 0]) = rmp_serde::from_slice(hub.image()).unwrap();
     [&snapshot.bytes, image].map(|bytes| State::restore(bytes).unwrap())
+}
+
+#[test]
+fn a_pool_on_a_san_or_on_rbd_is_refused_with_the_step() {
+    for (driver, source) in [("lvm", "wwn-0x6001405a"), ("rbd", "disks")] {
+        let rows = rows_with_pool(json!({ "driver": driver, "source": source, "nodes": ["n1"] }), std::iter::empty());
+        let refusal = convert(write(&rows, rows.len()).path()).expect_err(driver);
+        assert_eq!(refusal.code, Code::FailedPrecondition);
+        assert!(refusal.message.contains("pool default") && refusal.message.contains("move its disks"), "{refusal}");
+    }
 }
 
 #[test]
