@@ -63,6 +63,7 @@ mod pools;
 mod procedures;
 mod quick_start;
 mod quorum;
+mod releases;
 mod replicas;
 mod security;
 mod snapshots;

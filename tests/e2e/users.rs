@@ -2,7 +2,7 @@
 
 mod certified;
 mod cluster;
-mod laptop;
+pub(crate) mod laptop;
 mod provider;
 mod writer;
 

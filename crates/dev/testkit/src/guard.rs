@@ -73,6 +73,11 @@ pub fn use_packages(layout: &Layout, tree: &Path) -> Result<()> {
     std::os::unix::fs::symlink(tree, &link).with_context(|| format!("cannot create {}", link.display()))
 }
 
+/// Returns the directory that a node sees as `/srv`, if it exists. Stored sites have their pools and repositories there.
+pub fn site_dir(layout: &Layout) -> PathBuf {
+    layout.dir().join("site")
+}
+
 /// Template that gives a node a systemd-networkd of its own.
 const HOST_NETWORK: &str = r#"
 [template.host-network]
@@ -132,6 +137,9 @@ fn spawn(layout: &Layout, options: &Options) -> Result<Identity> {
     let start = || {
         if let Ok(tree) = fs::read_link(layout.dir().join(OTHER_PROGRAMS)) {
             view::replace_programs(&tree)?;
+        }
+        if site_dir(layout).exists() {
+            view::show_site(&site_dir(layout))?;
         }
         let book = book(layout);
         let paths: Vec<&Path> = [layout.dir(), layout.bin()].into_iter().chain(book.as_deref()).collect();

@@ -79,6 +79,15 @@ pub(crate) fn replace_programs(tree: &Path) -> Result<()> {
         .with_context(|| format!("cannot use the programs in {}", tree.display()))
 }
 
+/// Lets this thread, and the processes that it starts, see a stored site as `/srv`. They also get their own `/dev/shm`,
+/// because libfaketime, which gives them the time of the site, leaves files there.
+pub(crate) fn show_site(site: &Path) -> Result<()> {
+    detach()?;
+    let nothing = None::<&str>;
+    mount(Some(site), "/srv", nothing, MsFlags::MS_BIND, nothing).context("cannot show the site as /srv")?;
+    mount(Some("tmpfs"), "/dev/shm", Some("tmpfs"), MsFlags::empty(), nothing).context("cannot cover /dev/shm")
+}
+
 /// Creates a mount namespace for this thread. The host does not see its mounts.
 fn detach() -> Result<()> {
     unshare(CloneFlags::CLONE_NEWNS).context("cannot make a mount namespace")?;
