@@ -33,7 +33,7 @@ pub(crate) async fn bring_up(store: &Store, recovered: &RecoveredState) -> Resul
     Ok(state)
 }
 
-/// Returns the identity of this node: from its record, otherwise from the store (older versions had no record),
+/// Returns the identity of this node: from its record, otherwise from the store (if the record was lost),
 /// otherwise a new one. Fails if the framework uses a name that neither the record, the cluster nor the log knows,
 /// because then the database belongs to another node.
 pub(crate) async fn identify(

@@ -163,9 +163,8 @@ impl State {
 
     /// Handles a repeated request of the first node: the reply was lost, or the node was interrupted.
     fn init_again(&mut self, known: &Name, asked: &Name, node: NewNode) -> Result<Outcome, Rejection> {
-        let made_by = self.founded.as_ref().and_then(|founded| founded.first);
-        let is_first = |member: &&Member| made_by.map_or(member.token.is_none(), |first| first == node.uid);
-        let first = self.member_again(&node).filter(is_first);
+        let is_first = self.founded.as_ref().is_some_and(|founded| founded.first == node.uid);
+        let first = self.member_again(&node).filter(|_| is_first);
         let Some(member) = first.filter(|_| known == asked) else {
             return Err(Rejection::Founded { name: known.clone() });
         };

@@ -30,8 +30,7 @@ impl State {
     fn decide(&mut self, command: Command, now_ms: u64) -> Result<Outcome, Rejection> {
         match command {
             Command::Init { cluster, name, authority, node } => {
-                let first = Some(node.uid);
-                self.init(ClusterIdentity { uid: cluster, name, authority, first }, node, now_ms)
+                self.init(ClusterIdentity { uid: cluster, name, authority, first: node.uid }, node, now_ms)
             }
             Command::Join { token, node } => self.join(&token, node, now_ms),
             Command::Ask { request, node, wait_ms } => self.ask(request, node, wait_ms, now_ms),

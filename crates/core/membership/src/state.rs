@@ -73,9 +73,8 @@ pub struct ClusterIdentity {
     pub name: Name,
     /// Certificate of the certificate authority: DER in hexadecimal digits.
     pub authority: String,
-    /// ID of the first node. Absent in old clusters; there it is the member that joined without a token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub first: Option<Uid>,
+    /// ID of the first node.
+    pub first: Uid,
 }
 
 /// A member of the cluster.

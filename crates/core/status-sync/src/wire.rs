@@ -154,13 +154,13 @@ pub struct Digest {
     /// Reporters, and the time since their last heartbeats.
     #[serde(rename = "r", deserialize_with = "blob::few")]
     pub reporters: Vec<ReporterHeartbeat>,
-    /// Position of the status slots alone, for other domains. Absent in messages of older versions and of relays.
+    /// Position of the status slots alone, for other domains. Absent in messages of relays.
     #[serde(rename = "m", default, skip_serializing_if = "Option::is_none")]
     pub status: Option<Status>,
 }
 
 impl Digest {
-    /// Returns the digest for other domains, which only covers status slots. `None` for digests of older versions.
+    /// Returns the digest for other domains, which only covers status slots. `None` for the digest of a relay.
     pub fn abroad(&self) -> Option<Self> {
         let Status { newest, slots } = self.status?;
         Some(Self { newest, horizon: self.horizon.min(newest), slots, status: None, ..self.clone() })

@@ -106,7 +106,7 @@ fn a_field_in_the_wrong_section_is_refused_with_its_path() {
         (json!({"firmware": "uefi"}), "firmware: the path of this field is vm.firmware"),
         (json!({"vm": {"env": {}}}), "vm.env: the path of this field is container.env"),
         (json!({"vm": {"cpus": 2}}), "vm.cpus: the path of this field is cpus"),
-        (json!({"apart": "a"}), "apart: the path of this field is placement.anti_affinity"),
+        (json!({"affinity": "a"}), "affinity: the path of this field is placement.affinity"),
         (
             json!({"container": {"check": "true"}}),
             "container.check: the path of this field is container.health_check.probe",
