@@ -4,7 +4,7 @@
 //! than the reader supports, the error contains the file and a remedy. [`write()`] and [`replace()`] replace a file as a
 //! whole.
 //!
-//! Unknown fields are ignored, so a new optional field needs no new format version.
+//! Unknown fields are logged and ignored, so a new optional field needs no new format version.
 //!
 //! **Invariant**: a rejected file is not used, moved or overwritten.
 
@@ -121,7 +121,20 @@ pub fn read<T: DeserializeOwned>(path: &Path, known: u64) -> Result<Option<T>, R
     if found > known {
         return Err(RecordError::Newer { path: path.to_owned(), found, known });
     }
-    acp_base::lenient::read(&content).map(Some).map_err(damaged)
+    let record = acp_base::lenient::read(&content).map_err(damaged)?;
+    let fields = unknown_fields::<T>(&content);
+    if !fields.is_empty() {
+        tracing::warn!(file = %path.display(), ?fields, "ignoring fields of a newer version; the next write drops them");
+    }
+    Ok(Some(record))
+}
+
+/// Lists the keys that `T` does not have.
+fn unknown_fields<T: DeserializeOwned>(value: &Value) -> Vec<String> {
+    let unknown = std::cell::RefCell::default();
+    // This pass only collects keys. It ends early at a map with numbers as keys.
+    drop(T::deserialize(acp_base::lenient::LenientDeserializer { value, unknown: &unknown, hides_null: false }));
+    unknown.into_inner().into_iter().map(|unknown| unknown.key).collect()
 }
 
 /// Reads all records in a directory, which is created if it does not exist. Damaged files are renamed to
@@ -207,6 +220,14 @@ mod tests {
         fs::write(directory.path().join("a.json"), content).expect("written");
         let read = read_all::<BTreeMap<String, Vec<Strict>>>(directory.path(), 1).expect("readable");
         assert_eq!(read[0]["a"], [Strict { sizes: [("root".to_owned(), None)].into() }]);
+    }
+
+    #[test]
+    fn unknown_fields_are_found_at_any_depth() {
+        #[derive(serde::Deserialize)]
+        struct Empty {}
+        let content = serde_json::json!({"a": [{"newer": true}, {}]});
+        assert_eq!(unknown_fields::<BTreeMap<String, Vec<Empty>>>(&content), ["newer"]);
     }
 
     #[test]
