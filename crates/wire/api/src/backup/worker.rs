@@ -170,7 +170,7 @@ pub struct StoredBackup {
     pub id: String,
     /// The backed up state.
     pub state: BackedUpState,
-    /// Its format; absent: it has no mark, and is of format 1 or 2.
+    /// Its format; absent: 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<u64>,
     /// Size of each disk in bytes.
