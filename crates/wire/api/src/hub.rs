@@ -232,7 +232,7 @@ pub struct Directory {
     pub removed: Vec<Uid>,
     /// The API keys in the order of their names; at most 1,000.
     pub keys: Vec<Key>,
-    /// Epoch as `<number>-<id>`; empty in versions without epochs.
+    /// Epoch as `<number>-<id>`.
     #[serde(default)]
     pub epoch: String,
     /// The roles in the order of their names.

@@ -160,7 +160,7 @@ fn convert(directory: &Directory, mut containers: Containers, was_format_1: bool
     point("storage-worker.migration.converted")?;
     directory.write_format(Format::NEWEST, true)?;
     for volume in conversion.untrusted.iter().filter(|_volume| is_format_1) {
-        tracing::warn!(%volume, "a virtual machine may have written a snapshot of this volume; its container needs `acpctl volume trust`");
+        tracing::warn!(%volume, "a virtual machine may have written a snapshot of this volume; its container needs: acpctl volume trust POOL/VOLUME");
     }
     tracing::info!(files = conversion.labels.len() + conversion.owners.len(), "migrated the pool from format 1");
     Ok(())

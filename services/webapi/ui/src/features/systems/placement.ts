@@ -13,7 +13,7 @@ export interface PlacementRow {
 /** Reasons that are listed for nodes that do not fit. */
 const REASONS_MAX = 3;
 
-/** Nodes with an older version only answer their usage. */
+/** Splits the text about a node into the reason for its rank and its usage. */
 function partsOf({ fits, reason: text }: RankedNode): { reason?: string; usage: string } {
   const cut = fits ? text.indexOf("; ") : -1;
   return cut < 0 ? { usage: text } : { reason: text.slice(0, cut), usage: text.slice(cut + 2) };
