@@ -4,6 +4,7 @@
 
 mod access;
 mod containers;
+mod events;
 mod features;
 mod machines;
 mod objects;

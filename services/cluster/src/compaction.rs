@@ -11,7 +11,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{error::sentence, history::History, replica::encoded, service::Handle};
+use crate::{archive::Archive, error::sentence, history::History, replica::encoded, service::Handle};
 
 /// Time limit for a snapshot to wait until the log is stored up to its position. This takes a moment unless the disk
 /// fails.
@@ -24,6 +24,7 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(3_600);
 #[derive(Debug)]
 pub(crate) struct Compaction {
     store: Arc<Store>,
+    archive: Archive,
     history: History,
     database: Handle,
     retention: Retention,
@@ -34,15 +35,15 @@ pub(crate) struct Compaction {
 
 impl Compaction {
     /// Creates the task for this store. `due` requests a snapshot.
-    pub(crate) const fn new(
-        store: Arc<Store>,
+    pub(crate) fn new(
+        (store, archive): (Arc<Store>, Archive),
         history: History,
         database: Handle,
         retention: Retention,
         noted: watch::Receiver<u64>,
         due: Arc<Notify>,
     ) -> Self {
-        Self { store, history, database, retention, noted, due }
+        Self { store, archive, history, database, retention, noted, due }
     }
 
     /// Runs until the daemon is drained.
@@ -89,7 +90,7 @@ impl Compaction {
         if removed > 0 {
             tracing::info!(removed, "deleted log entries beyond the retention");
         }
-        Ok(())
+        self.archive.expire(self.retention, now, removed > 0).await.map_err(|failure| failure.message)
     }
 
     async fn cut(&self, cut: Anchor) -> Result<u64, String> {

@@ -56,6 +56,7 @@ use tokio::sync::{mpsc, watch as channel};
 
 use self::shares::Shares;
 use crate::{
+    archive::Archive,
     cluster_switch::Switch,
     domain::DomainHandle,
     follower_status::FollowerHandle,
@@ -77,6 +78,7 @@ pub(crate) struct App {
     pub(crate) proposals: mpsc::Sender<PendingProposal>,
     pub(crate) hubs: Hubs,
     pub(crate) store: Arc<Store>,
+    pub(crate) archive: Archive,
     pub(crate) history: History,
     /// Index up to which the stored log is complete for readers.
     pub(crate) noted: channel::Receiver<u64>,

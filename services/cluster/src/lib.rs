@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod archive;
 mod cluster_switch;
 mod compaction;
 mod config;
@@ -48,6 +49,7 @@ use tokio::{
 };
 
 use crate::{
+    archive::Archive,
     cluster_switch::ClusterSwitch,
     compaction::Compaction,
     domain::Domain,
@@ -181,14 +183,9 @@ fn start(
     };
     let follower = Follower::new(around, replica, switch, stalled);
     let history = History::new(Arc::clone(&store));
-    let keeper = Compaction::new(
-        Arc::clone(&store),
-        history.clone(),
-        database.clone(),
-        config.retention(),
-        noted_index.clone(),
-        due,
-    );
+    let archive = Archive::open(&context.paths.state, Arc::clone(&store), database.clone());
+    let logs = (Arc::clone(&store), archive.clone());
+    let keeper = Compaction::new(logs, history.clone(), database.clone(), config.retention(), noted_index.clone(), due);
     let hubs = Hubs::new(context.client.clone(), peers.clone(), following.clone());
     let (proposals, proposal_queue) = mpsc::channel(proposer::PROPOSALS_MAX);
 
@@ -230,6 +227,7 @@ fn start(
         proposals,
         hubs,
         store,
+        archive,
         history,
         noted: noted_index,
         peers,

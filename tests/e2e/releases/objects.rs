@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use super::{
-    PACKAGES, access,
+    PACKAGES, access, events,
     renames::{Fields, from_format_1},
     site::{Site, SiteOfFormat},
 };
@@ -24,6 +24,9 @@ fn whole<const FORMAT: u8>(SiteOfFormat(site): &SiteOfFormat<FORMAT>) -> Result<
     declared(site)?;
     reported(site)?;
     access::check(site)?;
+    if FORMAT == 1 {
+        events::check(site)?;
+    }
     site.run("firewall delete renamed")?;
     site.run(&format!("cluster restore {}", site.path("files/cluster.backup").display()))?;
     wait_for("the restored objects", LIMIT, || declared(site).map_err(|error| format!("{error:#}")))?;

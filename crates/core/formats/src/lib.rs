@@ -5,6 +5,7 @@
 //!
 //! **Invariant**: a migration drops no field silently. It converts the field, says that it has ended, or fails.
 
+pub mod event_archive;
 pub mod one;
 pub mod terraform;
 

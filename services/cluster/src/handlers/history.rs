@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use acp_base::{Code, Failure};
 use acp_core_cdb::{Database, Selector, State, View, decode};
+use acp_core_formats::event_archive::undo_refusal;
 use acp_io_daemon::{Call, PreparedCall, Sink};
 use acp_wire_api::cluster::{
     GetAt, GetAtReply, GetAtRequest, ListAt, ListAtReply, ListAtRequest, PastObject, Undo, WriteReply,
@@ -95,6 +96,9 @@ impl App {
 pub(super) async fn undo(app: Arc<App>, call: Call<Undo>) -> Result<PreparedCall<WriteReply>, Failure> {
     let index = call.request.index;
     app.is_past(index).await?;
+    if app.archive.visible(&call.caller).await?.is_some_and(|archived| index <= archived.last) {
+        return Err(Failure::precondition(undo_refusal(index)));
+    }
     let row = app.history.entry(index).await?;
     let entry = decode(&row.bytes, index).map_err(|stall| Failure::new(Code::Unimplemented, stall.to_string()))?;
     let described = app.history.at(index - 1).await?.replay(&entry, &row.bytes);

@@ -40,17 +40,35 @@ pub(super) async fn read(app: Arc<App>, call: Call<ReadLog>, sink: Sink<ReadLog>
     let describer = (call.request.describe || viewer.is_confined()).then(|| app.history.describer());
     let applied = app.database.standing().await?.index;
     let mut end = app.stored(applied).await?;
+    let archived = app.archive.visible(&call.caller).await?;
     let mut next = match (&call.request.cursor, call.request.from) {
         (Some(text), 0) => {
             let (epoch, index) = cursor(text)?;
             end = app.stored(index).await?;
-            app.is_of_epoch(index, epoch).await?;
+            match archived.filter(|archived| (archived.first..=archived.last).contains(&index)) {
+                Some(_) => app.is_archived(index, text, epoch).await?,
+                None => app.is_of_epoch(index, epoch).await?,
+            }
             index + 1
         }
         (None, 0) => return Err(Failure::invalid("from is 0; the first entry has index 1")),
         (None, from) => from,
         (Some(_), _) => return Err(Failure::invalid("from and cursor cannot be used together")),
     };
+    if let Some(archived) = archived {
+        if next < archived.first {
+            return Err(read_failure(&StoreError::Compacted { first: archived.first }));
+        }
+        while next <= archived.last {
+            let mut entries = app.archive.read(next, (archived.last + 1 - next).min(ENTRIES_MAX as u64)).await?;
+            next += entries.len() as u64;
+            entries.iter_mut().filter(|_| !call.request.describe).for_each(|entry| entry.summary = None);
+            if !call.request.follow && next > end {
+                return Ok(ReadLogReply { entries });
+            }
+            sink.send(ReadLogReply { entries }).await?;
+        }
+    }
     loop {
         while next <= end {
             let page = app.store.read(next, end).await.map_err(|error| read_failure(&error))?;
@@ -130,6 +148,16 @@ impl App {
         let mut noted = self.noted.clone();
         let reached = noted.wait_for(|noted| *noted >= index).await;
         reached.map(|noted| *noted).map_err(|_ended| Failure::unavailable("the cluster service is stopping"))
+    }
+
+    /// Checks that the archived entry with this index has this cursor.
+    async fn is_archived(&self, index: u64, cursor: &str, epoch: &str) -> Result<(), Failure> {
+        if self.archive.read(index, 1).await?.iter().any(|entry| entry.cursor == cursor) {
+            return Ok(());
+        }
+        Err(Failure::precondition(format!(
+            "entry {index} does not belong to epoch {epoch}; start again without the cursor"
+        )))
     }
 
     /// Checks that the entry with this index belongs to this epoch. If the entry was just deleted by retention, the

@@ -10,7 +10,7 @@ use acp_wire_api::cluster::{GetStatus, Status};
 use super::App;
 use crate::error::read_failure;
 
-pub(super) async fn status(app: Arc<App>, _call: Call<GetStatus>) -> Result<Status, Failure> {
+pub(super) async fn status(app: Arc<App>, call: Call<GetStatus>) -> Result<Status, Failure> {
     let standing = app.database.standing().await?;
     let told = app.following.status();
     let (Some(cluster), Some(epoch)) = (standing.cluster, standing.epoch) else {
@@ -22,6 +22,9 @@ pub(super) async fn status(app: Arc<App>, _call: Call<GetStatus>) -> Result<Stat
         (peers.node, peers.here.clone())
     };
     let heard = told.heard.map(|heard| u64::try_from(heard.elapsed().as_millis()).unwrap_or(u64::MAX));
+    let anchor = app.store.anchor().await.map_err(|error| read_failure(&error))?.index;
+    // Clients list the events after the anchor, and take a gap for an error.
+    let archived = app.archive.visible(&call.caller).await?.filter(|archived| archived.last == anchor);
     Ok(Status {
         cluster,
         node_uid,
@@ -38,7 +41,7 @@ pub(super) async fn status(app: Arc<App>, _call: Call<GetStatus>) -> Result<Stat
         contact_age_ms: heard,
         degraded: told.degraded,
         feature_level: standing.feature_level,
-        anchor: app.store.anchor().await.map_err(|error| read_failure(&error))?.index,
+        anchor: archived.map_or(anchor, |archived| archived.first.saturating_sub(1)),
         learner: app.database.look(move |state| learner(state, node_uid)).await?,
     })
 }

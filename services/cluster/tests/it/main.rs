@@ -1,5 +1,6 @@
 //! Integration tests of the daemon with its real store and socket.
 
+mod archive;
 mod cluster;
 mod containers;
 mod damage;

@@ -1,5 +1,7 @@
 //! Converts the cluster log of format 1: the store of `cluster`, and the Raft log of `hub`.
 
+mod events;
+
 use std::{collections::BTreeSet, fs, io, path::Path};
 
 use acp_base::{Failure, Uid, sentence};
@@ -42,6 +44,7 @@ async fn convert_replica(directory: &Path) -> Result<BTreeSet<Hash>, Failure> {
         entries.extend(later.map(|row| StoredEntry { bytes: row.bytes, is_refused: row.refused.is_some() }));
     }
     if let Some(state) = log::replica(snapshot.map(|snapshot| snapshot.bytes.as_slice()), &entries)? {
+        events::archive(directory, &store, snapshot.map_or(0, |snapshot| snapshot.at.index), &state).await?;
         let at = Anchor { index: state.index(), hash: state.hash().bytes(), time_ms: state.time().0 };
         store.reset(Snapshot { at, bytes: encode(&state) }).await.map_err(store_failure)?;
         tracing::info!(index = at.index, objects = state.len(), "converted the cluster log; it begins again here");

@@ -10,6 +10,7 @@
 mod accounts;
 mod actions;
 mod entry;
+mod events;
 mod json;
 mod kinds;
 mod leases;
@@ -28,6 +29,7 @@ use acp_core_cdb::State;
 
 use self::replay::Replay;
 pub use self::{
+    events::EventReplay,
     snapshot::{amend, is_format_1},
     voter::{VoterLog, voter},
 };

@@ -128,6 +128,22 @@ fn the_hub_keeps_entries_that_the_replica_had_not_stored() {
 }
 
 #[test]
+fn the_stored_entries_are_archived_once() {
+    let rows = rows(["web", "web", "db"].into_iter().map(str::to_owned));
+    let state = write(&rows, rows.len());
+    let archived = || fs::read_to_string(state.path().join("cluster/events.jsonl")).unwrap();
+    convert(state.path()).unwrap();
+    let text = archived();
+    let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!((&lines[0]["first"], &lines[0]["last"], lines.len()), (&json!(1), &json!(6), 7));
+    let texts: Vec<_> = lines[4..].iter().map(|event| &event["summary"]["text"]).collect();
+    assert_eq!(texts, ["created system web", "tried to create system web", "created system db"]);
+    assert_eq!((&lines[6]["entry"]["actor"], &lines[6]["entry"]["time"]), (&json!("root"), &json!(6)));
+    convert(state.path()).unwrap();
+    assert_eq!(archived(), text);
+}
+
+#[test]
 fn a_damaged_store_needs_an_operator() {
     for file in ["cluster/cdb.sqlite", "hub/raft.sqlite"] {
         let state = write(&rows(std::iter::empty()), 3);

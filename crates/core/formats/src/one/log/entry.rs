@@ -39,20 +39,66 @@ pub(super) struct Entry {
 #[derive(Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Action {
-    Genesis { cluster: Uid, node: Uid, node_name: Name },
-    Create { kind: String, name: String, uid: Uid, spec: Value },
-    Update { kind: String, uid: Uid, patch: Value, if_version: Option<u64> },
-    Rename { kind: String, uid: Uid, name: String },
-    Delete { kind: String, uid: Uid },
-    Membership { command: Value },
-    Lease { system: Uid, act: LeaseAct },
+    Genesis {
+        cluster: Uid,
+        node: Uid,
+        node_name: Name,
+    },
+    Create {
+        kind: String,
+        name: String,
+        uid: Uid,
+        spec: Value,
+    },
+    Update {
+        kind: String,
+        uid: Uid,
+        patch: Value,
+        if_version: Option<u64>,
+    },
+    Rename {
+        kind: String,
+        uid: Uid,
+        name: String,
+    },
+    Delete {
+        kind: String,
+        uid: Uid,
+    },
+    Membership {
+        command: Value,
+    },
+    Lease {
+        system: Uid,
+        act: LeaseAct,
+    },
     Move(Move),
-    Arming { act: ArmingAct },
-    Horizon { epoch: EpochId, reason: String },
-    FeatureLevel { level: u32 },
-    Verdict { node: Uid, standing: NodeVerdict, evidence: String },
-    Account { user: Uid, change: AccountChange },
-    Note { kind: String, uid: Uid, text: String },
+    Arming {
+        act: ArmingAct,
+    },
+    Horizon {
+        epoch: EpochId,
+        reason: String,
+    },
+    FeatureLevel {
+        level: u32,
+    },
+    Verdict {
+        node: Uid,
+        standing: NodeVerdict,
+        evidence: String,
+        #[serde(default)]
+        unsaid: u32,
+    },
+    Account {
+        user: Uid,
+        change: AccountChange,
+    },
+    Note {
+        kind: String,
+        uid: Uid,
+        text: String,
+    },
 }
 
 #[derive(Debug, Deserialize)]

@@ -75,7 +75,7 @@ fn rename_witness(part: &mut Value, fields: &[&str]) {
     }
 }
 
-fn convert_command(mut command: Value) -> Option<Command> {
+pub(super) fn convert_command(mut command: Value) -> Option<Command> {
     match command["type"].as_str()? {
         "set_voters" => command = json!({ "type": "set_voters", "max_voters": command["wanted"] }),
         "set_role" => rename_witness(&mut command, &["name", "requires", "bootstrap"]),

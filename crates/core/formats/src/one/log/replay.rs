@@ -119,7 +119,7 @@ impl Replay {
                 ensure(level > self.header.level)?;
                 self.header.level = level;
             }
-            Action::Verdict { node, standing, evidence } => self.judge(node, standing, &evidence)?,
+            Action::Verdict { node, standing, evidence, .. } => self.judge(node, standing, &evidence)?,
             Action::Account { user, change } => self.change_account(user, change)?,
             Action::Note { kind, uid, text } => ensure(is_line(&text) && self.objects.living(&kind, uid).is_some())?,
         }

@@ -179,3 +179,34 @@ fn voters_that_know_of_different_commits_reach_the_same_state() {
         assert_eq!(voter(&log, &BTreeSet::new()), Ok(None), "a log is converted once");
     }
 }
+
+#[test]
+fn events_have_the_names_of_their_time_and_no_values() {
+    let (mut replay, mut texts) = (EventReplay::new(None, 0).unwrap(), Vec::new());
+    for Section { entries, snapshot } in recorded() {
+        let mut hash = String::new();
+        for StoredEntry { bytes, is_refused } in entries {
+            let event = replay.describe(&bytes, None).unwrap();
+            assert_eq!(event.refused.is_some(), is_refused, "a refusal without a note is found");
+            let (entry, summary) = (serde_json::from_value::<Entry>(event.entry).unwrap(), event.summary.unwrap());
+            match &entry.action {
+                Action::Create { spec: fields, .. } | Action::Update { patch: fields, .. } => {
+                    assert!(fields.as_object().unwrap().values().all(|value| value == "***"), "{fields}");
+                }
+                Action::Membership { command } => assert!(command.as_object().unwrap().len() <= 2, "{command}"),
+                action => assert!(!matches!(action, Action::Account { .. })),
+            }
+            if let Some(object) = summary.object.filter(|_| !is_refused) {
+                assert!(summary.text.contains(&object.name), "{} is about {object:?}", summary.text);
+            }
+            assert!(!summary.undo.possible && summary.undo.reason.is_some());
+            assert!(is_refused || !summary.text.contains("does not support"));
+            hash = event.hash;
+            texts.push(summary.text);
+        }
+        assert_eq!(hash, state(&snapshot).unwrap().hash().to_string());
+    }
+    for part in ["created system ", "tried to create ", "changed system ", "vm.", "renamed ", "signed in"] {
+        assert!(texts.iter().any(|text| text.contains(part)), "{part}");
+    }
+}
