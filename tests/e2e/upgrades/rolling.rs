@@ -263,7 +263,10 @@ fn install_host(dir: &Path, name: &str) -> Result<()> {
 fn package(dir: &Path, version: &str, key: &str) -> Result<PathBuf> {
     let (tree, package, key) = (dir.join("tree"), dir.join(format!("{version}.deb")), dir.join(key));
     script(&tree.join("DEBIAN/postinst"), POSTINST)?;
-    let fields = "Architecture: all\nMaintainer: a\nInstalled-Size: 1\nAcp-Levels: 1-1\nDescription: a";
+    let fields = format!(
+        "Architecture: all\nMaintainer: a\nInstalled-Size: 1\nAcp-Levels: 1-{}\nDescription: a",
+        acp_wire_model::entry::FEATURE_LEVEL
+    );
     fs::write(tree.join("DEBIAN/control"), format!("Package: acp\nVersion: {version}\n{fields}\n"))?;
     fs::write(tree.join("version"), version)?;
     // It makes the package longer than one part of an upload.

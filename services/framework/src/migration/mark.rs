@@ -25,7 +25,7 @@ pub(super) fn read(directory: &Path) -> Result<Option<Format>, Failure> {
 
 /// Marks a directory with the newest format, durably.
 pub(super) fn write(directory: &Path) -> io::Result<()> {
-    acp_io_state_file::replace(&directory.join(FILE), format!("{}\n", Format::NEWEST).as_bytes(), 0o644)
+    acp_io_state_file::replace(&directory.join(FILE), format!("{}\n", Format::NEWEST).as_bytes(), 0o600)
 }
 
 /// Deletes the mark, if there is one.

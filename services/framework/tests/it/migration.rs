@@ -116,7 +116,7 @@ async fn format_1_is_converted_with_its_owners_and_kept_without_its_disks() {
     let mut before = files(&node.path("state"));
     let (after, catalogue) = run(&mut node).await;
     let file = |path: &str| after.get(Path::new(path)).map(|(content, owner, mode)| (content.as_str(), *owner, *mode));
-    assert_eq!(file("format"), Some(("3\n", 0, 0o644)));
+    assert_eq!(file("format"), Some(("3\n", 0, 0o600)));
     assert!(matches!(file(SYSTEM), Some((text, OWNER, 0o640)) if text.contains(r#""vm":{"firmware":"uefi""#)));
     assert!(matches!(file("network/uplinks.json"), Some((text, OWNER, 0o600)) if text.contains("eth1")));
     assert_eq!(file("telemetry/progress.json"), Some((r#"{"pipelines":{"a":{"accepted":8}}}"#, OWNER, 0o640)));

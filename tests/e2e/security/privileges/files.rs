@@ -85,6 +85,7 @@ const RULES: &[Rule] = &[
     Rule("run/framework.lock", 'f', ROOT, ROOT, &[0o644]),
     // State: each daemon has a directory that is closed to all others.
     Rule("state", 'd', ROOT, ROOT, &[0o711]),
+    Rule("state/format", 'f', ROOT, ROOT, &[0o600]),
     Rule("state/framework", 'd', ROOT, ROOT, &[0o700]),
     Rule("state/framework/**", '*', ROOT, ROOT, &[]),
     Rule("state/cluster", 'd', Is(CLUSTER), Is(CLUSTER), &[0o700]),

@@ -64,8 +64,8 @@ fn convert(kind: &str, spec: Value) -> Result<ConvertedObject, String> {
     let (mut spec, runtime) = rename(kind, fields, spec)?;
     if kind == Kind::Pool && (spec["driver"] == "lvm" || spec["driver"] == "rbd") {
         return Err(
-            "pools on a SAN or on RBD have another layout now; with the old version, move its disks to another pool \
-            (acpctl system move-disk), and delete it"
+            "pools on a SAN or on RBD have another layout now; with the old version, move its disks to another pool, and delete it: \
+            acpctl system move-disk SYSTEM DISK POOL"
                 .to_owned(),
         );
     }

@@ -51,7 +51,8 @@ async fn a_pool_begins_empty_on_a_new_disk_only_when_it_is_reset() {
     reset().await.expect("a pool that works stays as it is");
     assert_eq!(volumes().await.expect("listed"), [name("old")]);
 
-    fs::remove_dir_all(&path).expect("removed");
+    // A disk disappears at once. During a deletion, the worker would write a missing mark again.
+    fs::rename(&path, path.components().as_path().with_extension("dead")).expect("removed");
     fs::create_dir(&path).expect("a new disk");
     fs::write(path.join("photos"), "").expect("written");
     let failure = volumes().await.expect_err("it has failed");
