@@ -2,6 +2,7 @@
 //!
 //! **Invariant**: a key that the translation has not read is refused.
 
+mod adoption;
 mod dependencies;
 mod grants;
 mod images;

@@ -162,7 +162,10 @@ impl<'a> Translator<'a> {
             "volume" => self.named_volume(&self.top.get("volumes").get(&source)),
             // Every container has its own.
             "bind" if source == "/dev/shm" && target == source => return None,
-            "bind" => self.bind(key, normal(&source), own_volume, is_read_only, earlier)?,
+            "bind" => match self.adopted_volume(system, &target) {
+                Some(volume) => self.adopt_copy(volume, normal(&source)),
+                None => self.bind(key, normal(&source), own_volume, is_read_only, earlier)?,
+            },
             _ => {
                 key.refuse("use the type volume, bind or tmpfs");
                 return None;
@@ -280,6 +283,7 @@ impl<'a> Translator<'a> {
     pub(crate) fn mounts(&mut self, system: &mut Instance<'a>, all: &[Mount<'a>]) {
         let name = system.name.clone();
         for mount in all.iter().filter(|mount| mount.system == name) {
+            self.check_adoption(mount);
             let (container, part) = (&mut system.spec["container"], fit(&mount.target, PART_MAX));
             match &mount.source {
                 Source::Memory(fields) if mount.target == "/dev/shm" => {

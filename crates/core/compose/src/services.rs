@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Cluster, Project, Translation,
+    adoption::{KEEPS_FILES_TAG, keeps_files},
     keys::{Key, Verdicts},
     mounts::Mount,
     names::{OBJECT_MAX, digest, fit},
@@ -229,12 +230,13 @@ impl<'a> Translator<'a> {
     fn system(&mut self, service: &Key<'a>, name: Name, mounts: &[Mount<'a>]) {
         check_keys(service, self.cluster.architecture);
         let old = self.existing(Kind::System, &name);
+        let keeps_files = old.is_some_and(keeps_files);
         let spec = json!({
             "node": old.map_or_else(|| json!(self.node), |old| old.spec["node"].clone()),
             "type": "container",
             "floating": self.is_floating.then_some(true),
-            "container": { "revision": revision(service) },
-            NOTES: { "tags": { SERVICE_TAG: service.name() } },
+            "container": { "revision": (!keeps_files).then(|| revision(service)) },
+            NOTES: { "tags": { SERVICE_TAG: service.name(), KEEPS_FILES_TAG: keeps_files.then_some("") } },
         });
         let mut system = Instance { service: service.clone(), name, old, spec };
         // The cluster keeps the size of an existing disk if none is given.

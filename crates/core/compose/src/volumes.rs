@@ -10,6 +10,7 @@ use acp_wire_model::{Kind, Object, container::UNFILLED, notes::NOTES, share::HID
 use serde_json::{Value, json};
 
 use crate::{
+    adoption::{TOP_FILES_TAG, has_tag},
     mounts::{Mount, Source},
     services::{DISK_SIZE, Instance, Translator},
 };
@@ -18,7 +19,7 @@ use crate::{
 const PENDING: &str = "pending";
 
 /// End of the key that records that a container could write to a copy.
-const WRITABLE: &str = ":writable";
+pub(crate) const WRITABLE: &str = ":writable";
 
 /// Directory of a share with the files of a volume. Unlike the top directory, it can belong to a user of the container.
 const FILES: &str = "files";
@@ -128,6 +129,7 @@ impl<'a> Translator<'a> {
         }
         let pool = self.pool_of(volume, has_disk);
         let is_in_shared_pool = || self.existing(Kind::Pool, &pool).is_some_and(|pool| pool.spec["shared"] == true);
+        let has_top_files = share.is_some_and(|share| has_tag(share, TOP_FILES_TAG));
         let is_directory = share.map_or_else(is_in_shared_pool, |share| share.spec["volume"].is_null());
         if let Some(other) = self.holder_of(volume).filter(|holder| !self.is_own(holder) && !is_external) {
             return mount.key.refuse(format!(
@@ -142,17 +144,17 @@ impl<'a> Translator<'a> {
                  volume, and move the files: acpctl cp FILE SYSTEM:PATH"
             ));
         } else if !is_external {
-            self.declare(
-                &mount.key,
-                Kind::Share,
-                volume,
-                json!({ "pool": pool, "volume": (!is_directory).then_some(volume) }),
-            );
+            let mut spec = json!({ "pool": pool, "volume": (!is_directory).then_some(volume) });
+            if has_top_files {
+                spec[NOTES]["tags"][TOP_FILES_TAG] = json!("");
+            }
+            self.declare(&mount.key, Kind::Share, volume, spec);
             if is_holder && !is_directory {
                 self.hide_disk(&mount, volume, has_disk, system);
             }
         }
-        let parts = (is_directory && !is_external).then_some(FILES).into_iter().chain(mount.subpath.as_deref());
+        let has_inner_files = is_directory && !is_external && !has_top_files;
+        let parts = has_inner_files.then_some(FILES).into_iter().chain(mount.subpath.as_deref());
         mount.add_share(&mut system.spec, volume, parts.collect::<Vec<_>>().join("/").trim_end_matches('/'));
     }
 

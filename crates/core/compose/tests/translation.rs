@@ -55,6 +55,53 @@ mod tests {
         keys.map(|key| format!("{:?} {}", key.verdict, key.path)).collect()
     }
 
+    /// Returns a project as the migration from format 1 leaves it, with these fields for its service `web`.
+    fn format_1(fields: &Value) -> Translation {
+        let system = json!({ "node": "n1", "type": "container", "notes": { "tags": { "stack": "shop" } } });
+        let mut objects = vec![((Kind::System, stack_name("shop-web")), with(&system, fields))];
+        let share = json!({ "pool": "default", "notes": { "tags": { "stack": "shop", "files-at-top": "" } } });
+        let shares = fields["shares"].as_object().into_iter().flatten();
+        objects.extend(shares.map(|(name, _mount)| ((Kind::Share, stack_name(name)), share.clone())));
+        Translation { objects: objects.into_iter().collect(), ..Translation::default() }
+    }
+
+    #[test]
+    fn a_project_of_format_1_keeps_its_data_in_every_later_change() {
+        let mut stack = format_1(&json!({
+            "disks": { "db": { "mount": "/db", "volume": "shop-db", "pool": "default" } },
+            "shares": { "shop-data": { "mount": "/d" }, "shop-www": { "mount": "/www" } },
+        }));
+        let bind = |name, read_only| json!({ "type": "bind", "source": format!("/srv/shop/{name}"), "target": format!("/{name}"), "read_only": read_only });
+        let volumes =
+            json!([{ "type": "volume", "source": "data", "target": "/d" }, bind("db", true), bind("www", false)]);
+        let local = json!({ "digest": "abcdefgh", "size_bytes": 5 });
+        for files in [json!({}), json!({ "/srv/shop/db": local, "/srv/shop/www": local })] {
+            let services = json!({ "web": { "image": "a", "volumes": volumes } });
+            stack = shop(&services, &json!({ "files": files }), Some(&stack));
+            let web = spec(&stack, "shop-web");
+            assert_eq!(
+                (&web["shares"]["shop-data"], &web["shares"]["shop-www"]),
+                (&json!({ "mount": "/d" }), &json!({ "mount": "/www" }))
+            );
+            assert_eq!(web["disks"]["shop-db"]["volume"], "shop-db");
+            assert_eq!(web["container"]["revision"], Value::Null);
+            assert!(stack.report.copies.is_empty() && stack.report.needs.grants.is_empty());
+            assert_ne!(stack.report.verdict, KeyVerdict::Refused);
+        }
+    }
+
+    #[test]
+    fn a_volume_that_would_hide_data_of_format_1_is_refused() {
+        let old = format_1(&json!({ "disks": { "db": { "mount": "/db", "volume": "shop-db" } } }));
+        for volume in [
+            json!({ "type": "volume", "source": "data", "target": "/db" }),
+            json!({ "type": "volume", "target": "/own" }),
+        ] {
+            let new = shop(&json!({ "web": { "image": "a", "volumes": [volume] } }), &json!({}), Some(&old));
+            assert_eq!(not_same(&new), ["Refused services.web.volumes.0"]);
+        }
+    }
+
     #[test]
     fn a_key_that_nothing_reads_is_refused_at_any_depth() {
         let web = json!({

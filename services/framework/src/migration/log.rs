@@ -9,12 +9,18 @@ use acp_core_cdb::{Hash, Image, State};
 use acp_core_formats::one::log::{self, StoredEntry, VoterLog};
 use acp_io_log_store::{Anchor, Snapshot, Store, StoreError};
 use acp_io_raft::{OfflineLog, OpenError};
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 
-/// The part of the hub's record that names the owner of its log.
+/// The hub's record, which names the owner of its log. A field that is missing here would be logged as unknown.
 #[derive(Deserialize)]
 struct HubRecord {
     node: Option<Uid>,
+    #[serde(rename = "prepared")]
+    _prepared: Option<IgnoredAny>,
+    #[serde(rename = "beginning")]
+    _beginning: Option<IgnoredAny>,
+    #[serde(rename = "above")]
+    _above: Option<IgnoredAny>,
 }
 
 /// Replaces both copies of the log with the converted state.

@@ -72,8 +72,12 @@ fn convert(kind: &str, spec: Value) -> Result<ConvertedObject, String> {
     keep_defaults(kind, &mut spec);
     let notes = spec.as_object_mut().and_then(|fields| fields.remove(NOTES));
     let mut spec = stored_form(kind, &spec)?;
-    if let Some(notes) = notes {
+    if let Some(mut notes) = notes {
         read::<Notes>(&notes)?;
+        if kind == Kind::Share && !notes["tags"]["stack"].is_null() {
+            // A stack would look for the files of its volume in a directory of the share.
+            notes["tags"]["files-at-top"] = json!("");
+        }
         spec[NOTES] = notes;
     }
     Ok(ConvertedObject { kind, spec, runtime: read(&runtime)? })

@@ -30,6 +30,13 @@ fn every_kind_is_converted_with_all_its_fields() {
 }
 
 #[test]
+fn only_the_share_of_a_compose_project_is_marked() {
+    let tags = |tags| converted("share", json!({"notes": {"tags": tags}}))["notes"]["tags"].clone();
+    assert_eq!(tags(json!({"stack": "shop"})), json!({"stack": "shop", "files-at-top": ""}));
+    assert_eq!(tags(json!({"team": "a"})), json!({"team": "a"}));
+}
+
+#[test]
 fn unknown_kinds_fields_and_values_are_refused_by_name() {
     let prefix = "system x cannot be converted from format 1: that format has no field";
     assert_eq!(refusal("system", json!({"node": "n1", "colour": 1})), format!("{prefix} \"colour\""));
