@@ -43,10 +43,13 @@ impl<'a> Translator<'a> {
     }
 
     /// Records a volume as the copy of a directory of the client. A container could write to it, so it is never replaced.
-    pub(crate) fn adopt_copy(&mut self, volume: Name, path: String) -> Source {
+    pub(crate) fn adopt_copy(&mut self, volume: Name, path: String) -> Option<Source> {
+        if let Some(digest) = &self.local(&path)?.digest {
+            self.old.copied.insert(volume.to_string(), format!("{digest} {path}"));
+        }
         self.result.stack.copies = true;
         self.result.stack.copied.insert(format!("{volume}{WRITABLE}"), String::new());
-        Source::Copy(volume, path)
+        Some(Source::Copy(volume, path))
     }
 
     /// Refuses a mount that would hide the data of such a system.

@@ -163,7 +163,7 @@ impl<'a> Translator<'a> {
             // Every container has its own.
             "bind" if source == "/dev/shm" && target == source => return None,
             "bind" => match self.adopted_volume(system, &target) {
-                Some(volume) => self.adopt_copy(volume, normal(&source)),
+                Some(volume) => self.adopt_copy(volume, normal(&source))?,
                 None => self.bind(key, normal(&source), own_volume, is_read_only, earlier)?,
             },
             _ => {
@@ -201,7 +201,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Returns the description of a path of the client, and asks for it if it is missing.
-    fn local(&mut self, path: &str) -> Option<&'a LocalFile> {
+    pub(crate) fn local(&mut self, path: &str) -> Option<&'a LocalFile> {
         let found = self.source.files.get(path);
         self.result.report.needs.files.extend(found.is_none().then(|| path.to_owned()));
         found

@@ -75,8 +75,9 @@ mod tests {
         let volumes =
             json!([{ "type": "volume", "source": "data", "target": "/d" }, bind("db", true), bind("www", false)]);
         let local = json!({ "digest": "abcdefgh", "size_bytes": 5 });
-        for files in [json!({}), json!({ "/srv/shop/db": local, "/srv/shop/www": local })] {
-            let services = json!({ "web": { "image": "a", "volumes": volumes } });
+        let files = json!({ "/srv/shop/db": local, "/srv/shop/www": local });
+        for user in ["1", "1", "2"] {
+            let services = json!({ "web": { "image": "a", "user": user, "volumes": volumes } });
             stack = shop(&services, &json!({ "files": files }), Some(&stack));
             let web = spec(&stack, "shop-web");
             assert_eq!(
@@ -86,7 +87,7 @@ mod tests {
             assert_eq!(web["disks"]["shop-db"]["volume"], "shop-db");
             assert_eq!(web["container"]["revision"], Value::Null);
             assert!(stack.report.copies.is_empty() && stack.report.needs.grants.is_empty());
-            assert_ne!(stack.report.verdict, KeyVerdict::Refused);
+            assert_eq!(not_same(&stack), Vec::<String>::new());
         }
     }
 
