@@ -6,7 +6,7 @@ use acp_wire_api::backup::worker::ExtendLocks;
 use acp_wire_model::repository::{BackupKind, share_identity};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -81,6 +81,7 @@ pub(crate) async fn run(
                     () = ended.cancelled() => return,
                     looked = look(&api, &repository) => looked,
                 };
+                repository.shared.has_looked.store(true, Ordering::Release);
                 report(&api, &repository, looked.as_ref().map_err(|failure| failure.message.clone())).await;
                 rounds.done(looked);
             }

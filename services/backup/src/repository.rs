@@ -63,6 +63,8 @@ pub(crate) struct Shared {
     pub(crate) changed: Notify,
     /// Whether somebody has deleted backups since unused data was last deleted.
     pub(crate) has_unused: AtomicBool,
+    /// Whether the first look has ended, with or without success.
+    pub(crate) has_looked: AtomicBool,
     /// Whether the worker may still be occupied with a backup that has failed or was cancelled.
     is_occupied: AtomicBool,
     /// Whether the worker has a limit for its rate.
@@ -271,6 +273,11 @@ impl Repository {
     /// Returns the backups at the last look.
     pub(crate) fn listed(&self) -> Option<Vec<StoredBackup>> {
         self.shared.listed.lock().clone()
+    }
+
+    /// Returns whether every look has failed. Before the first one has ended, nothing is known.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        self.shared.has_looked.load(Ordering::Acquire) && self.shared.listed.lock().is_none()
     }
 
     /// Returns the takeovers at the last look.

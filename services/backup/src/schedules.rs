@@ -91,7 +91,7 @@ async fn statuses(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Resu
         let mut failures = systems.iter().map(|system| (&system.name, repository.failure(system.uid)));
         let reason = match failures.find(|(_system, failure)| !failure.is_empty()) {
             Some((system, failure)) => format!("the last backup of {system} failed: {failure}"),
-            None if stored.is_none() && !systems.is_empty() => {
+            None if repository.is_unreadable() && !systems.is_empty() => {
                 format!(
                     "makes no backups until repository {0} can be read; see: acpctl repository show {0}",
                     repository.name
