@@ -3,8 +3,7 @@
 //! **Invariant**: each of its mount points keeps its data, or the translation is refused.
 
 use acp_base::Name;
-use acp_wire_model::{Kind, Object, notes::NOTES};
-use serde_json::Value;
+use acp_wire_model::{Kind, Object, notes::NOTES, system::SystemSpec};
 
 use crate::{
     SERVICE_TAG,
@@ -36,10 +35,10 @@ impl<'a> Translator<'a> {
 
     /// Returns the volume or the share that such a system has at a path.
     pub(crate) fn adopted_volume(&self, system: &Name, target: &str) -> Option<Name> {
-        let spec = &self.unadopted(system)?.spec;
-        let at = |parts: &'a Value| parts.as_object()?.iter().find(|(_name, part)| part["mount"] == target);
-        let disk = at(&spec["disks"]).and_then(|(_name, disk)| disk["volume"].as_str());
-        disk.or_else(|| Some(at(&spec["shares"])?.0))?.parse().ok()
+        let spec: SystemSpec = self.unadopted(system)?.spec_as().ok()?;
+        let disks = spec.disks.0.into_values().map(|disk| (disk.mount, disk.volume));
+        let shares = spec.shares.0.into_iter().map(|(name, share)| (share.mount, Some(name)));
+        disks.chain(shares).find(|(mount, _volume)| mount.as_deref() == Some(target))?.1
     }
 
     /// Records a volume as the copy of a directory of the client. A container could write to it, so it is never replaced.
@@ -55,6 +54,9 @@ impl<'a> Translator<'a> {
     /// Refuses a mount that would hide the data of such a system.
     pub(crate) fn check_adoption(&self, mount: &Mount<'_>) {
         let Mount { key, system, target, .. } = mount;
+        if let Some(Err(error)) = self.unadopted(system).map(Object::spec_as::<SystemSpec>) {
+            return key.refuse(format!("cannot find out where {system} has its data: {error}"));
+        }
         let is_anonymous = matches!(mount.source, Source::Volume(..)) && key.value["source"].is_null();
         match self.adopted_volume(system, target) {
             Some(old) if mount.volume() != Some(&old) => key.refuse(format!(

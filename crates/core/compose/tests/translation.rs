@@ -58,7 +58,13 @@ mod tests {
     /// Returns a project as the migration from format 1 leaves it, with these fields for its service `web`.
     fn format_1(fields: &Value) -> Translation {
         let system = json!({ "node": "n1", "type": "container", "notes": { "tags": { "stack": "shop" } } });
-        let mut objects = vec![((Kind::System, stack_name("shop-web")), with(&system, fields))];
+        let program = json!({
+            "env": { "A": "b" }, "command": "sh", "arguments": "-c a", "health_check": { "probe": "none" },
+            "files": { "a": { "path": "/a", "content": "b" } },
+        });
+        let mut system = with(&with(&system, &json!({ "container": program })), fields);
+        acp_wire_model::resource::conceal(Kind::System, &mut system);
+        let mut objects = vec![((Kind::System, stack_name("shop-web")), system)];
         let share = json!({ "pool": "default", "notes": { "tags": { "stack": "shop", "files-at-top": "" } } });
         let shares = fields["shares"].as_object().into_iter().flatten();
         objects.extend(shares.map(|(name, _mount)| ((Kind::Share, stack_name(name)), share.clone())));
