@@ -198,7 +198,7 @@ fn start(
     Proposer::start(hubs.clone(), proposal_queue, tasks, drain);
     let around = domain::Dependencies {
         node,
-        incarnation: context.incarnation,
+        incarnation: context.incarnation(),
         client: context.client.clone(),
         database: database.clone(),
         hubs: hubs.clone(),

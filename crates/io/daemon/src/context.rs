@@ -5,7 +5,7 @@ use std::{
     os::unix::net::UnixListener,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -103,12 +103,11 @@ pub struct Context {
     pub drain: CancellationToken,
     /// Client for other services.
     pub client: Client,
-    /// Number that increases with each restart of this daemon on this node.
-    pub incarnation: u64,
     /// Health of the daemon.
     pub health: Health,
     /// Maps user IDs to daemons.
     pub identities: Identities,
+    pub(crate) incarnation: Arc<OnceLock<u64>>,
     pub(crate) log: LogControl,
     pub(crate) interfaces: Arc<Vec<acp_wire_api::Interface>>,
     pub(crate) listeners: Arc<Mutex<BTreeMap<String, UnixListener>>>,
@@ -126,6 +125,12 @@ impl Context {
     /// time.
     pub fn node_uid(&self) -> Option<Uid> {
         self.node_file.identity().uid
+    }
+
+    /// Returns a number that increases with each restart of this daemon on this node. The first call stores it, so a
+    /// daemon that refuses its state before that has written nothing.
+    pub fn incarnation(&self) -> u64 {
+        *self.incarnation.get_or_init(|| crate::incarnation::next(&self.paths.state))
     }
 
     /// Creates a context for a daemon in a test. Its socket and its state are in `directory`. The user who runs
@@ -147,7 +152,7 @@ impl Context {
             paths,
             tasks: Tasks::default(),
             drain: CancellationToken::new(),
-            incarnation: crate::wall_now().0,
+            incarnation: Arc::new(crate::wall_now().0.into()),
             health: Health::default(),
             identities: Identities::for_test(),
             log: LogControl::detached(),
@@ -167,7 +172,7 @@ impl Context {
 
     /// Starts to publish the slots of this daemon.
     pub fn reporter(&self) -> Reporter {
-        let reporter = Reporter::new(self.client.clone(), self.incarnation);
+        let reporter = Reporter::new(self.client.clone(), self.incarnation());
         self.spawn("reporter", reporter.clone().run());
         reporter
     }

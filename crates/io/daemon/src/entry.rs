@@ -119,7 +119,7 @@ fn start<D: Daemon>(arguments: Arguments) -> Result<(), Fatal> {
         node_file,
         instance,
         client: Client::new(&paths.run),
-        incarnation: incarnation(&paths.state),
+        incarnation: Arc::default(),
         paths,
         tasks: Tasks::default(),
         drain: CancellationToken::new(),
@@ -214,18 +214,6 @@ fn node_name<D: Daemon>(config: &D::Config, given: Option<Name>) -> Result<Name,
             "the host name {short:?} cannot be the node's name ({error}): give --node or set it in the configuration"
         ))
     })
-}
-
-/// Returns the wall clock time in milliseconds, or the previous incarnation plus one if that is greater. The number is
-/// stored in the state directory.
-fn incarnation(state: &Path) -> u64 {
-    let path = state.join("incarnation");
-    let before = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u64>().ok()).unwrap_or(0);
-    let now = crate::wall_now().0.max(before + 1);
-    if let Err(error) = acp_io_state_file::publish(&path, now.to_string().as_bytes()) {
-        tracing::debug!(%error, "cannot store the incarnation: there is no state directory");
-    }
-    now
 }
 
 /// Aborts the process if a thread panics. Release builds always do this. Other builds must do the same, so that tests

@@ -21,7 +21,7 @@ use super::{
 /// Extension of a file that is about to replace another.
 const ASIDE: &str = "migrated";
 
-/// File that each daemon writes when it starts, also this framework.
+/// Counter of a daemon's starts. A change of it alone means that an earlier version has tried to start, and has stored nothing.
 const INCARNATION: &str = "incarnation";
 
 /// Makes the state equal to the working copy, and marks it.

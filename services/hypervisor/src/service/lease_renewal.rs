@@ -62,7 +62,7 @@ impl Renewal {
     pub(super) fn start(context: &Context) -> Arc<Self> {
         let renewal = Arc::new(Self::default());
         let (shared, run, drain) = (Arc::clone(&renewal), context.paths.run.clone(), context.drain.clone());
-        let incarnation = context.incarnation;
+        let incarnation = context.incarnation();
         // Connections belong to the runtime that has opened them, so the thread needs its own client.
         let work = move |runtime: Runtime| {
             runtime.block_on(drain.run_until_cancelled(async { shared.run(Client::new(&run), incarnation).await }))
