@@ -21,7 +21,8 @@ pub(super) fn convert_records(state: &Path) -> Result<(), Failure> {
     let host = Host { boot_id: &boot_id, is_same_boot, now_ms: acp_io_daemon::wall_now().0 };
     let all = Tree::read(state, CONVERTED, &[]).map_err(failure)?;
     let files = || all.iter().filter(|(_, found)| found.is_file()).map(|(path, _)| path);
-    for relative in files().filter(|path| path.extension().is_some_and(|found| found == "json")) {
+    let is_json = |path: &Path| path.extension().is_some_and(|found| found == "json");
+    for relative in files().filter(|path| is_json(path)) {
         let path = state.join(relative);
         let done = match records::record(&relative.to_string_lossy(), &read(&path)?, host)? {
             Conversion::Keep => Ok(()),
@@ -30,14 +31,17 @@ pub(super) fn convert_records(state: &Path) -> Result<(), Failure> {
         };
         done.map_err(at(&path)).map_err(failure)?;
     }
-    let uplinks = files().filter(|path| path.starts_with(UPLINKS[0])).map(|path| read(&state.join(path)));
-    convert_uplinks(state, &uplinks.collect::<Result<Vec<_>, _>>()?, host)
+    let [directory, cards, _new] = UPLINKS.map(Path::new);
+    let uplinks = files()
+        .filter(|path| *path == cards || path.starts_with(directory) && is_json(path))
+        .map(|path| Ok((path.to_string_lossy().into_owned(), read(&state.join(path))?)));
+    convert_uplinks(state, &uplinks.collect::<Result<Vec<_>, Failure>>()?, host)
 }
 
-fn convert_uplinks(state: &Path, old: &[Vec<u8>], host: Host<'_>) -> Result<(), Failure> {
+fn convert_uplinks(state: &Path, old: &[(String, Vec<u8>)], host: Host<'_>) -> Result<(), Failure> {
     let [directory, cards, new] = UPLINKS.map(|path| state.join(path));
-    if !old.is_empty() || cards.exists() {
-        let content = records::uplinks(old, &read(&cards)?, host)?.to_string();
+    if !old.is_empty() {
+        let content = records::uplinks(old, host)?.to_string();
         let written = acp_io_state_file::replace(&new, content.as_bytes(), 0o600);
         written.and_then(|()| acp_io_state_file::remove(&cards)).map_err(failure)?;
     }

@@ -42,12 +42,18 @@ type Files = BTreeMap<PathBuf, (String, u32, u32)>;
 
 /// Returns the files below a directory, except for the counter of the framework's starts.
 fn files(root: &Path) -> Files {
+    let mut found = all_files(root);
+    found.retain(|path, _| !path.ends_with("incarnation"));
+    found
+}
+
+fn all_files(root: &Path) -> Files {
     let (mut all, mut pending) = (Files::new(), vec![root.to_owned()]);
     while let Some(path) = pending.pop() {
         let found = fs::metadata(&path).expect("it exists");
         if found.is_dir() {
             pending.extend(fs::read_dir(&path).expect("readable").map(|entry| entry.expect("readable").path()));
-        } else if !path.ends_with("incarnation") {
+        } else {
             let content = String::from_utf8_lossy(&fs::read(&path).expect("readable")).into_owned();
             all.insert(
                 path.strip_prefix(root).expect("below").to_owned(),
@@ -89,12 +95,12 @@ async fn run(node: &mut Node) -> (Files, String) {
 
 /// Checks that a start ends with this status and this text, and changes nothing.
 fn assert_refused(node: &mut Node, status: i32, text: &str) {
-    let before = files(&node.path("state"));
+    let before = all_files(&node.path("state"));
     node.launch();
     assert_eq!(node.wait_end(), Some(status));
     let said = fs::read_to_string(node.path("framework.out")).expect("written");
     assert!(said.contains(text), "{said}");
-    assert_eq!(files(&node.path("state")), before);
+    assert_eq!(all_files(&node.path("state")), before);
 }
 
 fn arm(node: &Node, point: &str, action: &str) {
@@ -262,6 +268,9 @@ fn newer_damaged_and_unknown_data_is_refused_unchanged() {
         ("format", "4\n", "has format 4, and this version of ACP reads formats 1 to 3"),
         ("format", "", "format is damaged"),
         (SYSTEM, &unknown, "system web: that format has no field"),
+        (SYSTEM, &OLD[1].1[..20], "a.json cannot be converted from format 1: it is damaged"),
+        ("network/uplinks.cards", "", "uplinks.cards cannot be converted from format 1: it is damaged"),
+        ("network/uplinks/lan.json", "[]", "lan.json cannot be converted from format 1: it is damaged"),
     ] {
         let mut node = old_node();
         put(&node.path("state").join(path), content);

@@ -42,11 +42,10 @@ type Converter = fn(&mut Record, Host<'_>) -> Result<(), String>;
 
 /// Converts the file with this path in the state directory.
 ///
-/// A file that is damaged or newer stays, so that its daemon reports it as it does in every version. So does a file that format 2
-/// has written when it failed to start on this state.
+/// A file that format 2 has written, when it failed to start on this state, stays as it is.
 ///
 /// # Errors
-/// If the file has a field or a value that format 1 does not have.
+/// If the file is damaged, or has a version, a field or a value that format 1 does not have.
 pub fn record(path: &str, content: &[u8], host: Host<'_>) -> Result<Conversion, MigrationError> {
     let Some((directory, name)) = path.strip_suffix(".json").and_then(|path| path.rsplit_once('/')) else {
         return Ok(Conversion::Keep);
@@ -65,14 +64,26 @@ pub fn record(path: &str, content: &[u8], host: Host<'_>) -> Result<Conversion, 
         ("telemetry", "progress") => progress,
         _ => return Ok(Conversion::Keep),
     };
-    let Some(old) = parse(content) else { return Ok(Conversion::Keep) };
+    let old = parse(path, content)?;
     let mut new = old.clone();
-    convert(&mut new, host).map_err(|reason| MigrationError { what: format!("the file {path}"), reason })?;
+    convert(&mut new, host).map_err(|reason| refusal(path, reason))?;
     Ok(if new == old { Conversion::Keep } else { Conversion::Replace(Value::Object(new)) })
 }
 
-fn parse(bytes: &[u8]) -> Option<Record> {
-    serde_json::from_slice::<Record>(bytes).ok().filter(|record| record.get("version").is_none_or(|found| *found == 1))
+/// Reads a record. One that stayed unconverted would be read wrongly after its repair, so damage stops the migration.
+fn parse(path: &str, bytes: &[u8]) -> Result<Record, MigrationError> {
+    const REMEDY: &str = "restore it from a backup, or move it away";
+    // The error of the parser may quote a key.
+    let record: Record = serde_json::from_slice(bytes)
+        .map_err(|_quoting| refusal(path, format!("it is damaged; {REMEDY}")))?;
+    match record.get("version").filter(|found| **found != 1) {
+        Some(found) => Err(refusal(path, format!("it has layout {found}, and that format has only 1; {REMEDY}"))),
+        None => Ok(record),
+    }
+}
+
+fn refusal(path: &str, reason: String) -> MigrationError {
+    MigrationError { what: format!("the file {path}"), reason }
 }
 
 /// Fails if a record has other fields than these, which are separated by spaces, and the version.
@@ -178,9 +189,16 @@ mod tests {
     }
 
     #[test]
-    fn damaged_and_newer_records_are_left_to_their_daemons() {
-        for content in ["{", r#"{"version": 2, "withheld": []}"#] {
-            assert_eq!(record("framework/node.json", content.as_bytes(), HOST), Ok(Conversion::Keep));
+    fn damaged_and_newer_records_are_refused() {
+        let cases = [
+            ("", "it is damaged"),
+            (r#"{"withheld": ["#, "it is damaged"),
+            (r#"{"version": 2, "withheld": []}"#, "it has layout 2"),
+        ];
+        for (content, reason) in cases {
+            let refusal = record("framework/node.json", content.as_bytes(), HOST).expect_err(content);
+            assert_eq!(refusal.what, "the file framework/node.json");
+            assert!(refusal.reason.starts_with(reason), "{refusal}");
         }
     }
 }

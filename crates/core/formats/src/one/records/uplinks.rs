@@ -8,15 +8,21 @@ use crate::MigrationError;
 /// Paths of the old directory, of the old file with the cards, and of the new file.
 pub const UPLINKS: [&str; 3] = ["network/uplinks", "network/uplinks.cards", "network/uplinks.json"];
 
-/// Returns the new file. Records of an earlier boot have ended with their links, and so has a failed attempt, which is repeated.
+/// Returns the new file, given the path and the content of each old one. Records of an earlier boot have ended with their links, and so has a failed attempt, which is repeated.
 ///
 /// # Errors
-/// If format 1 has moved addresses of the host to a bridge, or has created a bond, during this boot. systemd-networkd does both
+/// If a file is damaged. If format 1 has moved addresses of the host to a bridge, or has created a bond, during this boot. systemd-networkd does both
 /// now, and knows nothing about these. Format 1 has not changed the host's files, so a reboot undoes it.
-pub fn uplinks(records: &[Vec<u8>], cards: &[u8], host: Host<'_>) -> Result<Value, MigrationError> {
-    let cards = parse(cards).and_then(|mut file| file.remove("cards")).unwrap_or_else(|| json!({}));
-    let mut new = json!({"version": 1, "networks": {}, "cards": cards});
-    for record in records.iter().filter_map(|bytes| parse(bytes)).map(Value::Object) {
+pub fn uplinks(files: &[(String, Vec<u8>)], host: Host<'_>) -> Result<Value, MigrationError> {
+    let [_directory, cards, _new] = UPLINKS;
+    let mut new = json!({"version": 1, "networks": {}, "cards": {}});
+    for (path, content) in files {
+        let mut record = parse(path, content)?;
+        if path == cards {
+            new["cards"] = record.remove("cards").unwrap_or_else(|| json!({}));
+            continue;
+        }
+        let record = Value::Object(record);
         let text = |field: &str| record[field].as_str().unwrap_or_default();
         let is_of_this_boot = text("epoch").split('/').next() == Some(host.boot_id);
         if !is_of_this_boot || !matches!(text("stage"), "moving" | "attached") {
@@ -44,7 +50,9 @@ mod tests {
             "network": "lan", "link": link, "stage": "attached", "addresses": addresses, "routes": [],
             "epoch": format!("{boot}/4026531840"),
         });
-        uplinks(&[record.to_string().into_bytes()], br#"{"cards": {"eth1": "02:00:00:00:00:01"}}"#, HOST)
+        let cards = json!({"cards": {"eth1": "02:00:00:00:00:01"}});
+        let files = [("network/uplinks/lan.json", record), ("network/uplinks.cards", cards)];
+        uplinks(&files.map(|(path, content)| (path.to_owned(), content.to_string().into_bytes())), HOST)
     }
 
     #[test]
