@@ -1,16 +1,18 @@
 //! `acp.backup`: repositories, the backups in them, and replicas.
 
 mod file;
+mod kit;
 mod repository;
 pub mod worker;
 
 use acp_base::{ByteSize, Failure, Name, Uid};
 use acp_wire_model::{repository::BackupKind, resource::Secret};
 pub use file::RestoreFileRequest;
+pub use kit::Kit;
 pub use repository::{
-    CoverageReply, CoverageRow, InspectReply, InspectRequest, Kit, KitConfiguration, ListSeriesReply,
-    ListSeriesRequest, RewindReply, RewindRequest, RunScheduleRequest, SeriesSummary, SetUpBackupsReply,
-    SetUpBackupsRequest, VerifyRepositoryRequest,
+    CoverageReply, CoverageRow, InspectReply, InspectRequest, KitConfiguration, ListSeriesReply, ListSeriesRequest,
+    RewindReply, RewindRequest, RunScheduleRequest, SeriesSummary, SetUpBackupsReply, SetUpBackupsRequest,
+    VerifyRepositoryRequest,
 };
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;

@@ -112,15 +112,14 @@ async fn adopt(session: &mut Session, name: &Name, from: &str) -> Result<(), Fai
 /// Reads a kit, and replaces the parts that differ from here.
 pub(super) fn read_kit(KitArgs { kit: file, location, login }: &KitArgs) -> Result<Kit, Failure> {
     let read = |path: &std::path::Path| {
-        std::fs::read(path)
-            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+        crate::text_file::read(path)
             .map_err(|error| Failure::invalid(format!("cannot read {}: {error}", path.display())))
     };
     // The error of the parser may quote a key.
     let broken = |error: serde_json::Error| {
         Failure::invalid(format!("{} is not a whole kit; see line {}", file.display(), error.line()))
     };
-    let mut kit: Kit = serde_json::from_str(&read(file)?).map_err(broken)?;
+    let mut kit = Kit::read(&serde_json::from_str(&read(file)?).map_err(broken)?)?;
     if let Some(location) = location {
         let has_login = location
             .parse::<acp_wire_model::repository::Location>()

@@ -102,7 +102,6 @@ pub(super) async fn restore(
         call.request.root_key_hash = Some(key.hash);
     }
     let (request, kit) = (&call.request, &call.request.kit);
-    Format::read(kit.format.into(), &"the kit")?;
     if let Some(founded) = app.snapshot().state.founded().filter(|founded| founded.uid == kit.cluster) {
         check_same_options(&app, request).await?;
         let reply = RestoreSiteReply { name: founded.name.clone(), epoch: app.quorum().epoch, changes: Vec::new() };

@@ -1,36 +1,11 @@
-//! Requests that concern a whole repository or schedule, and the kit.
+//! Requests that concern a whole repository or schedule.
 
 use acp_base::{ByteSize, Name, Uid};
 use acp_wire_model::{repository::BackupKind, resource::Secret};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-/// Everything that a new host needs to recover a site from a repository. All of it is secret.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Kit {
-    /// Instructions for people.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub instructions: Vec<String>,
-    /// Its format. The kits of format 2 have the number 1.
-    pub format: u32,
-    /// ID of the cluster.
-    pub cluster: Uid,
-    /// Name of the repository.
-    pub repository: Name,
-    /// Its location.
-    pub location: String,
-    /// Login at its server.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub login: Option<Secret>,
-    /// Its key, which is also its password for restic.
-    pub key: Secret,
-    /// Key of the backups of the configuration, 64 hexadecimal digits.
-    pub site_key: Secret,
-    /// Time for which its files are locked, in seconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub immutable_s: Option<u32>,
-}
+use super::Kit;
 
 /// See [`ListSeries`](super::ListSeries).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
