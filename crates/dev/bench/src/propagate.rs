@@ -83,7 +83,7 @@ async fn events(cluster: &Cluster, first: u64) -> Result<Vec<f64>> {
         kinds: vec![Kind::Job],
         cursor: None,
         without_stats: false,
-        here: Some(false),
+        local: Some(false),
         on_node: false,
         uids: false,
     };
