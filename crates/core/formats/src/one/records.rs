@@ -74,8 +74,8 @@ pub fn record(path: &str, content: &[u8], host: Host<'_>) -> Result<Conversion, 
 fn parse(path: &str, bytes: &[u8]) -> Result<Record, MigrationError> {
     const REMEDY: &str = "restore it from a backup, or move it away";
     // The error of the parser may quote a key.
-    let record: Record = serde_json::from_slice(bytes)
-        .map_err(|_quoting| refusal(path, format!("it is damaged; {REMEDY}")))?;
+    let record: Record =
+        serde_json::from_slice(bytes).map_err(|_quoting| refusal(path, format!("it is damaged; {REMEDY}")))?;
     match record.get("version").filter(|found| **found != 1) {
         Some(found) => Err(refusal(path, format!("it has layout {found}, and that format has only 1; {REMEDY}"))),
         None => Ok(record),

@@ -4,6 +4,7 @@ mod daemons;
 mod error;
 mod fuzz;
 mod interface;
+mod kit;
 mod layout;
 mod node_watch;
 mod replica;
