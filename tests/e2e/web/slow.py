@@ -1,5 +1,4 @@
-"""The web interface on a line that is slow, fails silently, or loses its connections. The cases are from reports by users of other platforms
-(`docs/trials/web.md`)."""
+"""The web interface on a line that is slow, fails silently, or loses its connections."""
 
 import http.client
 import json

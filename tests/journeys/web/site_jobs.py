@@ -1,4 +1,4 @@
-"""The browser's part of `web-site`. The numbers are those of the jobs in docs/trials/web-jobs.md."""
+"""The browser's part of `web-site`."""
 
 import hashlib
 import json
@@ -60,7 +60,7 @@ def spec_of(system):
 
 
 def deploy_compose_file(page, dialog):
-    """Job 3: nginx, PHP and PostgreSQL, with a variable and two more files."""
+    """An application of nginx, PHP and PostgreSQL, with a variable and two more files."""
     with clicks(page, 3, "application"):
         button(page, "New application").click()
         dialog.get_by_role("tab", name="Compose file").click()
@@ -136,7 +136,7 @@ def scan():
 
 
 def open_ports(page, dialog):
-    """Job 10 and W12, with a firewall that blocks everything at first."""
+    """Ports are opened in a firewall that blocks everything at first."""
     go(page, "Network")
     button(page, "New firewall").click()
     dialog.get_by_label("Name", exact=True).fill("front")
@@ -197,7 +197,7 @@ def download_log(page, _dialog):
 
 
 def undo_change(page, dialog):
-    """Jobs 11 and 7: a smaller limit kills the application."""
+    """A smaller limit kills the application, and the change is undone."""
     with clicks(page, 4, "change an application"):
         go(page, "Applications")
         page.get_by_role("link", name="shop", exact=True).click()
@@ -215,7 +215,7 @@ def undo_change(page, dialog):
 
 
 def back_up(page, dialog):
-    """Job 4."""
+    """Backups are set up."""
     with clicks(page, 4, "backups"):
         button(page, "Set up backups").click()
         dialog.get_by_role("tab", name="Directory").click()
@@ -228,7 +228,7 @@ def back_up(page, dialog):
 
 
 def restore_file(page, dialog):
-    """Job 5 and W28."""
+    """A file of a backup is downloaded."""
     with clicks(page, 4, "restore a file"):
         go(page, "Protection")
         button(page, "has backups shop-db").click()
@@ -240,7 +240,7 @@ def restore_file(page, dialog):
 
 
 def add_colleague(page, _dialog):
-    """Job 6: the colleague sees only a project, and the admin gets a menu of projects."""
+    """A new colleague sees only a project, and the admin gets a menu of projects."""
     create_project(page, "team")
     create_vms(page, "tiny", 2)
     expect(page).to_have_url(re.compile("/systems/tiny-1.team"))
@@ -274,7 +274,7 @@ def replace_certificate(page, dialog):
 
 
 def install_from_iso(page, dialog):
-    """Job 2."""
+    """A VM is installed from an ISO image."""
     with clicks(page, 3, "VM from an ISO"):
         page.get_by_role("link", name="New VM").click()
         dialog.get_by_role("tab", name="Install from ISO").click()
@@ -291,7 +291,7 @@ def install_from_iso(page, dialog):
 
 
 def create_vm(page, dialog):
-    """Job 1, on the LAN: Debian's login takes the generated password, and sshd the key."""
+    """The first VM, on the LAN: Debian's login takes the generated password, and sshd the key."""
     go(page, "Network")
     button(page, "New network").click()
     dialog.get_by_role("tab", name="LAN", exact=True).click()
