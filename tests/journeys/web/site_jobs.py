@@ -334,7 +334,7 @@ def ssh(command):
 
 
 def reboot_node(page, dialog):
-    """Job 8: the guest migrates, and answers while its node is off."""
+    """A node reboots: the guest migrates, and answers while its node is off."""
     node, boot = spec_of("first")["node"], ssh("cat /proc/sys/kernel/random/boot_id")
     if node == "n1":
         page.goto(url("n3"))
