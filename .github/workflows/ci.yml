@@ -36,7 +36,10 @@ jobs:
         run: .ci/run
       - name: Run all tests
         if: env.NIGHTLY == 'true'
-        run: cargo xtask test --all --minutes 300
+        run: cargo xtask test --all --minutes 150
+      - name: Run the long tests that are due
+        if: always() && env.NIGHTLY == 'true'
+        run: cargo xtask test --long --changed --minutes 170
       # Commit these files, so that the next run begins with the tests that this one has left out.
       - name: Keep the results
         if: always() && env.NIGHTLY == 'true'
@@ -46,4 +49,4 @@ jobs:
           path: |
             tests/results.tsv
             tests/benchmarks.tsv
-            docs/promises.md
+            docs/speed.md

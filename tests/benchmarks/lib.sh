@@ -5,6 +5,9 @@ exec {report}>&1 >&2
 now_ms() { date +%s%3N; }
 median() { sort --numeric-sort "$1" | awk '{ values[NR] = $1 } END { print (values[int((NR + 1) / 2)] + values[int(NR / 2) + 1]) / 2 }'; }
 
+# Prints the factor between the largest and the smallest ratio of the samples in the files `ours` and `peer`, which alternate.
+noise() { paste ours peer | jq --raw-input --slurp '[splits("\n") | split("\t") | map(tonumber?) | select(length == 2 and all(. > 0)) | .[0] / .[1]] | (max // 1) / (min // 1)'; }
+
 # timed FILE COMMAND...: adds the milliseconds that a command takes to a file.
 timed() {
     local begun=$(now_ms)
@@ -16,8 +19,8 @@ timed() {
 figure() {
     echo "$1: $(xargs <ours) against $(xargs <peer) $2"
     jq --null-input --compact-output --arg name "$1" --arg unit "$2" --argjson limit "${4:-null}" --argjson ours "$(median ours)" \
-        --argjson peer "$(median peer)" \
-        "(\$ours / \$peer) as \$ratio | {\$name, \$ours, \$peer, ratio: ((\$ratio * 100 | round) / 100), \$limit, \$unit, holds: (${checked:-\$ratio} ${3:->} \$limit)}" |
+        --argjson peer "$(median peer)" --argjson noise "$(noise)" \
+        "(\$ours / \$peer) as \$ratio | {\$name, \$ours, \$peer, ratio: ((\$ratio * 100 | round) / 100), \$limit, \$unit, \$noise, holds: (${checked:-\$ratio} ${3:->} \$limit)}" |
         tee --append figures
     rm ours peer
 }
@@ -25,11 +28,8 @@ figure() {
 # own_figure NAME UNIT LIMIT: the same with a maximum for our own value.
 own_figure() { checked='$ours' figure "$1" "$2" '<=' "$3"; }
 
-# Prints the report. Fails if a figure misses its limit.
-end_report() {
-    jq --slurp --compact-output --arg bench "$journey" '{$bench, figures: .}' figures >&$report
-    jq --slurp --exit-status 'all(.holds)' figures
-}
+# Prints the report. `cargo xtask bench` compares it with the floors.
+end_report() { jq --slurp --compact-output --arg bench "$journey" '{$bench, figures: .}' figures >&$report; }
 
 # Prints the time in which the processors of this machine were busy, in milliseconds.
 busy_ms() { awk '$1 == "cpu" { print ($2 + $3 + $4 + $7 + $8) * 10 }' /proc/stat; }

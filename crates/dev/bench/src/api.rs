@@ -39,9 +39,9 @@ pub fn run(setup: &Setup) -> Result<Report> {
     let [ours, etcd, lxd] = namespace.run(|| block_on(measure(&sides)))?;
     let figures = vec![
         Figure::shown("GET of one object, etcd", ours.rate, etcd.rate, "req/s"),
-        Figure::shown("GET of one object, etcd, p99", ours.p99, etcd.p99, "us"),
+        Figure::tails("GET of one object, etcd, p99", ours.p99, etcd.p99, "us"),
         Figure::shown("GET of one object, LXD", ours.rate, lxd.rate, "req/s"),
-        Figure::shown("GET of one object, LXD, p99", ours.p99, lxd.p99, "us"),
+        Figure::tails("GET of one object, LXD, p99", ours.p99, lxd.p99, "us"),
     ];
     Ok(Report { bench: "api", figures })
 }

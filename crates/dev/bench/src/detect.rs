@@ -44,7 +44,7 @@ pub fn run(setup: &Setup) -> Result<Report> {
     let figures = vec![
         Figure::at_most("silence to verdict, p50", ours, LIMIT, "ms"),
         Figure::shown("the same beside serf, p50", ours, theirs, "ms"),
-        Figure::shown("the same, worst", worst, theirs_worst, "ms"),
+        Figure::tails("the same, worst", worst, theirs_worst, "ms"),
         Figure::at_most("kill -9 of everything to verdict, p50", killed, LIMIT, "ms"),
         Figure::shown("the same beside serf, p50", killed, theirs_killed, "ms"),
     ];

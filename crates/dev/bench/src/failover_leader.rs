@@ -44,7 +44,7 @@ pub fn run(setup: &Setup) -> Result<Report> {
     let (median, etcds) = (percentile(&mut ours, 0.5), percentile(&mut theirs, 0.5));
     let figures = vec![
         Figure::at_most("leader dead to next write, p95", percentile(&mut ours, SHARE), LIMIT, "ms"),
-        Figure::shown("the same, etcd, p95", percentile(&mut ours, SHARE), percentile(&mut theirs, SHARE), "ms"),
+        Figure::tails("the same, etcd, p95", percentile(&mut ours, SHARE), percentile(&mut theirs, SHARE), "ms"),
         Figure::shown("the same, etcd, p50", median, etcds, "ms"),
     ];
     Ok(Report { bench: "failover-leader", figures })

@@ -1,8 +1,11 @@
 //! Measured figures and their output.
 
-use std::{fmt::Write as _, time::Duration};
+use std::time::Duration;
 
 use serde::Serialize;
+
+/// Noise of a figure that rests on a few of the slowest samples.
+const TAIL_NOISE: f64 = 3.0;
 
 /// A measured figure.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -15,77 +18,52 @@ pub struct Figure {
     pub peer: Option<f64>,
     /// Our result divided by the other program's
     pub ratio: Option<f64>,
-    /// Promised limit, if there is one. The constructors describe what it limits.
+    /// The goal, if there is one. The constructors describe what it limits.
     pub limit: Option<f64>,
     /// Unit of `ours` and `peer`, and of `limit` unless that limits the ratio
     pub unit: &'static str,
-    /// Whether the promise is kept
+    /// Whether the goal is met
     pub holds: bool,
+    /// Factor by which two runs may differ, if that is more than usual
+    pub noise: Option<f64>,
 }
 
 impl Figure {
     /// Limits the ratio of our result to the peer's.
     pub fn ratio_at_most(name: &str, ours: f64, peer: f64, limit: f64, unit: &'static str) -> Self {
-        let ratio = ours / peer;
-        let (ours, peer) = (rounded(ours), Some(rounded(peer)));
-        Self {
-            name: name.to_owned(),
-            ours,
-            peer,
-            ratio: Some(rounded(ratio)),
-            limit: Some(limit),
-            unit,
-            holds: ratio <= limit,
-        }
+        Self { limit: Some(limit), holds: ours / peer <= limit, ..Self::shown(name, ours, peer, unit) }
     }
 
     /// Requires a minimum ratio of our result to the peer's, for figures where more is better.
     pub fn ratio_at_least(name: &str, ours: f64, peer: f64, limit: f64, unit: &'static str) -> Self {
-        let holds = ours / peer >= limit;
-        Self { limit: Some(limit), holds, ..Self::shown(name, ours, peer, unit) }
+        Self { limit: Some(limit), holds: ours / peer >= limit, ..Self::shown(name, ours, peer, unit) }
     }
 
     /// Limits our result to the peer's plus a constant.
     pub fn at_most_more(name: &str, ours: f64, peer: f64, more: f64, unit: &'static str) -> Self {
         let limit = peer + more;
-        let ratio = Some(rounded(ours / peer));
-        let (ours_shown, peer_shown) = (rounded(ours), Some(rounded(peer)));
-        let limit_shown = Some(rounded(limit));
-        Self {
-            name: name.to_owned(),
-            ours: ours_shown,
-            peer: peer_shown,
-            ratio,
-            limit: limit_shown,
-            unit,
-            holds: ours <= limit,
-        }
+        Self { limit: Some(rounded(limit)), holds: ours <= limit, ..Self::shown(name, ours, peer, unit) }
     }
 
     /// Limits our result, without a peer.
     pub fn at_most(name: &str, ours: f64, limit: f64, unit: &'static str) -> Self {
-        let holds = ours <= limit;
-        let limit = Some(rounded(limit));
-        Self { name: name.to_owned(), ours: rounded(ours), peer: None, ratio: None, limit, unit, holds }
+        Self { limit: Some(rounded(limit)), holds: ours <= limit, ..Self::measured(name, ours, unit) }
     }
 
     /// Records a result without a limit or peer.
     pub fn measured(name: &str, ours: f64, unit: &'static str) -> Self {
-        Self { name: name.to_owned(), ours: rounded(ours), peer: None, ratio: None, limit: None, unit, holds: true }
+        let name = name.to_owned();
+        Self { name, ours: rounded(ours), peer: None, ratio: None, limit: None, unit, holds: true, noise: None }
     }
 
     /// Compares two results without a limit.
     pub fn shown(name: &str, ours: f64, peer: f64, unit: &'static str) -> Self {
-        let ratio = Some(rounded(ours / peer));
-        Self {
-            name: name.to_owned(),
-            ours: rounded(ours),
-            peer: Some(rounded(peer)),
-            ratio,
-            limit: None,
-            unit,
-            holds: true,
-        }
+        Self { peer: Some(rounded(peer)), ratio: Some(rounded(ours / peer)), ..Self::measured(name, ours, unit) }
+    }
+
+    /// Compares the slowest samples of two programs, like their 99th percentiles.
+    pub fn tails(name: &str, ours: f64, peer: f64, unit: &'static str) -> Self {
+        Self { noise: Some(TAIL_NOISE), ..Self::shown(name, ours, peer, unit) }
     }
 }
 
@@ -98,34 +76,9 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns whether every promise is kept.
-    pub fn holds(&self) -> bool {
-        self.figures.iter().all(|figure| figure.holds)
-    }
-
     /// Formats the report as one line of JSON.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("figures are plain numbers and words")
-    }
-
-    /// Formats the report as a table.
-    pub fn to_table(&self) -> String {
-        let mut text = format!(
-            "{:<34} {:>12} {:>12} {:>8} {:>12} {:<8} holds\n",
-            self.bench, "ours", "peer", "ratio", "limit", "unit"
-        );
-        for figure in &self.figures {
-            let number = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
-            let (peer, ratio, limit) = (number(figure.peer), number(figure.ratio), number(figure.limit));
-            let holds = if figure.holds { "yes" } else { "NO" };
-            writeln!(
-                text,
-                "{:<34} {:>12} {peer:>12} {ratio:>8} {limit:>12} {:<8} {holds}",
-                figure.name, figure.ours, figure.unit
-            )
-            .expect("writing to a string");
-        }
-        text
     }
 }
 

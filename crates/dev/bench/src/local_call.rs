@@ -74,7 +74,7 @@ async fn measure(run_dir: PathBuf, raw: &RawServer, servers: &[i32]) -> Result<R
     let (our_alone, peer_alone) = (percentile(&mut ours_alone, 0.5), percentile(&mut peer_alone, 0.5));
     let figures = vec![
         Figure::ratio_at_most("one client, p50", our_p50, peer_p50, RATIO_LIMIT, "us"),
-        Figure::shown("one client, p99", percentile(&mut ours, 0.99), percentile(&mut peer, 0.99), "us"),
+        Figure::tails("one client, p99", percentile(&mut ours, 0.99), percentile(&mut peer, 0.99), "us"),
         Figure::shown("one client, one processor, p50", our_alone, peer_alone, "us"),
         Figure::shown("32 clients", our_rate, peer_rate, "calls/s"),
     ];

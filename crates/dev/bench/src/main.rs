@@ -1,4 +1,4 @@
-//! `acp-dev-bench NAME` runs one benchmark. `cargo xtask bench` calls it.
+//! `acp-dev-bench NAME` runs one benchmark, and prints its figures as JSON. `cargo xtask bench` calls it, and judges them.
 
 use std::{io::Write as _, path::PathBuf, process::ExitCode};
 
@@ -24,9 +24,6 @@ struct Arguments {
     /// Directory with the unpacked packages of the programs to compare with
     #[arg(long)]
     peers: Option<PathBuf>,
-    /// Prints one line of JSON.
-    #[arg(long)]
-    json: bool,
 }
 
 // xtask reads the names of the benchmarks from these lines, up to the first hidden variant.
@@ -90,9 +87,8 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     match run(&arguments) {
         Ok(Some(report)) => {
-            let text = if arguments.json { report.to_json() + "\n" } else { report.to_table() };
-            drop(std::io::stdout().write_all(text.as_bytes()));
-            if report.holds() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+            drop(writeln!(std::io::stdout(), "{}", report.to_json()));
+            ExitCode::SUCCESS
         }
         Ok(None) => ExitCode::SUCCESS,
         Err(error) => {

@@ -66,7 +66,7 @@ async fn measure(cluster: &Cluster, etcd: &Etcd<'_>) -> Result<Report> {
         Figure::at_most("publish on n1 to event on n5, idle, p50", percentile(&mut idle, 0.5), MEDIAN_LIMIT, "ms"),
         Figure::at_most("the same, p99", percentile(&mut idle, 0.99), TAIL_LIMIT, "ms"),
         Figure::shown("the same beside etcd's put to watch, p50", percentile(&mut idle, 0.5), median, "ms"),
-        Figure::shown("the same, p99", percentile(&mut idle, 0.99), tail, "ms"),
+        Figure::tails("the same, p99", percentile(&mut idle, 0.99), tail, "ms"),
         Figure::at_most("while the others publish, p50", percentile(&mut busy, 0.5), MEDIAN_LIMIT, "ms"),
         Figure::at_most("the same, p99", percentile(&mut busy, 0.99), TAIL_LIMIT, "ms"),
         Figure::measured("slots the others published meanwhile", rate, "1/s"),

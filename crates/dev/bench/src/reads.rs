@@ -69,6 +69,6 @@ fn measure(setup: &Setup, is_linearizable: bool) -> Result<Vec<Figure>> {
     Ok(vec![
         Figure::shown("64 readers, etcd", ours.rate(), theirs.rate(), "reads/s"),
         Figure::shown("64 readers, etcd, p50", ours.within(0.5), theirs.within(0.5), "us"),
-        Figure::shown("64 readers, etcd, p99", ours.within(0.99), theirs.within(0.99), "us"),
+        Figure::tails("64 readers, etcd, p99", ours.within(0.99), theirs.within(0.99), "us"),
     ])
 }

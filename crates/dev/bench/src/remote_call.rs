@@ -117,7 +117,7 @@ fn report(mut times: Times) -> Report {
     let figures = vec![
         Figure::at_most("open conversation, p50", ours, OPEN_LIMIT, "us"),
         Figure::shown("open conversation, bare TLS, p50", ours, bare, "us"),
-        Figure::shown("open conversation, bare TLS, p99", p99.0, p99.1, "us"),
+        Figure::tails("open conversation, bare TLS, p99", p99.0, p99.1, "us"),
         Figure::shown("new, beside a new bare TLS, p50", ours_new, percentile(&mut times.bare_new, 0.5), "us"),
         Figure::shown("open, beside nginx, p50", ours, percentile(&mut times.nginx, 0.5), "us"),
         Figure::shown("new, beside nginx, p50", ours_new, percentile(&mut times.nginx_new, 0.5), "us"),

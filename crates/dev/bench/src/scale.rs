@@ -49,7 +49,7 @@ pub fn run() -> Result<Report> {
         let name = |what: &str| format!("{nodes} nodes: {what}");
         figures.extend([
             Figure::measured(&name("bytes a node sends, 10 % loss"), lossy.bytes, "B/s"),
-            Figure::measured(&name("datagrams a node sends, 10 % loss"), lossy.datagrams, "1/s"),
+            Figure::measured(&name("datagrams a node sends, 10 % loss"), lossy.datagrams, "datagrams/s"),
             Figure::measured(&name("until all hold the last change, 10 % loss"), lossy.equal_ms as f64, "ms"),
             Figure::measured(&name("memory of a node's replica"), memory as f64 / nodes as f64 / 1e6, "MB"),
             Figure::measured(&name("taking in what all say, cpu"), percent(calm.receive), "percent"),
@@ -65,7 +65,7 @@ fn of(nodes: usize, calm: &Cost, smallest: &Cost) -> [Figure; 3] {
     let limit = |of: f64| of * GROWTH_MAX;
     [
         Figure::at_most(&name("bytes a node sends"), calm.bytes, limit(smallest.bytes), "B/s"),
-        Figure::at_most(&name("datagrams a node sends"), calm.datagrams, limit(smallest.datagrams), "1/s"),
+        Figure::at_most(&name("datagrams a node sends"), calm.datagrams, limit(smallest.datagrams), "datagrams/s"),
         Figure::measured(&name("until all hold the last change"), calm.equal_ms as f64, "ms"),
     ]
 }

@@ -40,7 +40,7 @@ pub fn run(setup: &Setup) -> Result<Report> {
             let (rate, etcds) = (ours.rate(), theirs.rate());
             figures.push(Figure::ratio_at_least(&name("etcd"), rate, etcds, RATIO, "writes/s"));
             figures.push(Figure::shown(&name("etcd, p50"), ours.within(0.5), theirs.within(0.5), "us"));
-            figures.push(Figure::shown(&name("etcd, p99"), ours.within(0.99), theirs.within(0.99), "us"));
+            figures.push(Figure::tails(&name("etcd, p99"), ours.within(0.99), theirs.within(0.99), "us"));
         }
         Ok(figures)
     })?;

@@ -58,7 +58,7 @@ pub fn run(setup: &Setup) -> Result<Report> {
         let mut peer = beside(|| block_on(Direction::There.bare(&bare)), || block_on(exchanges(&bare)))?;
         figures.push(Figure::at_most("a call beside a stream, p50", percentile(&mut ours, 0.5), CALL_LIMIT, "us"));
         let p99 = (percentile(&mut ours, 0.99), percentile(&mut peer, 0.99));
-        figures.push(Figure::shown("beside a stream, bare TLS, p99", p99.0, p99.1, "us"));
+        figures.push(Figure::tails("beside a stream, bare TLS, p99", p99.0, p99.1, "us"));
         Ok(Report { bench: "tunnel", figures })
     })
 }

@@ -1,18 +1,23 @@
 //! `bench`: builds and runs a benchmark of `crates/dev/bench`, or a script of `tests/benchmarks`.
 
+pub(crate) mod figures;
+mod floor;
+pub(crate) mod page;
+
 use std::{
     fs,
+    io::{self, Write as _},
     process::{Command, Stdio},
 };
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::Value;
 
+use self::figures::Report;
 use crate::{
     command::{run, workspace},
-    image, journey, needs_root, out, packages, peers,
+    idle, image, journey, needs_root, out, packages, peers,
     programs::{self, EVERYTHING},
-    promises,
+    test::UNMET_NEED,
 };
 
 /// Name of the benchmarks' package and program.
@@ -34,7 +39,11 @@ pub(crate) fn bench(name: Option<&str>, json: bool) -> Result<()> {
     if json {
         out::to_standard_error();
     }
-    run(prepare(name)?.args(json.then_some("--json")))
+    let measurement = measure(&mut prepare(name)?)?;
+    if json {
+        writeln!(io::stdout(), "{}", measurement.json)?;
+    }
+    measurement.judge()
 }
 
 /// Lists the benchmarks. Reads the source of their program, because that takes minutes to build.
@@ -80,33 +89,41 @@ pub(crate) fn prepare(name: &str) -> Result<Command> {
     Ok(command)
 }
 
-/// Runs a prepared benchmark and stores its figures, also if they miss a limit.
+/// Runs a prepared benchmark, and stores its figures if they keep their floors. So a failure does not lower a floor.
 pub(crate) fn record(command: &mut Command, commit: &str, date: &str) -> Result<()> {
-    let ended = command.arg("--json").stdin(Stdio::null()).stderr(Stdio::inherit()).output()?;
-    let printed = String::from_utf8_lossy(&ended.stdout);
-    let report: Value = serde_json::from_str(printed.lines().next_back().unwrap_or_default())
-        .with_context(|| format!("the benchmark ended with {} and no figures", ended.status))?;
-    let rows = promises::rows(&report, commit, date);
-    out::line(promises::table(&rows.join("\n")));
-    promises::store(&rows, &names()?)?;
-    ensure!(ended.status.success(), "a figure misses its limit");
-    Ok(())
+    let measurement = measure(command)?;
+    measurement.judge()?;
+    figures::store(&measurement.report.rows(commit, date), &names()?)?;
+    page::generate()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The result of one run of a benchmark.
+#[derive(Debug)]
+struct Measurement {
+    json: String,
+    report: Report,
+    was_idle: bool,
+}
 
-    #[test]
-    fn benchmarks_match_the_promises_page() {
-        let page = fs::read_to_string(workspace().join(promises::PAGE)).unwrap();
-        let limits = page.lines().skip_while(|line| !line.starts_with("| figure | limit |")).skip(2);
-        let cells = limits.map_while(|line| line.rsplit('|').nth(1));
-        let mut promised: Vec<&str> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
-        promised.sort_unstable();
-        promised.dedup();
-        let mut names = names().unwrap();
-        names.sort();
-        assert_eq!(names, promised);
+/// Runs a prepared benchmark, and prints its figures.
+fn measure(command: &mut Command) -> Result<Measurement> {
+    let was_idle = idle::is_idle()?;
+    let ended = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output()?;
+    ensure!(ended.status.success(), "the benchmark has ended with {}", ended.status);
+    let json = String::from_utf8_lossy(&ended.stdout).lines().next_back().unwrap_or_default().to_owned();
+    let report: Report = serde_json::from_str(&json).context("the benchmark has printed no figures")?;
+    out::line(page::table(&report.rows("", "")));
+    Ok(Measurement { json, report, was_idle: was_idle && idle::is_idle()? })
+}
+
+impl Measurement {
+    fn judge(&self) -> Result<()> {
+        ensure!(
+            self.was_idle,
+            "{UNMET_NEED}an idle machine; other programs were running, so these figures do not count"
+        );
+        let findings = floor::findings(&self.report, &figures::load()?);
+        ensure!(findings.is_empty(), "figures are worse than their floors:\n{}", findings.join("\n"));
+        Ok(())
     }
 }

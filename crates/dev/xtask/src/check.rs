@@ -9,12 +9,13 @@ use acp_dev_fixtures::tools::provider_directory;
 use anyhow::{Result, bail, ensure};
 
 use crate::{
+    bench,
     command::{cargo, command, output, run, workspace},
     layers,
     metadata::Metadata,
     out,
     programs::{Build, EVERYTHING},
-    promises, tidy,
+    tidy,
 };
 
 /// Name of a check, and the function that runs it.
@@ -107,7 +108,7 @@ pub(crate) fn fix() -> Result<()> {
     })?;
     out::noisy_step("fmt", |_note| format_sources(&[]))?;
     out::noisy_step("generated files", |_note| {
-        promises::generate()?;
+        bench::page::generate()?;
         run(cargo(&["test", "--quiet", "--package", "acp-contract"]).env("ACP_BLESS", "1"))?;
         let mut document = cargo(&["test", "--quiet", "--tests", "the_document_of_the_web_interface_is_up_to_date"]);
         run(document.args(EVERYTHING).env("ACP_BLESS", "1"))

@@ -2,13 +2,14 @@
 //!
 //! xtask never does the work of a node. It starts the real daemons and calls them.
 //!
-//! **Invariant**: `test` and `check` do not change the sources; `fix` and `interfaces --renew` do, and `test --all` records
-//! its results. Everything else is written to the workspace's `target`, except for Debian packages, whose installation is reported.
+//! **Invariant**: `test` and `check` do not change the sources; `fix` and `interfaces --renew` do, and the long tiers record
+//! their results. Everything else is written to the workspace's `target`, except for Debian packages, whose installation is reported.
 
 mod bench;
 mod check;
 mod compose_corpus;
 mod docs;
+mod idle;
 mod interfaces;
 mod journey;
 mod lab;
@@ -19,7 +20,6 @@ mod new_service;
 mod node_programs;
 mod package_tests;
 mod peers;
-mod promises;
 mod release;
 mod test;
 mod tidy;
@@ -70,11 +70,13 @@ enum Action {
         #[arg(long)]
         pictures: bool,
     },
-    /// Runs the checks and tests that every change must pass, or with --all every test of the project.
+    /// Runs the checks and tests that every change must pass, or with --all and --long the slower tests.
     ///
     /// Needs root and Debian, and installs missing packages. Nodes run in network namespaces, which are removed
     /// afterwards. To run some tests: `cargo xtask test WORD`.
     Test(test::Test),
+    /// Compares the recorded times of the tests with the budget of each tier.
+    Budgets,
     /// Runs the checks that need no tests: fmt, tidy, layers, clippy.
     Check,
     /// Fixes formatting, simple lints and generated pages.
@@ -87,7 +89,7 @@ enum Action {
     Tidy,
     /// Checks and builds the web interface, and packs it for its server.
     Ui,
-    /// Measures a promised figure, and compares it with another program where there is one.
+    /// Runs a benchmark, and fails if a figure is worse than its floor. Records nothing.
     Bench {
         /// Name of the benchmark [default: list the names]
         name: Option<String>,
@@ -147,6 +149,7 @@ fn dispatch(action: Action) -> Result<ExitCode> {
         Action::Docs { pictures } => docs::docs(pictures),
         Action::Test(options) => test::test(&options),
         Action::ComposeCorpus { directory } => compose_corpus::count(&directory),
+        Action::Budgets => test::check_budgets(),
         Action::Check => check::check(),
         Action::Fix => check::fix(),
         Action::Layers => out::step("layers", |_note| layers::check(&metadata::Metadata::load()?)),

@@ -23,7 +23,7 @@ use crate::{
     command::{command, lock, output, workspace},
     docs, image, out, packages,
     programs::Build,
-    promises,
+    test::{self, RECORD},
 };
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -77,6 +77,7 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     let commit = is_tagged.then(|| git(&workspace(), &["rev-parse", "HEAD"])).transpose()?;
     if is_tagged {
         check_checkout(&workspace(), VERSION)?;
+        test::check_budgets()?;
     }
     if !options.debug && options.version.is_none() {
         check_unreleased(&workspace(), VERSION)?;
@@ -241,21 +242,18 @@ fn check_checkout(checkout: &Path, version: &str) -> Result<()> {
     ensure!(has_entry, "CHANGELOG.md has no heading \"## {version}\": describe the changes; {advice}");
     let record = fs::read_to_string(checkout.join(RECORD))?;
     let rows: Vec<Vec<&str>> = record.lines().skip(1).map(|line| line.split('\t').collect()).collect();
-    let advice = format!("run `cargo xtask test --all`, and commit {RECORD}; {advice}");
-    // A benchmark fails if it misses a goal. The manual reports that, and nothing is broken.
-    let failed = rows.iter().filter(|row| row.get(4) == Some(&"fail") && !row[0].starts_with("bench "));
+    let advice = format!("run `cargo xtask test` with --all and --long, and commit {RECORD}; {advice}");
+    let failed = rows.iter().filter(|row| row.get(4) == Some(&"fail"));
     let failed: Vec<&str> = failed.map(|row| row[0]).collect();
     ensure!(failed.is_empty(), "these tests have failed in their last run: {}; {advice}", failed.join(", "));
     let tested =
         rows.iter().max_by_key(|row| row.get(2).copied()).and_then(|row| row.get(1)).context("no test is recorded")?;
-    let results = [RECORD, promises::FIGURES, promises::PAGE, promises::CHART_PAGE];
+    let results = test::RESULT_FILES;
     let changed = git(checkout, &["diff", "--name-only", tested, "HEAD", "--"]);
     let is_same = changed.is_ok_and(|files| files.lines().all(|file| results.contains(&file)));
     ensure!(is_same, "the last recorded test ran on {tested}, which differs from this commit: {advice}");
     Ok(())
 }
-
-const RECORD: &str = "tests/results.tsv";
 
 fn git(checkout: &Path, arguments: &[&str]) -> Result<String> {
     output(command("git", arguments).current_dir(checkout))
@@ -311,7 +309,7 @@ mod tests {
             ("git init --quiet; mkdir tests; echo '## 1.0.0-rc.1' >CHANGELOG.md", "has changes"),
             ("commit", "no heading"),
             ("echo '## 1.0.0 (2027-01-05)' >CHANGELOG.md; commit; record fail", "have failed in their last run: a;"),
-            ("record fail 'bench disk'", "accepted"),
+            ("record fail 'bench disk'", "have failed in their last run: bench disk;"),
             ("record pass", "accepted"),
             ("touch code; commit", "differs from this commit"),
             ("record pass; git tag v1.0.0", "released already"),

@@ -1,14 +1,17 @@
-//! `test`: runs the gate, or with `--all` every test of the project (ADR 0036).
+//! `test`: runs the gate, or one of the tiers `--all` and `--long` (ADR 0036).
 //!
 //! **Invariant**: no test is retried, and a filter that matches nothing is an error.
 
 mod all;
+mod budget;
 mod gate;
+mod guarantees;
 mod leftovers;
 mod nextest;
 mod plan;
 mod record;
 mod tasks;
+mod tier;
 
 use std::{path::PathBuf, thread};
 
@@ -16,9 +19,15 @@ use acp_dev_fixtures::python;
 use anyhow::{Result, ensure};
 use clap::Args;
 
+pub(crate) use self::record::{RECORD, UNMET_NEED};
+use self::{
+    record::Record,
+    tier::{LongTests, Tier},
+};
 use crate::{
+    bench,
     command::{cargo, exists, run, workspace},
-    image, out, packages,
+    image, journey, mutants, out, packages,
 };
 
 /// Arguments of a test program that select the tests of the gate.
@@ -27,6 +36,9 @@ pub(crate) const GATE_TESTS: [&str; 5] = ["--include-ignored", "--skip", "slow::
 /// Modules whose tests are not part of the gate.
 pub(crate) const TIERS: [&str; 2] = ["slow", "alone"];
 
+/// Files that the long tiers write.
+pub(crate) const RESULT_FILES: [&str; 3] = [RECORD, bench::figures::FILE, bench::page::PAGE];
+
 /// Options of `test`.
 #[derive(Args, Debug)]
 pub(crate) struct Test {
@@ -34,34 +46,48 @@ pub(crate) struct Test {
     /// its package.
     #[arg(value_name = "FILTER")]
     filters: Vec<String>,
-    /// Also runs slow tests, journeys, benchmarks, mutants and tasks, and writes tests/results.tsv.
-    #[arg(long)]
+    /// Also runs slow tests, journeys, mutants and tasks, and writes tests/results.tsv.
+    #[arg(long, group = "recorded")]
     all: bool,
+    /// Runs the tests of tests/long.toml: benchmarks, full soak tests, and those that need a kernel or package of their own.
+    #[arg(long, group = "recorded")]
+    long: bool,
+    /// Runs only the long tests whose sources have changed since their last pass.
+    #[arg(long, requires = "long", conflicts_with = "all")]
+    changed: bool,
     /// Starts only tests that are expected to end within this time. Failures and the oldest passes come first.
-    #[arg(long, value_name = "N", requires = "all")]
+    #[arg(long, value_name = "N", requires = "recorded")]
     minutes: Option<u32>,
     /// Shows failures, tests that have never run and the oldest passes. Builds the tests, but runs none.
-    #[arg(long, requires = "all")]
+    #[arg(long, requires = "recorded")]
     list: bool,
     /// Multiplies the rounds, seeds and durations of slow tests.
-    #[arg(long, value_name = "N", requires = "all", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "N", requires = "recorded", value_parser = clap::value_parser!(u16).range(1..))]
     times: Option<u16>,
     /// Runs N test functions at once, also those that need an idle machine and may then fail. Other runs may share the
     /// checkout.
-    #[arg(long, value_name = "N", requires = "all", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "N", requires = "recorded", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
     /// Gives the nodes of end-to-end tests optimised programs. Tests that need failpoints are skipped.
-    #[arg(long, requires = "all")]
+    #[arg(long, requires = "recorded")]
     release: bool,
     /// Runs the tests in random order.
-    #[arg(long, conflicts_with = "all")]
+    #[arg(long, conflicts_with = "recorded")]
     shuffle: bool,
-    /// Repeats an earlier run: the order with --shuffle, the decisions of random tests with --all.
+    /// Repeats an earlier run: the order with --shuffle, the decisions of random tests with --all and --long.
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
 }
 
 impl Test {
+    const fn tier(&self) -> Tier {
+        match (self.all, self.long) {
+            (_, true) => Tier::Long,
+            (true, false) => Tier::All,
+            (false, false) => Tier::Gate,
+        }
+    }
+
     /// Returns the variables that configure tests.
     fn environment(&self) -> Vec<(&'static str, String)> {
         let seed = self.seed.filter(|_seed| !self.shuffle).map(|seed| ("ACP_SEED", seed.to_string()));
@@ -73,10 +99,28 @@ impl Test {
 /// Runs the selected tests. Fails if one has failed.
 pub(crate) fn test(options: &Test) -> Result<()> {
     ensure!(
-        options.seed.is_none() || options.all || options.shuffle,
-        "--seed needs --shuffle or --all, because the gate always uses the same seeds"
+        options.seed.is_none() || options.tier() != Tier::Gate || options.shuffle,
+        "--seed needs --shuffle, --all or --long, because the gate always uses the same seeds"
     );
-    if options.all { all::run(options) } else { gate::run(options) }
+    if options.tier() == Tier::Gate { gate::run(options) } else { all::run(options) }
+}
+
+/// Prints the recorded time of each tier. Fails if one is over its budget.
+pub(crate) fn check_budgets() -> Result<()> {
+    budget::check(&[Tier::Gate, Tier::All, Tier::Long], &Record::load()?, &LongTests::load()?)
+}
+
+/// Adds the names of all tests that are no test functions.
+fn with_other_kinds(mut names: Vec<String>) -> Result<Vec<String>> {
+    for (kind, own) in [
+        ("journey", journey::names()?),
+        ("bench", bench::names()?),
+        ("mutant", mutants::names()?),
+        ("task", tasks::names()),
+    ] {
+        names.extend(own.iter().map(|name| format!("{kind} {name}")));
+    }
+    Ok(names)
 }
 
 /// Runs `work` while the packages, the Python tools and the image that tests need are prepared.

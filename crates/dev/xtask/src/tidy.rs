@@ -10,7 +10,7 @@ mod words;
 use anyhow::{Result, bail};
 
 pub(crate) use self::{docs::resolve, files::File};
-use crate::{command::workspace, mutants, promises};
+use crate::{bench, command::workspace, mutants};
 
 /// Maximum number of findings to print.
 const FINDINGS_MAX: usize = 60;
@@ -25,7 +25,7 @@ pub(crate) fn check() -> Result<String> {
     findings.extend(services::check(&files));
     findings.extend(words::check(&files));
     findings.extend(mutants::findings()?);
-    findings.extend(promises::finding()?);
+    findings.extend(bench::page::finding()?);
     if !findings.is_empty() {
         findings.sort();
         let more = findings.len().saturating_sub(FINDINGS_MAX);

@@ -1,31 +1,28 @@
-//! `test --all`: runs tests of every kind, and records their results.
+//! `test --all` and `test --long`: run tests of every kind, and record their results.
 //!
 //! **Invariant**: the record is replaced as a whole after each batch, so an interrupted run keeps its results. It is read
 //! again before that, so runs at the same time keep each other's results.
 
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    Test,
+    RESULT_FILES, Test, budget,
     nextest::{Nextest, Results},
     plan::{self, Runner},
-    record::{Outcome, Record},
-    select, tasks, while_preparing,
+    record::{Outcome, RECORD, Record, Run},
+    select, tasks,
+    tier::LongTests,
+    while_preparing, with_other_kinds,
 };
 use crate::{
     bench, check,
     command::{command, lock, output, workspace},
-    journey,
-    mutants::{self, Sandbox},
-    needs_root, out, programs, promises,
+    idle, journey,
+    mutants::Sandbox,
+    needs_root, out, programs,
 };
-
-const RECORD: &str = "tests/results.tsv";
 
 /// Number of passes that `--list` shows.
 const OLDEST_PASSES: usize = 10;
@@ -35,8 +32,9 @@ pub(super) fn run(options: &Test) -> Result<()> {
     let started = Instant::now();
     if options.list {
         check::build()?;
-        let names = names(&Nextest::ensure(options)?)?;
-        list(select(&names, &options.filters)?, &load()?);
+        let names = with_other_kinds(Nextest::ensure(options)?.names()?)?;
+        let record = Record::load()?;
+        list(select_tests(&names, options, &record)?, &record);
         return Ok(());
     }
     needs_root("testing (namespaces, cgroups, users)")?;
@@ -47,42 +45,59 @@ pub(super) fn run(options: &Test) -> Result<()> {
         programs::release()?;
     }
     let nextest = Nextest::ensure(options)?;
-    let names = names(&nextest)?;
-    let mut queue = select(&names, &options.filters)?;
+    let names = with_other_kinds(nextest.names()?)?;
     let record = load_existing(&names)?;
+    let mut queue = select_tests(&names, options, &record)?;
+    if queue.is_empty() {
+        out::line("no test is due");
+        return Ok(());
+    }
     plan::sort(&mut queue, &record);
     let limit = options.minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(60) * minutes);
     let (selected, mut results, mut sandbox) = (queue.len(), Results::new(), Sandbox::default());
+    let mut was_idle = idle::is_idle()?;
     loop {
         let batch = plan::next_batch(&mut queue, &record, limit.saturating_sub(started.elapsed()), options.jobs);
         let Some(first) = batch.first() else { break };
         let others = if batch.len() == 1 { String::new() } else { format!(" and {} more", batch.len() - 1) };
         out::line(format_args!("\n── {} of {selected}: {first}{others}", results.len() + 1));
         let mut found = run_batch(&batch, &nextest, &mut sandbox, &commit)?;
-        let (_lock, date, mut record) = (lock("results")?, now()?, load()?);
+        super::leftovers::remove()?;
+        let is_idle = idle::is_idle()?;
+        let run = Run { commit: &commit, date: &now()?, was_busy: !was_idle || !is_idle || options.jobs.is_some() };
+        was_idle = is_idle;
+        let _lock = lock("results")?;
+        let mut record = Record::load()?;
         for name in batch {
             let (outcome, duration) = found.remove(&name).unwrap_or((Outcome::Fail, Duration::ZERO));
-            record.set(&name, &commit, &date, outcome, duration);
+            record.set(&name, &run, outcome, duration);
             results.insert(name, (outcome, duration));
         }
-        store(&record)?;
-        super::leftovers::remove()?;
+        record.store()?;
     }
-    conclude(&results, selected, started.elapsed())
+    conclude(&results, selected, started.elapsed())?;
+    let is_whole_tier = options.filters.is_empty() && results.len() == selected;
+    if is_whole_tier { budget::check(&[options.tier()], &Record::load()?, &LongTests::load()?) } else { Ok(()) }
 }
 
-/// Lists the tests of every kind.
-fn names(nextest: &Nextest) -> Result<Vec<String>> {
-    let mut names = nextest.names()?;
-    for (kind, own) in [
-        ("journey", journey::names()?),
-        ("bench", bench::names()?),
-        ("mutant", mutants::names()?),
-        ("task", tasks::names()),
-    ] {
-        names.extend(own.iter().map(|name| format!("{kind} {name}")));
+/// Returns the tests of the tier that the options select.
+fn select_tests(names: &[String], options: &Test, record: &Record) -> Result<Vec<String>> {
+    let long = LongTests::load()?;
+    let tier = options.tier();
+    let in_tier: Vec<String> = names.iter().filter(|name| tier.includes(long.tier(name))).cloned().collect();
+    let mut selected = select(&in_tier, &options.filters).with_context(|| format!("`{tier}` has nothing to run"))?;
+    if options.changed {
+        selected.retain(|name| is_due(name, record, &long));
     }
-    Ok(names)
+    Ok(selected)
+}
+
+/// Returns whether a long test lacks a pass for the sources that it depends on. An unknown commit counts as a change.
+fn is_due(name: &str, record: &Record, long: &LongTests) -> bool {
+    record.get(name).filter(|entry| entry.outcome == Outcome::Pass).is_none_or(|entry| {
+        let mut diff = command("git", &["diff", "--quiet", entry.commit.trim_end_matches('+'), "--"]);
+        output(diff.args(long.paths(name)).current_dir(workspace())).is_err()
+    })
 }
 
 /// Runs a batch, which is not empty. An error means that no result is known.
@@ -141,33 +156,20 @@ fn list(mut names: Vec<String>, record: &Record) {
     out::line(format_args!("{total} tests: {passed} passed, {failed} failed, {skipped} skipped, {new} never run"));
 }
 
-fn load() -> Result<Record> {
-    let path = workspace().join(RECORD);
-    let text = if path.exists() { fs::read_to_string(path)? } else { String::new() };
-    Record::parse(&text).with_context(|| format!("{RECORD} is damaged"))
-}
-
 /// Drops the results of deleted tests. Later in a run, another one may have recorded tests that this one does not know.
 fn load_existing(names: &[String]) -> Result<Record> {
-    let (_lock, mut record) = (lock("results")?, load()?);
+    let (_lock, mut record) = (lock("results")?, Record::load()?);
     record.keep_only(names);
-    store(&record)?;
+    record.store()?;
     Ok(record)
-}
-
-fn store(record: &Record) -> Result<()> {
-    let path = workspace().join(RECORD);
-    let new = path.with_extension("new");
-    let written = fs::write(&new, record.text()).and_then(|()| fs::rename(&new, &path));
-    written.with_context(|| format!("cannot write {RECORD}"))
 }
 
 /// Returns the short id of the commit, with `+` if there are changes in files that this command does not write.
 fn commit() -> Result<String> {
     let git = |arguments: &[&str]| output(command("git", arguments).current_dir(workspace()));
     let id = git(&["rev-parse", "--short=8", "HEAD"]).context("results are recorded only in a git checkout")?;
-    let own = [RECORD, promises::FIGURES, promises::PAGE, promises::CHART_PAGE];
-    let is_dirty = git(&["status", "--porcelain"])?.lines().any(|line| !own.iter().any(|path| line.ends_with(path)));
+    let is_dirty =
+        git(&["status", "--porcelain"])?.lines().any(|line| !RESULT_FILES.iter().any(|path| line.ends_with(path)));
     Ok(format!("{}{}", id.trim(), if is_dirty { "+" } else { "" }))
 }
 

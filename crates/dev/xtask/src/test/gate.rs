@@ -9,16 +9,18 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 
 use super::{
-    GATE_TESTS, TIERS, Test, find_tool, is_in_gate, leftovers,
+    GATE_TESTS, TIERS, Test, budget, find_tool, guarantees, is_in_gate, leftovers,
     nextest::{self, Nextest},
-    select, while_preparing,
+    record::Record,
+    select,
+    tier::{LongTests, Tier},
+    while_preparing, with_other_kinds,
 };
 use crate::{
     check,
     command::{cargo, output},
     interfaces, needs_root, out,
     programs::{Build, EVERYTHING},
-    promises,
 };
 
 /// Check that needs the programs and a node.
@@ -97,20 +99,26 @@ pub(super) fn run(options: &Test) -> Result<()> {
     };
     report.add("tests", counted(&mut command));
     out::line(format_args!("\n{}", report.lines.join("\n")));
-    out::line(format_args!("the whole gate took {}", out::seconds(started.elapsed())));
+    out::line(format_args!(
+        "the whole gate took {}; its budget on two cores is {} after `up`",
+        out::seconds(started.elapsed()),
+        out::seconds(budget::of(Tier::Gate))
+    ));
     out::line(format_args!("{} passed, {} failed", report.sum.passed, report.sum.failed));
     ensure!(report.sum.failed == 0, "the gate has failed");
     ensure!(report.sum.passed > 0, "no test has run");
     Ok(())
 }
 
-/// Checks that the tests of the guarantees exist, and that [`GATE_TESTS`] skips no test of the gate.
+/// Checks the tests that the guarantees and the list of long tests name, and that [`GATE_TESTS`] skips no test of the gate.
 fn check_names(names: &[String]) -> Result<()> {
     for name in names.iter().filter(|name| is_in_gate(name)) {
         let is_skipped = TIERS.iter().any(|tier| name.contains(&format!("{tier}::")));
         ensure!(!is_skipped, "`cargo test` would skip {name}; rename its module, which ends like a tier");
     }
-    promises::check_tests(names)
+    let names = with_other_kinds(names.to_vec())?;
+    LongTests::load()?.check(&names)?;
+    guarantees::check(&names, &Record::load()?)
 }
 
 fn random_seed() -> u64 {

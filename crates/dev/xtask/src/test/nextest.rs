@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::{Test, cargo_tool, leftovers, record::Outcome};
+use super::{Test, cargo_tool, leftovers, record::Outcome, tier::Tier};
 use crate::{
     command::{output, workspace},
     programs::EVERYTHING,
@@ -46,12 +46,13 @@ pub(super) struct Nextest {
 impl Nextest {
     /// Finds the program, or installs it.
     pub(super) fn ensure(options: &Test) -> Result<Self> {
-        let profile = if options.all { "all" } else { "gate" };
+        let is_gate = options.tier() == Tier::Gate;
+        let profile = if is_gate { "gate" } else { "all" };
         let program = cargo_tool(PROGRAM, VERSION)?;
         let processors = thread::available_parallelism().map_or(1, usize::from);
         let threads = options.jobs.map_or(processors * TESTS_PER_PROCESSOR, usize::from);
         let mut nextest = Self { program, profile, threads, environment: options.environment(), overrides: None };
-        if options.all {
+        if !is_gate {
             nextest.add_overrides(&all_settings(options))?;
         }
         Ok(nextest)
@@ -121,7 +122,7 @@ impl Drop for Nextest {
     }
 }
 
-/// Returns the configuration for `--all`: a report of its own, `--times` hours for each test, and no limits besides
+/// Returns the configuration for the long tiers: a report of its own, `--times` hours for each test, and no limits besides
 /// `--jobs`.
 fn all_settings(options: &Test) -> String {
     let mut text = format!("[profile.all]\njunit.path = '{}.xml'\n", process::id());

@@ -1,4 +1,4 @@
-//! Decides in which order `test --all` runs the tests, and which of them run together.
+//! Decides in which order the long tiers run the tests, and which of them run together.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ fn expected_duration(name: &str, record: &Record) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::record::Run, *};
 
     fn batches(names: &[&str], record: &Record, left: Duration) -> Vec<String> {
         let mut queue: Vec<String> = names.iter().copied().map(String::from).collect();
@@ -85,7 +85,7 @@ mod tests {
             ("c skipped", "day4", Outcome::Skipped),
             ("d failed", "day2", Outcome::Fail),
         ] {
-            record.set(name, "c", date, outcome, Duration::ZERO);
+            record.set(name, &Run { commit: "c", date, was_busy: false }, outcome, Duration::ZERO);
         }
         let mut names = ["a recent", "b old", "c skipped", "d failed", "e new"].map(String::from);
         sort(&mut names, &record);
@@ -116,7 +116,12 @@ mod tests {
     fn nothing_starts_that_needs_more_than_the_remaining_time() {
         let mut record = Record::default();
         for (name, seconds) in [("a long", 61), ("a one", 30), ("a two", 30), ("a three", 30)] {
-            record.set(name, "c", "day1", Outcome::Pass, Duration::from_secs(seconds));
+            record.set(
+                name,
+                &Run { commit: "c", date: "day1", was_busy: false },
+                Outcome::Pass,
+                Duration::from_secs(seconds),
+            );
         }
         let names = ["a long", "a one", "a two", "a three", "task new"];
         assert_eq!(batches(&names, &record, Duration::from_secs(60)), ["a one, a two", "a three", "task new"]);

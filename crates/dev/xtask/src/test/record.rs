@@ -1,16 +1,23 @@
 //! The format of `tests/results.tsv`: the last result of each test, sorted by name.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, fs, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
+
+use crate::command::workspace;
+
+pub(crate) const RECORD: &str = "tests/results.tsv";
 
 const HEADER: &str = "name\tcommit\tdate\tseconds\tresult\tlast pass";
 
 /// Text in the error of a test whose need cannot be installed.
-pub(super) const UNMET_NEED: &str = "unmet need: ";
+pub(crate) const UNMET_NEED: &str = "unmet need: ";
 
 /// Value of the last column for a test that has never passed.
 const NEVER: &str = "never";
+
+/// Follows the seconds of a test that has run only on a busy machine.
+const BUSY: &str = "*";
 
 /// Result of one test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,9 +49,21 @@ pub(super) struct Entry {
     /// Short id, followed by `+` if the checkout had changes
     pub(super) commit: String,
     pub(super) date: String,
+    /// Time of the last pass on an idle machine, or else of the last run
     pub(super) duration: Duration,
+    /// Whether the machine had other work during that time
+    pub(super) was_busy: bool,
     pub(super) outcome: Outcome,
     pub(super) last_pass: String,
+}
+
+/// The circumstances of a run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Run<'a> {
+    pub(super) commit: &'a str,
+    pub(super) date: &'a str,
+    /// Whether the machine had other work
+    pub(super) was_busy: bool,
 }
 
 /// The last run of each test, by name.
@@ -52,7 +71,20 @@ pub(super) struct Entry {
 pub(super) struct Record(BTreeMap<String, Entry>);
 
 impl Record {
-    pub(super) fn parse(text: &str) -> Result<Self> {
+    pub(super) fn load() -> Result<Self> {
+        let path = workspace().join(RECORD);
+        let text = if path.exists() { fs::read_to_string(path)? } else { String::new() };
+        Self::parse(&text).with_context(|| format!("{RECORD} is damaged"))
+    }
+
+    pub(super) fn store(&self) -> Result<()> {
+        let path = workspace().join(RECORD);
+        let new = path.with_extension("new");
+        let written = fs::write(&new, self.text()).and_then(|()| fs::rename(&new, &path));
+        written.with_context(|| format!("cannot write {RECORD}"))
+    }
+
+    fn parse(text: &str) -> Result<Self> {
         let mut record = Self::default();
         for line in text.lines().filter(|line| *line != HEADER) {
             let (name, entry) = parse_line(line).with_context(|| format!("cannot read the line {line:?}"))?;
@@ -61,11 +93,12 @@ impl Record {
         Ok(record)
     }
 
-    pub(super) fn text(&self) -> String {
+    fn text(&self) -> String {
         let mut text = format!("{HEADER}\n");
-        for (name, Entry { commit, date, duration, outcome, last_pass }) in &self.0 {
+        for (name, Entry { commit, date, duration, was_busy, outcome, last_pass }) in &self.0 {
             let (seconds, result) = (duration.as_secs_f64(), outcome.word());
-            text += &format!("{name}\t{commit}\t{date}\t{seconds:.1}\t{result}\t{last_pass}\n");
+            let mark = if *was_busy { BUSY } else { "" };
+            text += &format!("{name}\t{commit}\t{date}\t{seconds:.1}{mark}\t{result}\t{last_pass}\n");
         }
         text
     }
@@ -74,11 +107,30 @@ impl Record {
         self.0.get(name)
     }
 
-    /// Replaces the result of a test. The date of its last pass is kept if it has not passed.
-    pub(super) fn set(&mut self, name: &str, commit: &str, date: &str, outcome: Outcome, duration: Duration) {
-        let earlier = self.get(name).map_or(NEVER, |entry| entry.last_pass.as_str());
-        let last_pass = String::from(if outcome == Outcome::Pass { date } else { earlier });
-        let entry = Entry { commit: commit.to_owned(), date: date.to_owned(), duration, outcome, last_pass };
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Entry)> {
+        self.0.iter().map(|(name, entry)| (name.as_str(), entry))
+    }
+
+    /// Replaces the result of a test. Only a pass replaces the date of the last pass, and only a pass on an idle machine
+    /// replaces the time of an earlier one.
+    pub(super) fn set(&mut self, name: &str, run: &Run<'_>, outcome: Outcome, duration: Duration) {
+        let mut entry = Entry {
+            commit: run.commit.to_owned(),
+            date: run.date.to_owned(),
+            duration,
+            was_busy: run.was_busy,
+            outcome,
+            last_pass: String::from(if outcome == Outcome::Pass { run.date } else { NEVER }),
+        };
+        if let Some(earlier) = self.get(name).filter(|earlier| earlier.last_pass != NEVER) {
+            if outcome != Outcome::Pass {
+                entry.last_pass.clone_from(&earlier.last_pass);
+            }
+            if outcome != Outcome::Pass || run.was_busy && !earlier.was_busy {
+                entry.duration = earlier.duration;
+                entry.was_busy = earlier.was_busy;
+            }
+        }
         self.0.insert(name.to_owned(), entry);
     }
 
@@ -95,7 +147,8 @@ fn parse_line(line: &str) -> Result<(&str, Entry)> {
     let entry = Entry {
         commit: commit.to_owned(),
         date: date.to_owned(),
-        duration: Duration::try_from_secs_f64(seconds.parse()?)?,
+        duration: Duration::try_from_secs_f64(seconds.trim_end_matches(BUSY).parse()?)?,
+        was_busy: seconds.ends_with(BUSY),
         outcome: outcome.context("the result is unknown")?,
         last_pass: last_pass.to_owned(),
     };
@@ -109,14 +162,33 @@ mod tests {
     #[test]
     fn a_failure_keeps_the_date_of_the_last_pass() {
         let (mut record, duration) = (Record::default(), Duration::from_millis(1_500));
-        record.set("task b", "c1", "day1", Outcome::Pass, duration);
-        record.set("task b", "c2+", "day2", Outcome::Fail, duration);
-        record.set("a::it x", "c2+", "day2", Outcome::Skipped, duration);
-        record.set("a::it deleted", "c2+", "day2", Outcome::Pass, duration);
+        let second = Run { commit: "c2+", date: "day2", was_busy: false };
+        record.set("task b", &Run { commit: "c1", date: "day1", was_busy: false }, Outcome::Pass, duration);
+        record.set("task b", &second, Outcome::Fail, duration);
+        record.set("a::it x", &second, Outcome::Skipped, duration);
+        record.set("a::it deleted", &second, Outcome::Pass, duration);
         record.keep_only(&["task b", "a::it x", "a::it new"].map(String::from));
         let lines = "a::it x\tc2+\tday2\t1.5\tskipped\tnever\ntask b\tc2+\tday2\t1.5\tfail\tday1\n";
         assert_eq!(record.text(), format!("{HEADER}\n{lines}"));
         assert_eq!(Record::parse(&record.text()).unwrap(), record);
+    }
+
+    #[test]
+    fn only_a_pass_on_an_idle_machine_replaces_the_time_of_another() {
+        let mut record = Record::default();
+        for (was_busy, outcome, seconds, expected) in [
+            (false, Outcome::Fail, 1, "1.0"),
+            (true, Outcome::Pass, 50, "50.0*"),
+            (true, Outcome::Pass, 40, "40.0*"),
+            (false, Outcome::Pass, 20, "20.0"),
+            (true, Outcome::Pass, 60, "20.0"),
+            (false, Outcome::Fail, 2, "20.0"),
+            (false, Outcome::Pass, 30, "30.0"),
+        ] {
+            record.set("a", &Run { commit: "c", date: "day", was_busy }, outcome, Duration::from_secs(seconds));
+            assert!(record.text().contains(&format!("\t{expected}\t")), "{}", record.text());
+            assert_eq!(Record::parse(&record.text()).unwrap(), record);
+        }
     }
 
     #[test]
