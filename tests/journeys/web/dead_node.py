@@ -28,7 +28,6 @@ def mails(pattern):
 
 
 def set_up_backups(page):
-    """Job 4."""
     dialog = page.get_by_role("dialog")
     button(page, "Set up backups").click()
     dialog.get_by_role("tab", name="Directory").click()
@@ -48,7 +47,6 @@ def set_up_backups(page):
 
 
 def add_notification(page):
-    """The first half of job 12."""
     dialog = page.get_by_role("dialog")
     with clicks(page, 4, "notification, with a second test"):
         button(page, "Add notification").click()
@@ -81,7 +79,6 @@ def lose_node(page):
 
 
 def recover(page):
-    """The second half of job 12."""
     with clicks(page, 3, "recovery"):
         page.get_by_role("link", name="Recover", exact=True).click()
         assert page.url.endswith("/nodes/n2")

@@ -195,7 +195,7 @@ def sql(hosts, query):
 
 
 def invite(page, name, role, project=None):
-    """Job 6. Returns the link with which the user sets a password."""
+    """Returns the link with which the user sets a password."""
     dialog = page.get_by_role("dialog")
     with clicks(page, 4, "colleague"):
         go(page, "Access")

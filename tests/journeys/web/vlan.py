@@ -1,4 +1,4 @@
-"""The browser's part of `web-vlan`: job 9."""
+"""The browser's part of `web-vlan`."""
 
 import os
 
