@@ -1,4 +1,5 @@
 # Gives a program its input through the guest agent, which has no stream for it. The client writes all input to a directory.
+# shellcheck shell=sh
 step=$1 stage=$2
 case $step in
 begin)
@@ -18,7 +19,7 @@ run)
                 kill -9 $$
                 exit
             fi
-            [ $((checks += 1)) -le 20 ] && sleep 0.1 || sleep 1
+            if [ $((checks += 1)) -gt 20 ] || ! sleep 0.1; then sleep 1; fi
         done
         [ ! -e "$stage/ready" ] || cat "$stage/data"
         rm -rf "$stage"
