@@ -3,36 +3,45 @@
 use std::{
     path::PathBuf,
     process::{Command, Stdio},
+    thread,
 };
 
 use acp_dev_fixtures::tools::provider_directory;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::{
     bench,
     command::{cargo, command, output, run, workspace},
-    layers,
+    layers, linters,
     metadata::Metadata,
     out,
     programs::{Build, EVERYTHING},
-    tidy,
+    tidy, ui,
 };
 
 /// Name of a check, and the function that runs it.
 pub(crate) type Check = (&'static str, fn(&mut String) -> Result<()>);
 
 /// Checks that need no build.
-pub(crate) const SOURCES: [Check; 3] = [
+pub(crate) const SOURCES: [Check; 4] = [
     ("fmt", |_note| format_sources(&["--check"])),
-    ("tidy", |note| {
-        *note = tidy::check()?;
-        Ok(())
-    }),
+    ("tidy", |_note| tidy::check()),
     ("layers", |_note| layers::check(&Metadata::load()?)),
+    ("lock file of the provider", |_note| check_provider_lock()),
+];
+
+/// Checks of the other languages. They print nothing while they run, so that they can run beside the build.
+const LINTERS: [Check; 6] = [
+    ("ruff", linters::ruff),
+    ("mypy", linters::mypy),
+    ("shellcheck", linters::shellcheck),
+    ("Biome", |_note| ui::lint()),
+    ("tsc", |_note| ui::check_types()),
+    ("Vitest", |_note| ui::test_logic()),
 ];
 
 /// Checks that follow the build.
-pub(crate) const LINTS: [Check; 1] = [("lints", |note| {
+const LINTS: [Check; 1] = [("lints", |note| {
     if !has_reference_clippy() {
         *note = format!("not checked, because they are errors only with the clippy of Rust {RUST_VERSION}");
     }
@@ -52,7 +61,20 @@ fn format_sources(options: &[&str]) -> Result<()> {
     run(cargo(&["fmt"]).args(options).current_dir(provider_directory()))
 }
 
-fn build_command() -> Command {
+/// Fails if `--locked` would refuse to build the provider. A new dependency of a crate that it uses has that effect.
+fn check_provider_lock() -> Result<()> {
+    let check = |options: &[&str]| {
+        output(cargo(&["update", "--workspace", "--locked"]).args(options).current_dir(provider_directory()))
+    };
+    // The network is needed only until cargo has cached the index.
+    check(&["--offline"])
+        .or_else(|_uncached| check(&[]))
+        .map(drop)
+        .context("cannot confirm tools/terraform/Cargo.lock; `cargo xtask fix` updates it")
+}
+
+/// Returns the command that builds the debug programs and all tests.
+pub(crate) fn build_command() -> Command {
     let mut command = cargo(&["build", "--bins", "--tests"]);
     command.args(EVERYTHING);
     command
@@ -63,6 +85,17 @@ fn build_command() -> Command {
 pub(crate) fn build() -> Result<()> {
     out::noisy_step("programs and tests", |_note| run(&mut build_command()))?;
     Build::Debug.link().and_then(|()| Build::Debug.add_compose())
+}
+
+/// Builds like [`build`], and runs the linters of all languages. Returns the names of the failed checks.
+pub(crate) fn build_and_lint() -> Result<Vec<&'static str>> {
+    thread::scope(|scope| {
+        let linters = scope.spawn(failed_linters);
+        build()?;
+        let mut names = failed(&LINTS);
+        names.extend(linters.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        Ok(names)
+    })
 }
 
 /// Returns whether clippy has the version of `rust-version`. Other versions have other lints, and must not fail.
@@ -83,22 +116,37 @@ pub(crate) fn deny_warnings(build: &mut Command) -> Result<()> {
 
 /// Runs these checks, even after a failure. Returns the names of the failed checks.
 pub(crate) fn failed(checks: &[Check]) -> Vec<&'static str> {
-    let failed = checks.iter().filter(|(name, check)| {
-        let result = out::noisy_step(name, check);
-        if let Err(error) = &result {
+    failures(checks, |(name, check)| out::noisy_step(name, check))
+}
+
+fn failed_linters() -> Vec<&'static str> {
+    failures(&LINTERS, |(name, check)| out::quiet_step(name, check))
+}
+
+fn failures(checks: &[Check], run_step: fn(&Check) -> Result<()>) -> Vec<&'static str> {
+    let mut names = Vec::new();
+    for check in checks {
+        if let Err(error) = run_step(check) {
             out::line(format_args!("{error:#}"));
+            names.push(check.0);
         }
-        result.is_err()
-    });
-    failed.map(|(name, _)| *name).collect()
+    }
+    names
+}
+
+fn conclude(failed: &[&str]) -> Result<()> {
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
+    Ok(())
 }
 
 /// Runs every check and fails if any failed.
 pub(crate) fn check() -> Result<()> {
-    let mut names = failed(&SOURCES);
-    build()?;
-    names.extend(failed(&LINTS));
-    if names.is_empty() { Ok(()) } else { bail!("failed: {}", names.join(", ")) }
+    conclude(&[failed(&SOURCES), build_and_lint()?].concat())
+}
+
+/// Runs the checks of the other languages and fails if any failed.
+pub(crate) fn lint() -> Result<()> {
+    conclude(&failed_linters())
 }
 
 /// Fixes formatting, simple lints and generated pages.
@@ -107,7 +155,9 @@ pub(crate) fn fix() -> Result<()> {
         run(&mut cargo(&["clippy", "--fix", "--allow-dirty", "--allow-staged", "--workspace", "--all-targets"]))
     })?;
     out::noisy_step("fmt", |_note| format_sources(&[]))?;
+    out::noisy_step("scripts", |_note| linters::fix())?;
     out::noisy_step("generated files", |_note| {
+        run(cargo(&["update", "--workspace"]).current_dir(provider_directory()))?;
         bench::page::generate()?;
         run(cargo(&["test", "--quiet", "--package", "acp-contract"]).env("ACP_BLESS", "1"))?;
         let mut document = cargo(&["test", "--quiet", "--tests", "the_document_of_the_web_interface_is_up_to_date"]);

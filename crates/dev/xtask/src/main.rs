@@ -3,7 +3,8 @@
 //! xtask never does the work of a node. It starts the real daemons and calls them.
 //!
 //! **Invariant**: `test` and `check` do not change the sources; `fix` and `interfaces --renew` do, and the long tiers record
-//! their results. Everything else is written to the workspace's `target`, except for Debian packages, whose installation is reported.
+//! their results. Everything else is written to the workspace's `target`, except for Debian packages, whose installation is reported,
+//! and for the directories `node_modules` and `dist` of the web interface.
 
 mod bench;
 mod check;
@@ -14,6 +15,7 @@ mod interfaces;
 mod journey;
 mod lab;
 mod layers;
+mod linters;
 mod metadata;
 mod mutants;
 mod new_service;
@@ -77,8 +79,10 @@ enum Action {
     Test(test::Test),
     /// Compares the recorded times of the tests with the budget of each tier.
     Budgets,
-    /// Runs the checks that need no tests: fmt, tidy, layers, clippy.
+    /// Runs the checks that need no tests: fmt, tidy, layers, clippy, and those of `lint`.
     Check,
+    /// Checks the scripts with ruff, mypy and shellcheck, and the web interface with Biome, tsc and Vitest.
+    Lint,
     /// Fixes formatting, simple lints and generated pages.
     Fix,
     /// Compares the public interfaces with those of the last release, as the gate does. Needs root.
@@ -109,7 +113,7 @@ enum Action {
         /// Name of the recipe, without `.sh`
         name: String,
     },
-    /// Applies known defects to a copy of the sources, and checks that the tests detect them.
+    /// Builds tests with known defects, and checks that they fail. Needs root, and does not change the checkout.
     Mutants {
         /// Only patches whose names contain one of these words
         words: Vec<String>,
@@ -155,10 +159,8 @@ fn dispatch(action: Action) -> Result<ExitCode> {
         Action::Layers => out::step("layers", |_note| layers::check(&metadata::Metadata::load()?)),
         Action::Interfaces(arguments) => interfaces::interfaces(arguments),
         Action::Ui => ui::make(),
-        Action::Tidy => out::step("tidy", |note| {
-            *note = tidy::check()?;
-            Ok(())
-        }),
+        Action::Tidy => out::step("tidy", |_note| tidy::check()),
+        Action::Lint => check::lint(),
         Action::Bench { name, json } => bench::bench(name.as_deref(), json),
         Action::Journey(arguments) => journey::command(&arguments),
         Action::Fixture { name } => fixture(&name),

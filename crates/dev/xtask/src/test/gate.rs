@@ -70,8 +70,8 @@ pub(super) fn run(options: &Test) -> Result<()> {
         if has_checks {
             report.add_checks("fmt, tidy, layers", check::failed(&check::SOURCES).len());
         }
-        check::build()?;
-        report.add_checks("build", if has_checks { check::failed(&check::LINTS).len() } else { 0 });
+        let failed = if has_checks { check::build_and_lint()? } else { check::build().map(|()| Vec::new())? };
+        report.add_checks("build and linters", failed.len());
         Ok(())
     })?;
     report.add_checks("rest of the preparation", 0);

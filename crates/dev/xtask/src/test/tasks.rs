@@ -9,9 +9,11 @@ use super::{cargo_tool, find_tool, record::UNMET_NEED, tools_directory};
 use crate::{
     bench, check,
     command::{cargo, command, exists, output, run, workspace},
+    out,
     package_tests::{install, san},
     packages,
     programs::{self, EVERYTHING},
+    ui,
 };
 
 /// Version of cargo-deny that is installed if the program is missing.
@@ -27,7 +29,7 @@ const RELEASE_LIMIT_BYTES: u64 = 45_000_000;
 /// Name of a task, and the function that runs it.
 type Task = (&'static str, fn() -> Result<()>);
 
-const TASKS: [Task; 12] = [
+const TASKS: [Task; 13] = [
     ("actionlint", || run(Command::new(actionlint()?).current_dir(workspace()))),
     ("benchmark-unit-tests", || {
         run(cargo(&["test", "--locked", "--package", bench::PROGRAM, "--lib"]).arg(bench::FEATURE))
@@ -42,6 +44,7 @@ const TASKS: [Task; 12] = [
     ("release-size", release_size),
     ("san-debian-13", || san::test("trixie")),
     ("terraform-provider", terraform_provider),
+    ("web-components", || ui::check_types().and_then(|()| ui::test_components())),
 ];
 
 pub(super) fn names() -> Vec<String> {
@@ -73,13 +76,18 @@ fn terraform_provider() -> Result<()> {
     check::deny_warnings(&mut build)
 }
 
-/// Checks the rules of `deny.toml` that need no database from outside (ADR 0007).
+/// Checks the rules of `deny.toml`, and the security advisories if their database is accessible (ADR 0007).
 fn deny() -> Result<()> {
     let program = cargo_tool("cargo-deny", DENY_VERSION)?;
+    let mut checks = vec!["bans", "licenses", "sources"];
+    match output(Command::new(&program).args(["fetch", "db"]).current_dir(workspace())) {
+        Ok(_) => checks.push("advisories"),
+        Err(error) => out::line(format_args!("advisories are not checked without their database: {error:#}")),
+    }
     // Only the provider may use aws-lc (ADR 0037).
     for (directory, exception) in [(workspace(), None), (provider_directory(), Some("--exclude=aws-lc-sys"))] {
         let mut check = Command::new(&program);
-        run(check.args(exception).args(["--locked", "check", "bans", "licenses", "sources"]).current_dir(directory))?;
+        run(check.args(exception).args(["--locked", "check"]).args(&checks).current_dir(directory))?;
     }
     Ok(())
 }

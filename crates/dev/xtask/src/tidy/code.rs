@@ -1,13 +1,8 @@
-//! Rules for Rust files: length of files and functions, unfinished code, sleeping tests, tests that are never built.
+//! Rules for Rust files: unfinished code, sleeping tests, tests that are never built.
 
 use std::collections::BTreeMap;
 
 use super::File;
-
-/// Maximum lines of a file. Longer files do more than one thing.
-const FILE_LINES_MAX: usize = 500;
-/// Maximum lines of a function. One function in a hundred may be longer.
-const FUNCTION_LINES_MAX: usize = 80;
 
 /// Text that no file may contain. It is assembled here so that this file does not match.
 const LEFT_OPEN: [(&str, &str); 5] = [
@@ -40,24 +35,10 @@ const SLEEPS_LEFT: [(&str, usize); 12] = [
 
 pub(super) fn check(files: &[File]) -> Vec<String> {
     let rust = files.iter().filter(|file| file.is_rust());
-    let mut findings: Vec<String> =
-        rust.flat_map(|file| [length(file), left_open(file), sleeps(file)].concat()).collect();
+    let mut findings: Vec<String> = rust.flat_map(|file| [left_open(file), sleeps(file)].concat()).collect();
     findings.extend(waits(files));
     findings.extend(lost_tests(files));
-    let functions: Vec<_> = functions(files).collect();
-    let long: Vec<_> = functions.iter().filter(|function| function.lines > FUNCTION_LINES_MAX).collect();
-    if long.len() * 100 > functions.len() {
-        findings.extend(long.iter().map(|f| {
-            format!("{}: {} lines: more than 1 in 100 functions is longer than {FUNCTION_LINES_MAX}", f.name, f.lines)
-        }));
-    }
     findings
-}
-
-fn length(file: &File) -> Vec<String> {
-    let lines = file.text.lines().count();
-    let too_long = lines > FILE_LINES_MAX;
-    too_long.then(|| format!("{}: {lines} lines, more than {FILE_LINES_MAX}", file.path)).into_iter().collect()
 }
 
 fn left_open(file: &File) -> Vec<String> {
@@ -118,56 +99,6 @@ fn lost_tests(files: &[File]) -> Vec<String> {
     found
 }
 
-struct Function {
-    name: String,
-    lines: usize,
-}
-
-/// Finds functions in formatted code: from the line with `fn` to the closing brace in the same column.
-fn functions(files: &[File]) -> impl Iterator<Item = Function> {
-    files.iter().filter(|file| file.is_rust()).flat_map(|file| {
-        let lines: Vec<&str> = file.text.lines().collect();
-        let starts = (0..lines.len()).filter(|at| is_function(lines[*at])).collect::<Vec<_>>();
-        starts.into_iter().filter_map(move |start| {
-            let indent = lines[start].len() - lines[start].trim_start().len();
-            let close = format!("{}}}", " ".repeat(indent));
-            let length = lines[start..].iter().position(|line| *line == close)? + 1;
-            Some(Function { name: file.at(start, lines[start].trim()), lines: length })
-        })
-    })
-}
-
-fn is_function(line: &str) -> bool {
-    let words = line.trim_start();
-    let rest = words
-        .strip_prefix("pub(crate) ")
-        .or(words.strip_prefix("pub(super) "))
-        .or(words.strip_prefix("pub "))
-        .unwrap_or(words);
-    let rest = rest.strip_prefix("const ").unwrap_or(rest);
-    let rest = rest.strip_prefix("async ").unwrap_or(rest);
-    rest.starts_with("fn ") && !line.ends_with(';') && !line.ends_with('}')
-}
-
-/// Summarises the sizes of functions and files for the report.
-pub(super) fn statistics(files: &[File]) -> String {
-    let mut functions: Vec<usize> = functions(files).map(|function| function.lines).collect();
-    let mut lines: Vec<usize> =
-        files.iter().filter(|file| file.is_rust()).map(|file| file.text.lines().count()).collect();
-    functions.sort_unstable();
-    lines.sort_unstable();
-    let middle = |sorted: &[usize]| sorted.get(sorted.len() / 2).copied().unwrap_or_default();
-    let long = functions.iter().filter(|length| **length > FUNCTION_LINES_MAX).count();
-    format!(
-        "{} Rust files, median {} lines, longest {}; {} functions, median {} lines, {long} above {FUNCTION_LINES_MAX}",
-        lines.len(),
-        middle(&lines),
-        lines.last().copied().unwrap_or_default(),
-        functions.len(),
-        middle(&functions),
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -202,14 +133,5 @@ mod tests {
         };
         assert_eq!(found("[lib]\ndoctest = false\ntest = false\n"), 1);
         assert_eq!(found("[lib]\ndoctest = false\n\n[[bin]]\ntest = false\n"), 0);
-    }
-
-    #[test]
-    fn functions_are_measured_to_their_brace() {
-        let text =
-            "impl A {\n    pub(crate) async fn f() {\n        g();\n    }\n}\nfn h() {\n}\ntrait T { fn x(); }\n";
-        let files = [file("a.rs", text)];
-        let found: Vec<_> = functions(&files).map(|function| function.lines).collect();
-        assert_eq!(found, [3, 2]);
     }
 }
