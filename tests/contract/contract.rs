@@ -1,4 +1,4 @@
-//! Contract tests: compare every method, its access rights and the text of every interface with the committed files.
+//! Contract tests: compare every method, its access rights and the list of daemons with the committed files.
 //!
 //! For an intended change, `ACP_BLESS=1 cargo test -p acp-contract` (or `cargo xtask fix`) writes the files again, so
 //! the difference is part of the change under review.
@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, fmt::Write as _, fs, path::PathBuf};
 
 use acp_wire_api::{
-    Flavor, Interface, MethodDescription, Scope, Target,
+    MethodDescription, Scope, Target,
     daemons::{DAEMONS, Daemon},
     delegation::{DELEGABLE_KINDS, DELEGABLE_METHODS},
 };
@@ -37,26 +37,6 @@ fn compare(path: &str, text: &str) {
     );
 }
 
-fn scope(scope: Scope) -> &'static str {
-    match scope {
-        Scope::Send => "send",
-        Scope::Read => "read",
-        Scope::Operate => "operate",
-        Scope::Exec => "exec",
-        Scope::Write => "write",
-        Scope::Admin => "admin",
-        Scope::Internal => "internal",
-    }
-}
-
-fn flavor(flavor: Flavor) -> &'static str {
-    match flavor {
-        Flavor::Once => "once",
-        Flavor::Stream => "stream",
-        Flavor::Upgrade => "upgrade",
-    }
-}
-
 fn entry(method: &MethodDescription) -> String {
     let callers: Vec<String> = method.access.callers.iter().map(|noun| format!("\"{noun}\"")).collect();
     let target = match method.target {
@@ -70,7 +50,7 @@ fn entry(method: &MethodDescription) -> String {
     format!(
         "\"{}\" = {{ scope = \"{}\", callers = [{}]{target}{delegable} }}\n",
         method.short_name(),
-        scope(method.access.scope),
+        method.access.scope,
         callers.join(", ")
     )
 }
@@ -153,18 +133,6 @@ fn every_public_change_has_a_plan_or_a_reason() {
 }
 
 #[test]
-fn the_page_of_interfaces_is_up_to_date() {
-    let mut text = String::from(
-        "# API reference\n\nAll Varlink methods of all services. Each section lists the methods of an interface with the scope that a caller needs, and the \
-         daemons\nthat may call the method without it; then it shows the types. Every socket also answers `org.varlink.service`, which \
-         returns the same\ntexts to any Varlink client. For the scopes, see the [threat model](threat-model.md#permissions).\n\n\
-         This page is generated from `crates/wire/api` by `cargo xtask fix`, and a test compares them.\n",
-    );
-    acp_wire_api::all().iter().for_each(|interface| text.push_str(&page(interface)));
-    compare("docs/interfaces.md", &text);
-}
-
-#[test]
 fn every_daemon_is_shipped_and_has_its_user_and_its_line() {
     for (path, text) in BY_HAND {
         let is_named =
@@ -198,27 +166,4 @@ fn row(daemon: &Daemon) -> String {
     let may = code(&[daemon.capabilities, daemon.devices, daemon.optional_devices]);
     let row = format!("| `{}` | {} | {before} | +{} | {may} |\n", daemon.noun, daemon.purpose, daemon.user);
     row.replace("|  |", "| |")
-}
-
-fn page(interface: &Interface) -> String {
-    let mut text = format!("\n## {}\n\n{}\n", interface.name, sentence(interface.doc));
-    if !interface.methods.is_empty() {
-        text.push_str("\n| method | replies | scope | callers | description |\n|---|---|---|---|---|\n");
-    }
-    for method in &interface.methods {
-        let (answers, scope, callers) =
-            (flavor(method.flavor), scope(method.access.scope), method.access.callers.join(", "));
-        let row = format!("| `{}` | {answers} | {scope} | {callers} | {} |", method.short_name(), sentence(method.doc));
-        text.push_str(&row.replace("|  |", "| |"));
-        text.push('\n');
-    }
-    // Markdown files have no trailing blanks.
-    let definition: Vec<String> =
-        interface.to_idl().trim_end().lines().map(|line| line.trim_end().to_owned()).collect();
-    write!(text, "\n```text\n{}\n```\n", definition.join("\n")).expect("writing to a string");
-    text
-}
-
-fn sentence(doc: &[&str]) -> String {
-    doc.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ")
 }

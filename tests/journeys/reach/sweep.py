@@ -9,6 +9,7 @@ import os
 import pathlib
 import re
 import socket
+import subprocess
 import sys
 import tomllib
 import urllib.parse
@@ -35,7 +36,7 @@ def report(finding):
 
 def read_interfaces():
     """Returns the parameters of all methods as JSON schemas."""
-    text = re.sub(r"#.*", "", (ROOT / "docs/interfaces.md").read_text())
+    text = re.sub(r"#.*", "", subprocess.check_output([ROOT / "target/debug/xtask", "varlink"], text=True))
     methods = {}
     for interface, body in re.findall(r"^interface (\S+)(.*?)^```", text, re.M | re.S):
         types = {}

@@ -7,6 +7,7 @@
 pub(crate) mod configuration;
 mod pages;
 mod scripts;
+pub(crate) mod varlink;
 
 use std::{
     fs,
@@ -72,6 +73,8 @@ pub(crate) fn build(programs: &Path) -> Result<PathBuf> {
         let commands = output(Command::new(programs.join("acpctl")).args(["help", "markdown"]))?;
         write(&source.join("reference/commands.md"), commands)?;
         write(&source.join("reference/configuration.md"), configuration::page(programs)?)?;
+        let page = source.join("interfaces.md");
+        write(&page, read(&page)? + &varlink::sections())?;
         // mdBook empties the directory and keeps it, so a node that has it as a bind mount sees the new files.
         output(Command::new(&mdbook).arg("build").arg(&source).arg("--dest-dir").arg(&book))?;
         scripts::move_to_files(&book)

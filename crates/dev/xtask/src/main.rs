@@ -91,6 +91,8 @@ enum Action {
     Layers,
     /// Checks the house rules that the compiler does not know.
     Tidy,
+    /// Prints the reference of the Varlink API, as the manual has it.
+    Varlink,
     /// Checks and builds the web interface, and packs it for its server.
     Ui,
     /// Runs a benchmark, and fails if a figure is worse than its floor. Records nothing.
@@ -161,6 +163,7 @@ fn dispatch(action: Action) -> Result<ExitCode> {
         Action::Ui => ui::make(),
         Action::Tidy => out::step("tidy", |_note| tidy::check()),
         Action::Lint => check::lint(),
+        Action::Varlink => Ok(write!(std::io::stdout(), "{}", docs::varlink::sections())?),
         Action::Bench { name, json } => bench::bench(name.as_deref(), json),
         Action::Journey(arguments) => journey::command(&arguments),
         Action::Fixture { name } => fixture(&name),

@@ -1,4 +1,4 @@
-//! Reads the Varlink methods that a key may call, from `docs/interfaces.md`. A contract test keeps that page up to date.
+//! Reads the Varlink methods that a key may call, from the reference of the Varlink API.
 
 use std::{collections::BTreeSet, iter::Peekable, str::SplitWhitespace};
 
@@ -9,16 +9,22 @@ use super::{
     Product,
     model::{Form, Interface, LIST, MAP, Members, OBJECT, OUTPUT, Record, STRING, Type},
 };
-use crate::docs;
+use crate::{
+    command::{cargo, output},
+    docs,
+};
 
 type Tokens<'a> = Peekable<SplitWhitespace<'a>>;
 
 /// Text that is valid as a name and as an ID.
 const SAMPLE_TEXT: &str = "00000000-0000-0000-0000-000000000001";
 
+/// Start of the section of an interface.
+const HEADING: &str = "\n## ";
+
 pub(super) fn read(product: &Product<'_>) -> Result<Interface> {
     let mut methods = Record::new();
-    for section in docs::read(&product.sources.join("docs/interfaces.md"))?.split("\n## ").skip(1) {
+    for section in reference(product)?.split(HEADING).skip(1) {
         methods.extend(parse_section(section)?);
     }
     ensure!(!methods.is_empty(), "the page has no methods");
@@ -30,6 +36,20 @@ pub(super) fn read(product: &Product<'_>) -> Result<Interface> {
         }
     }
     Ok(methods.into())
+}
+
+/// Returns the reference as this version of ACP has it. A release either contains the whole page, or can print it.
+fn reference(product: &Product<'_>) -> Result<String> {
+    if product.is_checkout {
+        return Ok(docs::varlink::sections());
+    }
+    let page = docs::read(&product.sources.join("docs/interfaces.md"))?;
+    if page.contains(HEADING) {
+        return Ok(page);
+    }
+    let mut print = cargo(&["run", "--locked", "--bin", "xtask", "--", "varlink"]);
+    print.current_dir(product.sources).env_remove("RUSTC_WORKSPACE_WRAPPER");
+    output(print.env("CARGO_TARGET_DIR", product.sources.join("target")))
 }
 
 /// Returns the public methods and the errors of one interface.
@@ -136,6 +156,17 @@ mod tests {
     const SECTION: &str = "acp.a\n| `Stop` | once | write | |\n| `Sync` | once | internal | hub |\n```text\n\
         method Sync() -> (error: string)\n# Stops (at once).\n\
         method Stop(name: string, force: bool, disks: [](name: string, keep: bool)) -> (state: ?(on, off))\n```";
+
+    #[test]
+    fn every_public_method_is_read_from_the_generated_reference() {
+        let root = crate::command::workspace();
+        let page = reference(&Product { sources: &root, programs: &root, is_checkout: true }).expect("generated");
+        let found: Record = page.split(HEADING).skip(1).flat_map(|text| parse_section(text).expect("valid")).collect();
+        for method in acp_wire_api::all().into_iter().flat_map(|interface| interface.methods) {
+            let is_public = method.access.scope != acp_wire_api::Scope::Internal;
+            assert_eq!(found.contains_key(method.name), is_public, "{}", method.name);
+        }
+    }
 
     #[test]
     fn only_public_methods_are_read_and_fields_with_a_default_are_optional() {
