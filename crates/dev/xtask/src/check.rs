@@ -41,12 +41,19 @@ const LINTERS: [Check; 6] = [
 ];
 
 /// Checks that follow the build.
-const LINTS: [Check; 1] = [("lints", |note| {
-    if !has_reference_clippy() {
-        *note = format!("not checked, because they are errors only with the clippy of Rust {RUST_VERSION}");
-    }
-    deny_warnings(&mut build_command())
-})];
+const LINTS: [Check; 2] = [
+    ("lints", |note| {
+        if !has_reference_clippy() {
+            *note = format!("not checked, because they are errors only with the clippy of Rust {RUST_VERSION}");
+        }
+        deny_warnings(&mut build_command())
+    }),
+    ("program of the benchmarks", |_note| {
+        let mut build = cargo(&["build", "--bin", bench::PROGRAM, bench::FEATURE]);
+        run(build.args(EVERYTHING))?;
+        deny_warnings(&mut build)
+    }),
+];
 
 const RUST_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
 
