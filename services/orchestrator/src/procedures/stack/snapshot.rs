@@ -218,8 +218,9 @@ impl Revert {
         let request =
             RevertSystemRequest { name: system.name.clone(), snapshot, disk, no_memory: true, restart: false };
         calls.stop(self.system).await?;
-        calls.act::<RevertSystem>(&system, request).await?;
-        calls.mark(&self.mark())
+        // The mark comes first, because a call that fails may have reverted the disks.
+        calls.mark(&self.mark())?;
+        calls.act::<RevertSystem>(&system, request).await
     }
 }
 
