@@ -72,11 +72,14 @@ impl Transfer {
     pub(super) async fn run(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         let (acp, key) = (calls.acp.on(Some(&self.node)), self.to_string());
         if calls.run.output(&key).is_null() {
-            let started = match &self.restores {
-                Some(at) => acp.call::<RestoreBackup>(BACKUP, self.restore_request(at)?).await?,
-                None => acp.call::<CreateBackup>(BACKUP, self.of.clone()).await?,
+            let job = match &self.restores {
+                Some(at) => acp.call::<RestoreBackup>(BACKUP, self.restore_request(at)?).await?.job,
+                None => {
+                    let object = format!("{}/{}", self.of.repository, self.path());
+                    Some(calls.start_child_for::<CreateBackup>(&acp, BACKUP, &object, self.of.clone()).await?)
+                }
             };
-            calls.run.set_output(&key, started.job);
+            calls.run.set_output(&key, job);
             calls.run.store_outputs()?;
         }
         if let Ok(id) = serde_json::from_value(calls.run.output(&key)) {
