@@ -9,7 +9,7 @@ use acp_core_system::update::can_reach_others;
 use acp_io_daemon::wall_now;
 use acp_io_jobs::steps::Flow;
 use acp_wire_api::{
-    cluster::{self, UpdateRequest},
+    cluster::{self, GetAt, GetAtRequest, UpdateRequest},
     hypervisor::{RevertSystem, RevertSystemRequest, TakeSnapshot, TakeSnapshotRequest},
 };
 use acp_wire_model::{Kind, container::DependencyCondition, runtime::Rollback};
@@ -288,15 +288,14 @@ impl Update {
         let is_known = [Some(&self.old), Some(&self.new_image(calls)?)].contains(&system.spec.image());
         if is_changed && is_known && !calls.is_marked(&self.own(RESTORED)) {
             self.save_writes(calls, &system).await?;
-            // The log marks the rollbacks that a change outdates, but a rollback has taken its own entry out of it.
-            let set_index = calls.run.output(&self.own(SET_INDEX)).as_u64();
-            if self.is_rollback() && set_index.is_some_and(|index| system.object.version > index) {
-                calls.mark(&self.own(CHANGED))?;
+            if self.is_rollback() {
+                self.prepare_undo_of_rollback(calls, &system).await?;
             }
             self.revert(calls, &system, self.snapshot()?).await?;
             let is_outdated = calls.is_marked(&self.own(CHANGED))
                 || (self.is_rollback()
-                    && self.with_old_image(&system) != self.with_old_image(&self.newest(calls).await?));
+                    && self.with_old_image(&system.object.spec)
+                        != self.with_old_image(&self.newest(calls).await?.object.spec));
             let mut rollbacks = self.earlier(calls).unwrap_or_default();
             rollbacks.iter_mut().for_each(|rollback| rollback.is_outdated |= is_outdated);
             self.write(calls, &self.old, &rollbacks).await?;
@@ -305,9 +304,42 @@ impl Update {
         calls.applied(self.system, self.newest(calls).await?.object.version).await
     }
 
-    /// Returns the spec of a container with the image from before the job.
-    fn with_old_image(&self, system: &System) -> serde_json::Value {
-        let mut spec = system.object.spec.clone();
+    /// Decides whether the update can still be rolled back after this rollback is undone. The log marks the rollbacks that a
+    /// change outdates, but a rollback takes its own entry out of it.
+    async fn prepare_undo_of_rollback(&self, calls: &StepCalls<'_>, system: &System) -> Result<(), Failure> {
+        if let Some(index) = calls.run.output(&self.own(SET_INDEX)).as_u64() {
+            return if self.is_changed_since(calls, system, index).await {
+                calls.mark(&self.own(CHANGED))
+            } else {
+                Ok(())
+            };
+        }
+        let mut rollbacks = system.object.runtime.rollbacks.clone();
+        let is_own = |last: &mut Rollback| self.undoes.as_ref().is_some_and(|undone| undone.job == last.job);
+        let (Some(own), Some(image)) = (rollbacks.pop_if(is_own), system.spec.image()) else { return Ok(()) };
+        if own.is_outdated {
+            calls.mark(&self.own(CHANGED))?;
+        }
+        // The entry is still there, and the log would count the image that the undo puts back as a change.
+        let index = self.write(calls, image, &rollbacks).await?;
+        calls.run.set_output(&self.own(SET_INDEX), index);
+        calls.run.store_outputs()
+    }
+
+    /// Returns whether somebody may have changed a container after this log entry. An earlier attempt of the undo changes
+    /// only the image.
+    async fn is_changed_since(&self, calls: &StepCalls<'_>, system: &System, index: u64) -> bool {
+        if system.object.version <= index {
+            return false;
+        }
+        let request = GetAtRequest { kind: Kind::System, name: None, uid: Some(self.system), node: None, index };
+        let past = calls.acp.call::<GetAt>("cluster", request).await;
+        !past.is_ok_and(|past| self.with_old_image(&past.spec) == self.with_old_image(&system.object.spec))
+    }
+
+    /// Returns a spec of the container with the image from before the job.
+    fn with_old_image(&self, spec: &serde_json::Value) -> serde_json::Value {
+        let mut spec = spec.clone();
         acp_wire_model::merge(&mut spec, &self.change(&self.old).patch);
         spec
     }
