@@ -211,6 +211,8 @@ impl Step {
             Self::SetImage(update) => update.restore(calls).await,
             Self::TryImage(_) => return trial::may_undo(calls).await,
             Self::RestoreCopy(test) => test.delete_copy(calls).await,
+            Self::Recover(recovery) => return recovery.clean_up(calls).await.map(|()| false),
+            Self::RestoreRest(_) => return recover::shares::revoke(calls).await.map(|()| false),
             Self::CreateSystem(_)
             | Self::StartNewSystem(_)
             | Self::DeleteSnapshot(_)
@@ -218,12 +220,10 @@ impl Step {
             | Self::FinishUpdate(_)
             | Self::WaitForGuest(_)
             | Self::DeleteUpload(_)
-            | Self::Recover(_)
             | Self::RecoverPool(_)
             | Self::RecoverVolume(_)
             | Self::RecoverMirror(_)
             | Self::PromoteMirror(_)
-            | Self::RestoreRest(_)
             | Self::RemoveLostNodes(_)
             | Self::FinishRecovery(_)
             | Self::Protect(_)

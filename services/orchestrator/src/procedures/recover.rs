@@ -3,7 +3,7 @@
 //! **Invariants**: a recovery is never undone. A system that fails does not stop the others; the last step names it.
 
 pub(super) mod lost_shares;
-pub(super) mod shares;
+pub(crate) mod shares;
 mod stacks;
 mod start;
 pub(crate) mod volumes;
@@ -49,7 +49,7 @@ use super::{
     copies::{Copies, Source, run_job},
 };
 use crate::{
-    calls::{StepCalls, to_name},
+    calls::{StepCalls, optional, to_name},
     steps::Step,
 };
 
@@ -323,6 +323,15 @@ impl Recovery {
         if let Some(stack) = &self.stack { stack.run(calls).await } else { Ok(()) }
     }
 
+    /// Finishes the changes of shares that a failure has interrupted. The next recovery would not find them.
+    pub(crate) async fn clean_up(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
+        shares::revoke(calls).await?;
+        match optional(calls.acp.objects().get_consistent(Kind::System, &self.system.to_string()).await)? {
+            Some(system) if system.spec["node"] != self.lost.as_str() => self.leave_shares(calls, &system).await,
+            _ => Ok(()),
+        }
+    }
+
     /// Adds a remark to the result of this system.
     fn remark(&self, calls: &StepCalls<'_>, text: &str) {
         let key = self.system.to_string();
@@ -377,12 +386,7 @@ impl Recovery {
             self.take_over(calls, to_name(&system.name)?, target, spec_of(&system)?.has_volumes()).await?;
             system = read().await?;
         }
-        for name in spec_of(&system)?.shares.0.keys() {
-            let share = Share::read(&calls.acp, name).await?;
-            if share.has_own_files(&calls.acp).await? {
-                share.leave(calls, &self.lost).await?;
-            }
-        }
+        self.leave_shares(calls, &system).await?;
         calls.applied(self.system, system.version).await?;
         if !self.row.start {
             return Ok(());
@@ -396,6 +400,16 @@ impl Recovery {
             ),
             ..failure
         })
+    }
+
+    async fn leave_shares(&self, calls: &StepCalls<'_>, system: &Object) -> Result<(), Failure> {
+        for name in spec_of(system)?.shares.0.keys() {
+            let share = Share::read(&calls.acp, name).await?;
+            if share.has_own_files(&calls.acp).await? {
+                share.leave(calls, &self.lost).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn take_over(

@@ -140,7 +140,8 @@ impl Share {
         let node = calls.acp.objects().get(Kind::Node, target.as_str()).await?.uid;
         let restored = format!("{node}/{:.ID_DIGITS$}", source.id);
         if tag(&self.object, RESTORED).as_ref() == Some(&restored) {
-            return Ok(());
+            // An earlier attempt may have ended before it has revoked its grant.
+            return revoke(calls).await;
         }
         let record = async || {
             calls.mark(&format!("filled {}", self.object.uid))?;
