@@ -347,15 +347,11 @@ impl Containers {
 
 /// Returns the service of a container that works, and its state with the places where it answers.
 fn describe(System { name, object, spec, status, .. }: &System, here: &Name) -> (String, String) {
-    // Connecting a datagram socket sends nothing, and shows the address of the default route.
-    let own = UdpSocket::bind("0.0.0.0:0")
-        .and_then(|socket| socket.connect("192.0.2.1:9").and_then(|()| socket.local_addr()));
-    let host =
-        own.ok().filter(|_| spec.node == *here).map_or_else(|| spec.node.to_string(), |own| own.ip().to_string());
+    let host = || (spec.node == *here).then(own_address).flatten().unwrap_or_else(|| spec.node.to_string());
     let place = |forward: &Forward| {
         let is_http = !forward.is_udp && HTTP_PORTS.contains(&forward.to);
         let outside =
-            if forward.address.is_some() { forward.outside() } else { format!("{host}:{}", forward.outside()) };
+            if forward.address.is_some() { forward.outside() } else { format!("{}:{}", host(), forward.outside()) };
         format!("{}{outside}{}", if is_http { "http://" } else { "" }, if forward.is_udp { "/udp" } else { "" })
     };
     let places: Vec<String> = spec.nics.0.values().flat_map(|nic| nic.forwards.0.values()).map(place).collect();
@@ -368,6 +364,13 @@ fn describe(System { name, object, spec, status, .. }: &System, here: &Name) -> 
         (false, false) => format!("ready: {}", places.join(", ")),
     };
     (object.spec[NOTES]["tags"][SERVICE_TAG].as_str().unwrap_or(name.as_str()).to_owned(), state)
+}
+
+/// Returns the address of the default route. Connecting a datagram socket sends nothing.
+fn own_address() -> Option<String> {
+    let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
+    socket.connect("192.0.2.1:9").ok()?;
+    Some(socket.local_addr().ok()?.ip().to_string())
 }
 
 /// Whether a failure concerns the job, and not one container.
