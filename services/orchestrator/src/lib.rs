@@ -12,8 +12,9 @@ mod steps;
 mod templates;
 mod uploads;
 
+use acp_base::Failure;
 use acp_io_daemon::{Context, Daemon, Fatal};
-use acp_io_jobs::Jobs;
+use acp_io_jobs::{InterruptedJob, Jobs, steps::Executor};
 use acp_wire_api::{Interface, orchestrator::ORCHESTRATOR};
 pub use config::Config;
 use service::Service;
@@ -25,6 +26,14 @@ pub struct Orchestrator;
 /// Runs the daemon until it is stopped.
 pub fn main() -> std::process::ExitCode {
     acp_io_daemon::main::<Orchestrator>()
+}
+
+/// Returns the executor with which the daemon performs the steps of a job. Tests wrap it to inject faults.
+///
+/// # Errors
+/// If the directory of the uploads cannot be created.
+pub fn executor(context: &Context, jobs: &Jobs, job: &InterruptedJob) -> Result<impl Executor + use<>, Failure> {
+    Ok(Service::new(context.clone(), jobs.clone(), uploads::Uploads::open(context)?).executor(job))
 }
 
 impl Daemon for Orchestrator {

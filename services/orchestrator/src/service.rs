@@ -101,16 +101,20 @@ impl Service {
     fn run(&self, job: InterruptedJob, active: ActiveJob) {
         let (commands, received) = mpsc::channel(1);
         self.active.lock().insert(active.1, Some(commands));
-        let executor = JobExecutor {
-            service: self.clone(),
-            client: Client::new(&self.context.paths.run),
-            to_start: left_off::to_start(&job.1),
-            undo_access: Mutex::default(),
-        };
+        let executor = self.executor(&job);
         self.context.spawn("job", async move {
             steps::run(&executor, job, received).await;
             drop(active);
         });
+    }
+
+    pub(crate) fn executor(&self, (_job, detail): &InterruptedJob) -> impl Executor + use<> {
+        JobExecutor {
+            service: self.clone(),
+            client: Client::new(&self.context.paths.run),
+            to_start: left_off::to_start(detail),
+            undo_access: Mutex::default(),
+        }
     }
 
     /// Returns a job that has not ended.

@@ -6,12 +6,14 @@
 //! is unreachable.
 //!
 //! For tests of a single daemon, [`ClusterStandIn`] and [`FrameworkStandIn`] replace the daemons that it calls.
+//! For tests of procedures, [`site`] replaces all of them.
 
 mod agent;
 mod cluster;
 mod framework;
 mod hook;
 mod hub;
+pub mod site;
 
 use std::{
     collections::VecDeque,
