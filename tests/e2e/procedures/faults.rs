@@ -1,4 +1,5 @@
-//! Runs each procedure with a crash, a repetition, an error and a cancellation at each step, and with a crash at each undo.
+//! Faults in procedures whose outcome depends on a real service: the restart of the orchestrator, and the checks with which
+//! storage deletes only the volumes of a job. `services/orchestrator/tests/procedures` fails every step against fakes.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,6 @@ use serde_json::{Value, json};
 
 use super::{start_job, wait_for_job, words};
 use crate::{
-    backups::Repository,
     containers::{REGISTRY, Registry},
     fixtures::{
         failpoints::{Failpoints, Mode},
@@ -19,10 +19,8 @@ use crate::{
 
 cases! {
     slow {
-        an_update_survives_faults_at_each_step: update;
-        a_rollback_survives_faults_at_each_step: rollback;
-        copies_and_rebuilds_survive_faults_at_each_step: copies;
-        starts_and_backup_tests_survive_faults_at_each_step: starts;
+        an_update_continues_after_a_crash_and_obeys_a_stop: update;
+        a_rebuild_survives_faults_at_each_step: rebuild;
         an_import_survives_faults_at_each_step: import;
         an_import_whose_client_is_gone_deletes_only_its_own_volumes: abandoned_import;
     }
@@ -78,10 +76,7 @@ fn sweep(world: &World, case: &Case<'_>) -> Result<()> {
     let points = Failpoints::open(world.node.layout())?;
     let steps = attempt(world, &points, case, &[])?["steps"].as_array().map_or(0, Vec::len);
     ensure!(steps > 0, "`{}` has no steps", case.command);
-    // An update is final once its last step has opened the container.
-    let last = steps - usize::from(case.command.starts_with("system update"));
-    let of_final_step = (last < steps).then(|| faults_at(steps, steps)).into_iter().flatten();
-    for faults in (1..=last).flat_map(|step| faults_at(step, last)).chain(of_final_step) {
+    for faults in (1..=steps).flat_map(|step| faults_at(step, steps)) {
         attempt(world, &points, case, &faults).with_context(|| format!("`{}` with {faults:?}", case.command))?;
     }
     Ok(())
@@ -121,7 +116,7 @@ fn attempt(world: &World, points: &Failpoints, case: &Case<'_>, faults: &[(&str,
     }
     let job = wait_for_job(world, &id, end, LIMIT)?;
     faults.iter().try_for_each(|(point, _mode, _pass)| points.disarm(point))?;
-    (case.check)(end == "succeeded" || job["result"]["is_kept"] == true).with_context(|| job.to_string())?;
+    (case.check)(end == "succeeded").with_context(|| job.to_string())?;
     Ok(job)
 }
 
@@ -136,32 +131,11 @@ fn create_container(world: &World) -> Result<Registry> {
     Ok(registry)
 }
 
-fn inside(world: &World, script: &str) -> Result<String> {
-    world.node.run(&["system", "exec", "db", "--", "sh", "-c", script])
-}
-
-fn check_container(world: &World, expected: &str) -> Result<()> {
-    let found = inside(world, "echo -n v$VERSION:; busybox cat /data/rows")?;
-    ensure!(found == expected, "the container has {found:?} instead of {expected:?}");
-    Ok(())
-}
-
 fn update(world: &World) -> Result<()> {
     let registry = create_container(world)?;
     registry.publish(world, "VERSION=2")?;
-    let reset = || {
-        if world.show("db")?.spec["disks"]["root"]["image"] != "box-1" {
-            run(world, "system update db --image box-1")?;
-        }
-        delete_all(world, "snapshot", "before-revert")?;
-        delete_all(world, "snapshot", "failed-update")?;
-        inside(world, "echo -n rows > /data/rows").map(drop)
-    };
-    let check = |is_done: bool| check_container(world, if is_done { "v2:rows" } else { "v:rows" });
-    sweep(world, &Case { command: "system update db", start: None, reset: &reset, check: &check })?;
     // The orchestrator restarts by itself, and continues at once.
     let points = Failpoints::open(world.node.layout())?;
-    reset()?;
     run(world, "service restart orchestrator")?;
     points.arm("jobs.step.ran", Mode::Kill, 1)?;
     let started = world.node.json(&words("system update db --image box-1 --no-wait"))?;
@@ -171,7 +145,6 @@ fn update(world: &World) -> Result<()> {
     eprintln!("the job has ended {:?} after its crash", began.elapsed());
 
     // If an operator stops the container while its new image runs, the undo does not start it.
-    reset()?;
     run(world, "system set db --check no-such-program --check-grace 10m")?;
     let started = world.node.json(&words("system update db --no-wait"))?;
     let id = started["job"].as_str().context("no job")?;
@@ -189,33 +162,7 @@ fn update(world: &World) -> Result<()> {
     world.wait_state("db", "stopped", LIMIT).map(drop)
 }
 
-fn rollback(world: &World) -> Result<()> {
-    let registry = create_container(world)?;
-    registry.publish(world, "VERSION=2")?;
-    inside(world, "echo -n old > /data/rows")?;
-    let reset = || {
-        if world.show("db")?.spec["disks"]["root"]["image"] == "box-1" {
-            run(world, "system update db")?;
-        }
-        delete_all(world, "snapshot", "before-r")?;
-        delete_all(world, "snapshot", "failed-update")?;
-        inside(world, "echo -n new > /data/rows").map(drop)
-    };
-    let check = |is_done: bool| check_container(world, if is_done { "v:old" } else { "v2:new" });
-    sweep(world, &Case { command: "system update db --rollback", start: None, reset: &reset, check: &check })
-}
-
-fn copies(world: &World) -> Result<()> {
-    world.create("web")?;
-    for (command, kind) in [("system clone web twin", "system"), ("image publish twin --from web", "image")] {
-        let check = |is_done: bool| {
-            expect(world, kind, "twin", if is_done { &["twin"] } else { &[] })?;
-            expect(world, "volume", "twin", if is_done && kind == "system" { &["default/twin-root"] } else { &[] })?;
-            expect(world, "snapshot", "web", &[])
-        };
-        sweep(world, &Case { command, start: None, reset: &|| delete_all(world, kind, "twin"), check: &check })?;
-        delete_all(world, kind, "twin")?;
-    }
+fn rebuild(world: &World) -> Result<()> {
     let reset = || {
         delete_all(world, "system", "web")?;
         delete_all(world, "volume", "web")?;
@@ -228,37 +175,6 @@ fn copies(world: &World) -> Result<()> {
     };
     sweep(world, &Case { command: "system rebuild web", start: None, reset: &reset, check: &check })?;
     world.start_system("web")
-}
-
-fn starts(world: &World) -> Result<()> {
-    let _registry = create_container(world)?;
-    let command = "system create new --image box-1 --command httpd\t-f --start";
-    // A system that was created stays after a failure.
-    let check = |is_done: bool| {
-        if is_done {
-            world.wait_state("new", "running", LIMIT).map(drop)
-        } else {
-            expect(world, "system", "new", &["new"])
-        }
-    };
-    sweep(world, &Case { command, start: None, reset: &|| delete_all(world, "system", "new"), check: &check })?;
-
-    let reset = || run(world, "system shutdown db").map(drop);
-    sweep(
-        world,
-        &Case {
-            command: "stack shop",
-            start: Some(&|| start_job(&world.node.socket("agent"), None, "StartStack", json!({ "name": "shop" }))),
-            reset: &reset,
-            check: &|_is_done| world.wait_state("db", "running", LIMIT).map(drop),
-        },
-    )?;
-
-    Repository::create(world, "nas", &world.scratch("nas")?)?;
-    run(world, "backup create nas/db")?;
-    let check =
-        |_is_done: bool| expect(world, "system", "test", &[]).and_then(|()| expect(world, "volume", "test", &[]));
-    sweep(world, &Case { command: "backup test nas/db --expect ready", start: None, reset: &|| Ok(()), check: &check })
 }
 
 fn import(world: &World) -> Result<()> {
@@ -289,11 +205,11 @@ fn import(world: &World) -> Result<()> {
 
 /// The client ends before it has sent its disk. Meanwhile, somebody else creates a volume with that name.
 fn abandoned_import(world: &World) -> Result<()> {
-    let disk = |id: &str| json!({ "id": id, "is_virtio": true, "is_empty": false, "size_bytes": 1 << 20, "files": [] });
+    let disk = |id: &str| json!({ "id": id, "limits": {}, "is_empty": false, "size_bytes": 1 << 20, "files": [] });
     let uid = "01a00000-0000-7000-8000-000000000076";
     let survey = json!({
         "name": "half", "clock": "utc", "disks": [disk("a")], "nics": [], "omitted": [], "is_complete": true,
-        "has_guestfish": false,
+        "has_guestfish": false, "settings": {}, "machines": [], "differences": [],
     });
     let conversion = json!({ "sizes_bytes": {}, "interfaces": {} });
     let request =
