@@ -34,7 +34,7 @@ use crate::{
     names::VMM,
     operations::{migration_target::IncomingMigrations, snapshots},
     port::{Change as RecordChange, OwnerHandle},
-    service::Message,
+    service::{Check, Message},
 };
 
 /// Time to wait for a system that is declared on this node but not known to the owner task yet, and the pause between
@@ -284,7 +284,12 @@ impl Handlers {
         journey.with_pause_max(pause_max_ms).plan(obstacles, predicts).await
     }
 
-    async fn shutdown_task(&self, request: &ShutdownSystemRequest, again: bool) -> Result<Task, Failure> {
+    async fn shutdown_task(
+        &self,
+        request: &ShutdownSystemRequest,
+        again: bool,
+        caller: &Caller,
+    ) -> Result<Task, Failure> {
         let stop_time = |reply| Message::AskStopTime { name: request.name.clone(), reply };
         let timeout = match request.within_ms {
             Some(within_ms) => Duration::from_millis(within_ms),
@@ -294,6 +299,14 @@ impl Handlers {
             let (given, most) = (timeout.as_millis(), policy::SHUTDOWN_MAX.as_millis());
             return Err(Failure::invalid(format!("within_ms: {given} is above the limit of {most}")));
         }
+        let timeout = match self.check(&request.name, Check::PowerButton).await {
+            Ok(_reacts) => timeout,
+            Err(failure) if failure.code != Code::FailedPrecondition => return Err(failure),
+            Err(_paused) if request.force => Duration::ZERO,
+            // The request of a drain fails too, but keeps the system off after the reboot of the node.
+            Err(_paused) if caller.daemon().is_some() => timeout,
+            Err(paused) => return Err(paused),
+        };
         Ok(Task::Shutdown { timeout, force: request.force, again })
     }
 

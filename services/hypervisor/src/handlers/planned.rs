@@ -7,10 +7,10 @@ use acp_core_system::{Task, convergence::in_words, work::Work};
 use acp_io_daemon::{Call, CallContext, Caller, PreparedCall, Router};
 use acp_wire_api::{
     Access, Empty, Method, Scope,
-    cluster::{ObjectPlan, PlanAction, Retention, Trash, TrashRequest, Update},
+    cluster::{ObjectPlan, PlanAction, Retention, Trash, TrashRequest, Update, UpdateRequest},
     hypervisor::{
-        DeleteSystem, DeleteSystemRequest, MoveDisk, MoveSystem, MoveSystemRequest, PauseSystem, ResetSystem,
-        RestartSystem, ResumeSystem, RevertSystem, ShutdownSystem, StartSystem, StopSystem, SystemRequest,
+        DeleteSystem, DeleteSystemRequest, MoveDisk, MoveDiskRequest, MoveSystem, MoveSystemRequest, PauseSystem,
+        ResetSystem, RestartSystem, ResumeSystem, RevertSystem, ShutdownSystem, StartSystem, StopSystem, SystemRequest,
         TakeSnapshot, TakeSnapshotRequest,
     },
     jobs::StartedJob,
@@ -18,6 +18,7 @@ use acp_wire_api::{
     vmm,
 };
 use acp_wire_model::{Kind, job::procedure_of, resource::Resource, system::SystemSpec};
+use serde_json::json;
 
 use super::Handlers;
 use crate::{
@@ -34,14 +35,14 @@ impl Handlers {
             this.prepare_start(request.name, Task::Start, request.hold, caller, context)
         });
         routes.planned::<RestartSystem, _>(|this, Call { request, caller, context, .. }| async move {
-            let task = this.shutdown_task(&request, true).await?;
+            let task = this.shutdown_task(&request, true, &caller).await?;
             this.prepare_start(request.name, task, false, caller, context).await
         });
         routes.planned::<StopSystem, _>(|this, call| {
             this.prepare_task(call.request.name, Task::Stop, "is powered off", call.caller.actor())
         });
         routes.planned::<ShutdownSystem, _>(|this, call| async move {
-            let task = this.shutdown_task(&call.request, false).await?;
+            let task = this.shutdown_task(&call.request, false, &call.caller).await?;
             this.prepare_task(call.request.name, task, "is asked to shut down", call.caller.actor()).await
         });
         routes.planned::<ResetSystem, _>(|this, call| {
@@ -62,7 +63,7 @@ impl Handlers {
         routes.planned::<MoveDisk, _>(Self::prepare_disk_move);
     }
 
-    async fn check(&self, name: &Name, check: Check) -> Result<(Uid, bool), Failure> {
+    pub(super) async fn check(&self, name: &Name, check: Check) -> Result<(Uid, bool), Failure> {
         self.ask_owner(name, |reply| Message::Check { name: name.clone(), check: check.clone(), reply }).await
     }
 
@@ -184,7 +185,10 @@ impl Handlers {
     async fn prepare_revert(self, Call { request, caller, context, .. }: Call<RevertSystem>) -> PreparedJob {
         let (name, mut plan) = (&request.name, Plan::default());
         if context.is_plan {
-            self.check(name, if request.restart { Check::Task(Task::Stop) } else { Check::Work(Work::Revert) }).await?;
+            let is_stopped_first = match request.restart {
+                true => self.check(name, Check::Task(Task::Stop)).await?.1,
+                false => self.check(name, Check::Work(Work::Revert)).await.map(|_allowed| false)?,
+            };
             let disks = self.ask_owner(name, |reply| Message::PlanRevert { name: name.clone(), reply }).await?;
             disks.check_disks()?;
             let planned = disks.plan_revert(&request.snapshot, request.disk.as_ref(), request.no_memory).await;
@@ -196,6 +200,12 @@ impl Handlers {
                 request.snapshot, planned.before
             ));
             plan.effects.extend(self.plan_image(&request).await?.map(|image| image.effect));
+            if is_stopped_first {
+                plan.effects.push(format!("system {name} is powered off, and started again"));
+            } else if planned.has_memory() {
+                plan.effects.push(format!("system {name} is started"));
+            }
+            plan.warnings = planned.notes;
         }
         Ok(PreparedCall::new(plan, self.revert(request, caller.actor())))
     }
@@ -242,16 +252,26 @@ impl Handlers {
     }
 
     async fn prepare_disk_move(self, Call { request, caller, context, .. }: Call<MoveDisk>) -> PreparedJob {
-        let mut plan = Plan::default();
         // The real call first waits for operations that end within moments.
-        if context.is_plan && self.check(&request.name, Check::MoveDisk(request.clone())).await?.1 {
-            let effect = format!("disk {} of system {} is moved to pool {}", request.disk, request.name, request.to);
-            plan = Plan::effect(effect).without_checking("whether the pool can store the disk and its snapshots");
-        }
+        let plan = if context.is_plan { self.plan_disk_move(&request).await? } else { Plan::default() };
         Ok(PreparedCall::new(plan, async move {
             let message = |reply| Message::MoveDisk { request: request.clone(), by: caller.actor(), reply };
             self.ask_owner(&request.name, message).await
         }))
+    }
+
+    async fn plan_disk_move(&self, request: &MoveDiskRequest) -> Result<Plan, Failure> {
+        let MoveDiskRequest { name, disk, to } = request;
+        let (uid, has_effect) = self.check(name, Check::MoveDisk(request.clone())).await?;
+        if !has_effect {
+            return Ok(Plan::default());
+        }
+        // The job begins with this change, for which the log has rules of its own.
+        let patch = json!({ "disks": { disk.as_str(): { "moving_to": to } } });
+        let change = UpdateRequest { kind: Kind::System, uid, patch, runtime: None, if_version: None };
+        self.context.client.service("cluster").plan::<Update>(change).await?;
+        let effect = format!("disk {disk} of system {name} is moved to pool {to}");
+        Ok(Plan::effect(effect).without_checking("whether the pool can store the disk and its snapshots"))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{Input, Task, Verdict, work::Work};
-use acp_wire_api::{hypervisor::MoveDiskRequest, jobs::StartedJob};
+use acp_wire_api::{hypervisor::MoveDiskRequest, jobs::StartedJob, remedy::stop_system};
 use acp_wire_model::system::SystemState;
 
 use super::Owner;
@@ -18,6 +18,8 @@ pub(crate) enum Check {
     Task(Task),
     /// Reset, pause or resume.
     Button,
+    /// Only whether the guest can react to its power button.
+    PowerButton,
     /// Only whether other work on the system allows this one.
     Work(Work),
     /// Move of a disk.
@@ -40,6 +42,7 @@ impl Owner {
                 }
             },
             Check::Button => entry.check_button().map(|()| true)?,
+            Check::PowerButton => entry.check_power_button().map(|()| true)?,
             Check::Work(work) => entry.check_work(*work).map(|()| true)?,
             Check::MoveDisk(request) => {
                 entry.check_work(Work::MoveDisk)?;
@@ -145,5 +148,18 @@ impl Entry {
             return Err(self.busy(work));
         }
         self.system.admit_button()
+    }
+
+    /// Refuses a virtual machine that a user has paused. Other pauses end by themselves.
+    fn check_power_button(&self) -> Result<(), Failure> {
+        if self.spec.is_container() || !self.system.has_guest() || self.still != Some(PauseReason::Asked) {
+            return Ok(());
+        }
+        let name = &self.name;
+        let text = format!(
+            "system {name} is paused and does not react to its power button; first: acpctl system resume {name}; or to cut \
+             its power: acpctl system stop {name} --force"
+        );
+        Err(Failure::precondition(text).with_remedies([stop_system(name)]))
     }
 }

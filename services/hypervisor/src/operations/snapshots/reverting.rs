@@ -33,7 +33,15 @@ pub(crate) struct RevertPlan {
     /// Name for the snapshot of the current state.
     pub(crate) before: Name,
     memory: Option<Memory>,
-    notes: Vec<String>,
+    /// Differences between the reverted system and the snapshot, as sentences.
+    pub(crate) notes: Vec<String>,
+}
+
+impl RevertPlan {
+    /// Returns whether the guest continues from the memory of the snapshot.
+    pub(crate) const fn has_memory(&self) -> bool {
+        self.memory.is_some()
+    }
 }
 
 impl DiskChains {
