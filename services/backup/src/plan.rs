@@ -43,7 +43,7 @@ pub(crate) async fn describe(
     mut plan: Plan,
 ) -> Result<Plan, Failure> {
     let Selection { repository, backup, new, failed_node, .. } = selection;
-    let mut kept = None;
+    let mut side_effects = Vec::new();
     let (disks, demand) = match (new, failed_node) {
         (Some(new), _) => describe_created(api, repository, (new.uid, placed), (backup, request.salvage)).await?,
         (None, Some(_node)) => {
@@ -56,7 +56,7 @@ pub(crate) async fn describe(
             plan.obstacles.extend(chosen.check().err().map(Into::into));
             // The user sees the warnings before the confirmation.
             plan.warnings.extend(chosen.describe_image().map(|(_action, sentence)| sentence));
-            kept = chosen.kept_snapshot().await?;
+            side_effects = chosen.describe_side_effects().await?;
             let demand = chosen.measure(&repository.list(None).await?).await?;
             (chosen.describe(&demand)?, demand)
         }
@@ -67,7 +67,10 @@ pub(crate) async fn describe(
     }
     let system = new.as_ref().map_or(&request.system, |new| &new.name).clone();
     plan.effects = disks.iter().map(|disk| format!("disk {} of system {system}: {}", disk.disk, disk.reason)).collect();
-    plan.effects.extend(kept.map(|snapshot| format!("the snapshot {snapshot} keeps the present state")));
+    plan.effects.extend(side_effects);
+    if request.start && (new.is_some() || failed_node.is_some()) {
+        plan.effects.push(format!("system {system} is started"));
+    }
     let details = RestorePlan {
         backup: backup.id.clone(),
         taken_ms: backup.state.taken_ms,

@@ -173,6 +173,7 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
     let acp = if is_free { session.acp().clone() } else { session.home_of(&system).await };
     let acp = session.patiently(&acp);
     let planned = acp.service(BACKUP)?.plan::<RestoreBackup>(request.clone()).await;
+    let effects = planned.as_ref().map(|plan| plan.effects.clone()).unwrap_or_default();
     let planned = match planned {
         Ok(plan) => plan.details::<RestoreBackup>()?,
         // The system can be taken over from a failed node.
@@ -194,6 +195,8 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
     if plan {
         let how = if planned.is_new { "created" } else { "restored" };
         say(&format!("system {} is {how} from its backup of {}", planned.system, WallTime(planned.taken_ms)));
+        // The first effects are those on the disks, which the table shows.
+        effects.iter().skip(planned.disks.len()).for_each(|effect| say(effect));
         let rows = planned.disks.iter().map(to_value).collect::<Result<Vec<_>, _>>()?;
         session.out.list(&rows, &columns::of_list("backup restore"))?;
         return Ok(crate::DONE);

@@ -71,7 +71,7 @@ pub(crate) struct InPlace<'a> {
 
 impl<'a> InPlace<'a> {
     /// Returns the name of the snapshot that keeps the present state, if a disk is reverted.
-    pub(crate) async fn kept_snapshot(&self) -> Result<Option<Name>, Failure> {
+    async fn kept_snapshot(&self) -> Result<Option<Name>, Failure> {
         if !self.present.iter().any(|disk| matches!(disk.effect, DiskEffect::Revert)) {
             return Ok(None);
         }
@@ -140,11 +140,10 @@ impl<'a> InPlace<'a> {
     /// Fails if the restore cannot be done as it was requested.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         let name = &self.name;
-        let is_on = |status: SystemStatus| !matches!(status.state, SystemState::Stopped | SystemState::Failed);
         let stays_lost = self.present.iter().find(|one| one.is_lost && one.effect == DiskEffect::Keep);
         let text = match (&self.image, stays_lost.map(|one| &one.disk.name)) {
             _ if self.to_fetch().is_empty() && !self.order.lost_only => self.explain_nothing(),
-            _ if self.changes_present() && !self.order.restart && self.system.status_as().is_some_and(is_on) => {
+            _ if self.changes_present() && !self.order.restart && self.is_on() => {
                 format!("system {name} is not off: stop it first, or add --restart")
             }
             // A revert keeps the present state of all disks.
@@ -161,6 +160,11 @@ impl<'a> InPlace<'a> {
             _ => return Ok(()),
         };
         Err(Failure::precondition(text))
+    }
+
+    fn is_on(&self) -> bool {
+        let is_on = |status: SystemStatus| !matches!(status.state, SystemState::Stopped | SystemState::Failed);
+        self.system.status_as().is_some_and(is_on)
     }
 
     fn changes_present(&self) -> bool {
@@ -194,6 +198,23 @@ impl<'a> InPlace<'a> {
                 format!("container {} keeps its present image; at the backup it had {image}", self.name),
             ),
         })
+    }
+
+    /// Describes the effects on the snapshots and the power of the system.
+    pub(crate) async fn describe_side_effects(&self) -> Result<Vec<String>, Failure> {
+        let mut effects = Vec::new();
+        if let Some(snapshot) = self.kept_snapshot().await? {
+            effects.push(format!("the snapshot {snapshot} keeps the present state"));
+        }
+        if !self.to_fetch().is_empty() {
+            effects.push("the restored state is kept for 7 days as a snapshot".to_owned());
+        }
+        if self.is_on() && self.changes_present() {
+            effects.push(format!("system {} is powered off, and started again", self.name));
+        } else if !self.is_on() && self.order.start {
+            effects.push(format!("system {} is started", self.name));
+        }
+        Ok(effects)
     }
 
     /// Returns the rows of the plan.
