@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use acp_base::{Failure, listed};
+use acp_base::{Failure, Name, listed};
 use acp_core_cdb::{Key, Preview, Record, Spec, State, check_spec_keys};
 use acp_io_daemon::{Call, Caller, PreparedCall};
 use acp_wire_api::{
@@ -255,6 +255,9 @@ impl App {
         if runs && systems.is_some_and(|(old, new)| new.is_container() && old.wants_mirror() != new.wants_mirror()) {
             warnings.push(format!("{name} restarts once, because its files move"));
         }
+        if let Some((old, new)) = systems.filter(|(_old, new)| runs && new.is_container()) {
+            warnings.extend(resized(old, new).map(|disk| format!("disk {disk} grows with the next start of {name}")));
+        }
         if systems.is_some_and(|(old, new)| sets_files_aside(old, new)) {
             warnings.push(format!(
                 "with another image, {name} starts without the files that it has written outside its volumes; they come back \
@@ -312,6 +315,14 @@ fn detached(old: &SystemSpec, new: &SystemSpec) -> Vec<String> {
     let places = old.disks.0.iter().filter_map(|(name, disk)| Some((name, disk.place()?)));
     let gone = places.filter(|(_name, place)| new.disks.0.values().all(|disk| disk.place() != Some(*place)));
     gone.map(|(name, (pool, volume))| format!("disk {name}, whose data stays in volume {pool}/{volume}")).collect()
+}
+
+/// Lists the disks that get another size.
+fn resized<'a>(old: &'a SystemSpec, new: &'a SystemSpec) -> impl Iterator<Item = &'a Name> {
+    let disks = new.disks.0.iter();
+    disks
+        .filter(|(name, disk)| old.disks.0.get(*name).is_some_and(|before| before.size_bytes != disk.size_bytes))
+        .map(|(name, _disk)| name)
 }
 
 /// Returns whether a container that can write to the files of its image gets another image.
