@@ -369,6 +369,7 @@ fn sentence(id: &str, kind: &str, object: &str, request: &Fields) -> String {
     let done = match verb {
         "set" | "reset" => verb.to_owned(),
         "take" => "taken".to_owned(),
+        "undo" => "changed back, and running".to_owned(),
         "verify" => "verified".to_owned(),
         "revert" => "restored".to_owned(),
         "start" | "resume" => "running".to_owned(),
