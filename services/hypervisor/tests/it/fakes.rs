@@ -57,6 +57,10 @@ pub(crate) struct State {
     pub(crate) volumes: BTreeSet<String>,
     /// Systems to which the volumes belong or have belonged last.
     pub(crate) owners: BTreeMap<String, Option<Uid>>,
+    /// Snapshots that the layers are labelled with, by their systems. The fake does not report them.
+    pub(crate) snapshots: BTreeSet<(Uid, String)>,
+    /// Sockets of the servers of shares.
+    share_servers: Vec<std::os::unix::net::UnixListener>,
     pub(crate) machines: BTreeMap<String, watch::Sender<MachineStatus>>,
     pub(crate) hardware: BTreeMap<String, hardware::Devices>,
     /// Whether guests power off when they receive a powerdown.
@@ -95,7 +99,9 @@ impl World {
         world.seed(is_pool_shared);
         let own = world.clone();
         world.cluster.intercept(move |label| own.clone().record(label));
-        std::fs::create_dir_all(directory.join("vmm")).expect("a writable directory");
+        for template in ["vmm", "share"] {
+            std::fs::create_dir_all(directory.join(template)).expect("a writable directory");
+        }
         world.framework.get_or_init(|| units::start(&world, directory));
         world.serve("storage", directory, storage::router(&world));
         world.serve("network", directory, network::router(&world));

@@ -3,6 +3,7 @@
 mod changes;
 mod fakes;
 mod leases;
+mod matrix;
 mod merging;
 mod moving;
 mod node;

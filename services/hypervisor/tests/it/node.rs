@@ -175,11 +175,12 @@ impl Node {
     /// Reports a snapshot of a system with these volumes of the pool `default`.
     pub(crate) fn add_snapshot(&self, system: Uid, snapshot: &str, volumes: &[&str], schedule: Option<Uid>) {
         let places = |pool: &str| volumes.iter().map(|volume| format!("{pool}/{volume}")).collect::<Vec<_>>();
+        let name = self.system(system).name;
         let data = json!({
-            "system": "demo", "snapshot": snapshot, "taken_ms": 1, "volumes": places("default"),
+            "system": name, "snapshot": snapshot, "taken_ms": 1, "volumes": places("default"),
             "volume_ids": places(&POOL.to_string()), "system_uid": system, "allocated_bytes": 0, "schedule": schedule,
         });
-        let object = (Kind::Snapshot, &*format!("demo/{snapshot}"), new_uid());
+        let object = (Kind::Snapshot, &*format!("{name}/{snapshot}"), new_uid());
         self.world.cluster.publish_as("storage@test", object, Facet::Status, data);
     }
 
@@ -288,9 +289,9 @@ impl Node {
     }
 
     pub(crate) async fn wait_until(&self, what: &str, condition: impl Fn() -> bool) {
-        let look = async || {
-            condition().then_some(()).ok_or_else(|| format!("{:#?}", (self.world.lock(), self.world.cluster.slots())))
-        };
-        wait_for_async(what, LIMIT, look).await.expect("it comes true");
+        let look = async || condition().then_some(()).ok_or("the following state");
+        if let Err(error) = wait_for_async(what, LIMIT, look).await {
+            panic!("{error}\n{:#?}", (self.world.lock(), self.world.cluster.slots()));
+        }
     }
 }

@@ -84,10 +84,12 @@ impl Devices {
             "set-action" => self.ends_at_reset = text("reboot") == "shutdown",
             "blockdev-mirror" => {
                 let job = BlockJob { id: text("job-id"), status: "ready".to_owned(), ..BlockJob::default() };
+                // The real monitor dismisses the earlier mirror when it has ended.
+                self.progress.jobs.retain(|earlier| earlier.id != job.id);
                 self.progress.jobs.push(job);
             }
-            "block-job-cancel" => {
-                let job = self.progress.jobs.iter_mut().find(|job| job.id == text("device"));
+            "block-job-cancel" | "job-complete" => {
+                let job = self.progress.jobs.iter_mut().find(|job| job.id == text("device") || job.id == text("id"));
                 "concluded".clone_into(&mut job.expect("it is there").status);
             }
             "job-dismiss" => self.progress.jobs.retain(|job| job.id != text("id")),

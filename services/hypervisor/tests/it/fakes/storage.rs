@@ -6,12 +6,14 @@ use acp_wire_api::{
     Empty,
     jobs::StartedJob,
     storage::{
-        CreateVolume, DeleteSnapshot, DeleteVolume, EndMerge, ExpandVolume, FetchImage, FindMerge, FindMergeReply,
-        FreezeVolume, FrozenLayer, KeepLayer, Layer, ListLayers, ListLayersReply, Merge, OpenImage, OpenVolume,
-        OpenVolumeReply, ReadFirmware, ReadFirmwareReply, VolumeReply,
+        CopyLayers, CreateVolume, DeleteSnapshot, DeleteVolume, EndMerge, ExpandVolume, FetchImage, FindMerge,
+        FindMergeReply, FreezeVolume, FrozenLayer, KeepLayer, Layer, ListLayers, ListLayersReply, Merge, OpenImage,
+        OpenShare, OpenVolume, OpenVolumeReply, ReadFirmware, ReadFirmwareReply, VolumeReply,
     },
+    worker::CopyReply,
 };
-use acp_wire_model::{Kind, image::DiskFormat, snapshot::Label};
+use acp_wire_model::{Kind, image::DiskFormat, share::OpenedShare, snapshot::Label};
+use serde_json::json;
 
 use super::World;
 
@@ -19,6 +21,12 @@ impl World {
     /// Returns `POOL/VOLUME` with the name of the pool. The hypervisor refers to pools by their IDs.
     fn volume(&self, pool: &Name, volume: &Name) -> String {
         format!("{}/{volume}", self.cluster.object(Kind::Pool, pool.as_str()).name)
+    }
+
+    /// Records the snapshot that a layer is labelled with.
+    fn note_label(&self, label: Option<&Label>) {
+        let snapshot = label.and_then(|label| Some((label.system, label.snapshot.as_ref()?.to_string())));
+        self.change(|state| state.snapshots.extend(snapshot));
     }
 }
 
@@ -54,15 +62,39 @@ pub(crate) fn router(world: &World) -> Router {
     routes.once_fds::<FreezeVolume, _>(|world, call| async move {
         let back = call.request.revert_to.map(|snapshot| format!(" to {snapshot}")).unwrap_or_default();
         world.called::<FreezeVolume>(&(world.volume(&call.request.pool, &call.request.volume) + &back)).await?;
+        world.note_label(call.request.label.as_ref());
         // Running guests get the new top layer and the previous one.
         let open = || std::fs::File::open("/dev/null").expect("it is always there").into();
-        let fds = if call.request.is_running { vec![open(), open()] } else { Vec::new() };
+        let mut fds = if call.request.is_running { vec![open(), open()] } else { Vec::new() };
+        fds.extend(call.request.memory_bytes.map(|_bytes| tempfile::tempfile().expect("a temporary file").into()));
         Ok((OpenVolumeReply { bases: Vec::new(), layers: Vec::new() }, fds))
     });
     routes.once::<KeepLayer, _>(|world, call| async move {
-        let label =
-            call.request.label.map_or("nobody", |label| if label.started_ms.is_some() { "begun" } else { "whole" });
-        world.called::<KeepLayer>(&format!("{} {label}", call.request.volume)).await.map(|()| Empty {})
+        let label = call
+            .request
+            .label
+            .as_ref()
+            .map_or("nobody", |label| if label.started_ms.is_some() { "begun" } else { "whole" });
+        world.called::<KeepLayer>(&format!("{} {label}", call.request.volume)).await?;
+        world.note_label(call.request.label.as_ref());
+        Ok(Empty {})
+    });
+    routes.stream::<CopyLayers, _>(|world, call, _sink| async move {
+        let name = world.volume(&call.request.to, &call.request.volume);
+        world.called::<CopyLayers>(&name).await?;
+        world.change(|state| {
+            state.owners.insert(name.clone(), Some(call.request.owner.system));
+            state.volumes.insert(name)
+        });
+        let copy = json!({
+            "file": { "kind": "volume", "name": call.request.volume }, "format": "qcow2",
+            "virtual_size_bytes": 0, "allocated_bytes": 0, "file_bytes": 0,
+        });
+        Ok(CopyReply { percent: 100, done: Some(serde_json::from_value(copy).expect("a file")) })
+    });
+    routes.once_fds::<OpenShare, _>(|_world, _call| {
+        let directory = std::fs::File::open("/dev/null").expect("it is always there").into();
+        std::future::ready(Ok((OpenedShare::default(), vec![directory])))
     });
     routes.once::<ListLayers, _>(|_world, _call| {
         // Another node has taken this snapshot, so only a new scan of the pool finds it.

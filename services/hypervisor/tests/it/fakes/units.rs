@@ -1,6 +1,6 @@
 //! QEMU and the machine monitor as units of the fake framework.
 
-use std::path::Path;
+use std::{os::unix::net::UnixListener, path::Path};
 
 use acp_dev_fakes::FrameworkStandIn;
 use acp_wire_api::vmm::MachineState;
@@ -14,6 +14,8 @@ pub(super) fn start(world: &World, directory: &Path) -> FrameworkStandIn {
     let framework = FrameworkStandIn::start(directory, move |request| {
         if request.template == "vmm" {
             vmm::serve(&own, &run, &request.instance);
+        } else if request.template == "share" {
+            serve_share(&own, &run, &request.instance);
         } else {
             vmm::set(&own, &request.instance, MachineState::Prelaunch, false);
             own.lock().hardware.insert(request.instance.clone(), hardware::of(&request.arguments));
@@ -26,6 +28,14 @@ pub(super) fn start(world: &World, directory: &Path) -> FrameworkStandIn {
     let world = world.clone();
     framework.intercept(move |label| intercept(world.clone(), label));
     framework
+}
+
+/// Listens at the socket of a share's server.
+fn serve_share(world: &World, directory: &Path, instance: &str) {
+    let socket = directory.join(format!("share/{instance}.sock"));
+    // An earlier run may have left its socket.
+    drop(std::fs::remove_file(&socket));
+    world.lock().share_servers.push(UnixListener::bind(socket).expect("a free socket"));
 }
 
 /// Records a call, and ends the machine or the monitor of a unit that is removed.

@@ -153,10 +153,11 @@ async fn quiesce(world: World, instance: String, sink: Sink<Quiesce>) -> Result<
     std::future::pending().await
 }
 
-/// Ends QEMU if guests react to a powerdown.
+/// Ends QEMU if guests react to a powerdown. A paused one never does.
 async fn powerdown(world: World, instance: String) -> Result<Empty, Failure> {
     world.called::<Powerdown>(&instance).await?;
-    if world.lock().guests_listen {
+    let is_paused = world.lock().machines.get(&instance).is_some_and(|it| it.borrow().state == MachineState::Paused);
+    if world.lock().guests_listen && !is_paused {
         world.end_qemu(&instance, Some(0), None, true);
     }
     Ok(Empty {})
