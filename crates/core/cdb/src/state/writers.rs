@@ -9,6 +9,7 @@ use std::sync::Arc;
 use acp_base::{Code, Name};
 use acp_wire_model::{
     Kind,
+    deletion::DeletionChange,
     entry::Action,
     host_name::HostName,
     ingress::IngressSpec,
@@ -219,6 +220,7 @@ impl State {
                     Err(_invalid) => return Ok(()),
                 }
             }
+            Action::Deletion { change: DeletionChange::Protect | DeletionChange::Unprotect, .. } => return Ok(()),
             Action::Deletion { kind: Kind::System, uid, volume: None, .. } => {
                 (self.get(*uid).filter(|one| one.runtime.deleted.is_none()), None)
             }
