@@ -3,3 +3,4 @@
 pub(crate) mod install;
 mod life_cycle;
 mod limits;
+mod matrix;
