@@ -357,7 +357,7 @@ async fn the_base_of_an_unusable_volume_is_kept() {
 }
 
 /// Locks a file like a QEMU that writes to it on another node.
-fn lock_as_qemu(file: &File) {
+pub(crate) fn lock_as_qemu(file: &File) {
     let (kind, whence) = (libc::F_RDLCK, libc::SEEK_SET);
     let (l_type, l_whence) = (kind.try_into().expect("small"), whence.try_into().expect("small"));
     let lock = libc::flock { l_type, l_whence, l_start: 101, l_len: 1, l_pid: 0 };

@@ -25,7 +25,7 @@ use acp_wire_model::{
 use tokio::io::AsyncWriteExt as _;
 
 use crate::{
-    layers::{delete_snapshot, freeze, node_with_snapshot},
+    layers::{delete_snapshot, freeze, lock_as_qemu, node_with_snapshot},
     rig::{LIMIT, Rig, run, volume},
 };
 
@@ -290,6 +290,20 @@ async fn a_restored_layer_is_complete_or_absent_and_can_be_cloned() {
     disk.rig.scan().await.expect("scans");
     assert!(!disk.rig.files().iter().any(|file| file.contains("later") || file.starts_with("staging/")));
     drop(disk.rig.client().upgrade::<api::WriteLayer>(request).await.expect("begun again"));
+}
+
+/// A restore repeats a call that has this code.
+#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
+async fn a_restore_above_a_layer_that_is_being_merged_is_a_conflict() {
+    let disk = Disk::with(&[&[(0, 4096, 1)], &[(4096, 4096, 2)]]).await;
+    restore(&disk, 1, None, false).await.expect("restored");
+    let merged = std::fs::File::open(disk.rig.file("volumes/restored@00000065.qcow2")).expect("it exists");
+    lock_as_qemu(&merged);
+    let refusal = restore(&disk, 2, Some(1), false).await.expect_err("the layer below changes");
+    assert_eq!(refusal.code, Code::Conflict, "{refusal}");
+    drop(merged);
+    restore(&disk, 2, Some(1), false).await.expect("the merge has ended");
 }
 
 #[tokio::test]

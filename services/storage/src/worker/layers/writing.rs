@@ -18,7 +18,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::{
     nbd::{self, Disk},
-    reading::ReadGuard,
+    reading::{ReadGuard, check_unwritten},
 };
 use crate::{
     jobs::send_result,
@@ -110,6 +110,7 @@ impl Worker {
                 inventory.files.check_layer_above(below)?;
             }
             let chain = below.as_ref().map(|below| inventory.files.chain(below)).transpose()?;
+            check_unwritten(&directory, chain.iter()).await?;
             let reading = self.readers.begin(chain.iter());
             (below, chain, reading)
         };
