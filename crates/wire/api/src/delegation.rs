@@ -52,6 +52,7 @@ pub const DELEGABLE_METHODS: &[&str] = &[
     hypervisor::RevertSystem::NAME,
     hypervisor::ShutdownSystem::NAME,
     hypervisor::StartSystem::NAME,
+    hypervisor::StopSystem::NAME,
     hypervisor::TakeSnapshot::NAME,
     jobs::Cancel::NAME,
     jobs::List::NAME,

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Procedure;
 use crate::{
-    calls::{StepCalls, System},
+    calls::{StepCalls, System, optional},
     steps::Step,
 };
 
@@ -129,7 +129,11 @@ impl BatchStep {
     /// Returns `false` if the changes of the step stay.
     pub(crate) async fn undo(&self, calls: &StepCalls<'_>) -> Result<bool, Failure> {
         match self {
-            Self::Stop(system) if !calls.is_marked(WRITTEN) => calls.start(*system).await.map(|()| true),
+            Self::Stop(system) if !calls.is_marked(WRITTEN) => match optional(calls.system(*system).await)? {
+                Some(_present) => calls.start(*system).await.map(|()| true),
+                // The entry has deleted it, and its reply was lost.
+                None => Ok(false),
+            },
             _ => Ok(false),
         }
     }

@@ -14,7 +14,7 @@ use acp_wire_api::{
     Method as _,
     hypervisor::{
         DeleteSystem, DeleteSystemRequest, GetNode, MoveSystem, PauseSystem, ReadOutput, ResumeSystem, RevertSystem,
-        RevertSystemRequest, ShutdownSystem, StartSystem, TakeSnapshot,
+        RevertSystemRequest, ShutdownSystem, StartSystem, StopSystem, TakeSnapshot,
     },
 };
 use acp_wire_model::{
@@ -89,7 +89,10 @@ impl Site {
                 self.note_request(&system, call, PowerIntent::On);
                 self.start_guest(&system)?;
             }
-            ShutdownSystem::NAME => {
+            ShutdownSystem::NAME if self.guests[&system.uid].state == SystemState::Starting => {
+                return Err(Failure::precondition(format!("system {} has not begun to run", system.name)));
+            }
+            ShutdownSystem::NAME | StopSystem::NAME => {
                 if self.guests[&system.uid].running.is_some() {
                     self.note_request(&system, call, PowerIntent::Off);
                 }
@@ -163,6 +166,13 @@ impl Site {
         guest.is_healthy = image.is_none_or(|image| image.value["sha256"] != digest(Self::BROKEN));
         guest.since_ms = since_ms;
         Ok(())
+    }
+
+    /// Leaves a system in a start that waits for ever, as for a lost disk.
+    pub(super) fn stall_start(&mut self, system: &Record) {
+        let guest = self.guest(system.uid);
+        guest.state = SystemState::Starting;
+        guest.running = Some(Arc::new(spec_of(system).clone()));
     }
 
     pub(super) fn stop_guest(&mut self, system: Uid) {

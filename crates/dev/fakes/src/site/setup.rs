@@ -4,6 +4,7 @@ use acp_base::{Name, Uid};
 use acp_wire_api::cluster::{BatchPlan, CreateRequest, SystemSnapshot};
 use acp_wire_model::{
     Kind,
+    deletion::DeletionChange,
     entry::{Action, FEATURE_LEVEL},
     repository::BackupKind,
 };
@@ -150,6 +151,11 @@ impl Site {
         self.directories.retain(|(home, path), _files| home.as_str() != node || path.starts_with('/'));
     }
 
+    /// Begins a start of a system that never ends.
+    pub fn begin_start(&mut self, system: &str) {
+        self.stall_start(&self.find(Kind::System, &system).expect("it exists"));
+    }
+
     /// Makes balancing move a system from `n1` to `n2`.
     pub fn unbalance(&mut self, system: &str) {
         self.unbalanced.push(name(system));
@@ -168,6 +174,14 @@ impl Site {
         };
         let update = Action::Update { kind: Kind::System, uid, patch, runtime: None, if_version: None };
         self.batch = Some((plan, vec![update]));
+    }
+
+    /// Prepares the result of an undo or an approval that stops a system and deletes it.
+    pub fn offer_deletion(&mut self, system: &str) {
+        let uid = self.find(Kind::System, &system).expect("it exists").uid;
+        let plan = BatchPlan { has_entry: true, stop: vec![uid], ..BatchPlan::default() };
+        let deletion = Action::Deletion { kind: Kind::System, uid, volume: None, change: DeletionChange::Trash };
+        self.batch = Some((plan, vec![deletion]));
     }
 
     /// Sets the line that a unit such as `compose@config` writes.

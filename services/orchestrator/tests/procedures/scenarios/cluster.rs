@@ -13,7 +13,7 @@ use crate::scenario::{
     Given, Scenario,
 };
 
-scenarios!(undo_of_changes, approval, undo_and_restart, balance, prune, vlan, schedule_run);
+scenarios!(undo_of_changes, undo_of_a_creation, approval, undo_and_restart, balance, prune, vlan, schedule_run);
 
 fn undo_of_changes() -> Scenario {
     Given::new(with_machine())
@@ -26,6 +26,18 @@ fn undo_of_changes() -> Scenario {
         .run::<UndoChanges>(json!({ "by": "key robot", "since_ms": 1000, "data": true }))
         .changes(&["system web cpus: 2", "volume n1/web-root: [from debian, pages]"])
         .after_failure(Partial)
+        .may_leave(&["system web: left off on n1"])
+}
+
+fn undo_of_a_creation() -> Scenario {
+    Given::new(with_machine())
+        .then(|site| {
+            site.start("web");
+            site.offer_deletion("web");
+        })
+        .run::<UndoChanges>(json!({ "by": "key robot", "since_ms": 1000 }))
+        .changes(&["deleted system web: exists", "system web disks: gone", "system web: gone"])
+        .after_failure(UndoneBefore("change specs"))
         .may_leave(&["system web: left off on n1"])
 }
 

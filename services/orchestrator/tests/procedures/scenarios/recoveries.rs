@@ -14,7 +14,7 @@ use crate::scenario::{
     Given, Scenario,
 };
 
-scenarios!(node, node_with_a_directory, pool, pool_with_other_data, site);
+scenarios!(node, node_with_a_directory, pool, pool_with_a_waiting_start, pool_with_other_data, site);
 
 /// Returns a site whose node `n2` runs `mail`, which has a backup.
 fn with_second_node() -> Site {
@@ -88,6 +88,21 @@ fn pool() -> Scenario {
         })
         .run::<RecoverPool>(json!({ "name": "default" }))
         .changes(&["pool n1/default: gone", "volume n1/web-root: [from debian, pages]"])
+        .after_failure(Repeatable)
+        .may_leave(&["system web: left off on n1"])
+}
+
+/// Such a guest cannot shut down, so the job must stop it.
+fn pool_with_a_waiting_start() -> Scenario {
+    Given::new(with_machine())
+        .then(|site| {
+            site.start("web");
+            site.back_up("n1", BackupKind::System, "web");
+            site.lose_pool("n1");
+            site.begin_start("web");
+        })
+        .run::<RecoverPool>(json!({ "name": "default" }))
+        .changes(&["pool n1/default: gone", "system web: running on n1", "volume n1/web-root: [from debian, pages]"])
         .after_failure(Repeatable)
         .may_leave(&["system web: left off on n1"])
 }
