@@ -194,7 +194,8 @@ impl Upgrader {
 
     /// Returns the current errors of the cluster, or `None` if no monitor answers.
     pub(crate) async fn errors(&self) -> Option<Vec<HealthError>> {
-        let monitor = self.node.client.service("monitor").deadline(ANSWER_LIMIT);
+        // Only controllers ask, and each has a monitor. That of another node refuses the call of a daemon.
+        let monitor = self.node.client.own("monitor").deadline(ANSWER_LIMIT);
         let lines = monitor.call::<GetScore>(ScoreRequest::default()).await.ok()?.groups;
         let lines = lines.iter().filter(|line| line.severity == Severity::Error && line.kind != Kind::Upgrade);
         let errors = lines.flat_map(|line| {

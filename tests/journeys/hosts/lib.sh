@@ -89,7 +89,7 @@ keep_logs() {
     mkdir -p "$logs"
     for host in "${hosts[@]}"; do
         [ -e "$host.pid" ] || continue
-        limit_s=30 on "$host" sh -xc 'acpctl health; acpctl job list; ip -brief address; ip route; networkctl; tail -n 99 /etc/systemd/network/* /run/systemd/network/*'
+        limit_s=30 on "$host" sh -xc 'acpctl health; acpctl job list; acpctl upgrade show; ip -brief address; ip route; networkctl; tail -n 99 /etc/systemd/network/* /run/systemd/network/*'
         limit_s=30 on "$host" sh -c 'journalctl --no-pager; tail -n 99 /var/log/acp/*network*; nft list ruleset' >"$host-journal.log"
     done
     cp ./*.log "$logs"

@@ -93,6 +93,8 @@ pub fn skip(upgrade: &UpgradeSpec, name: &Name, is_online: bool) -> Result<Upgra
 
 /// Turns an upgrade into its rollback. The nodes that may have the new version go back, the last one first.
 ///
+/// A rollback watches no node: it must also end if one of the two versions cannot read the health of the cluster.
+///
 /// # Errors
 /// The upgrade has not changed ACP's package, it is a rollback itself, or a node has its turn.
 pub fn back(upgrade: &UpgradeSpec, by: &str, now: WallTime) -> Result<UpgradeSpec, Failure> {
@@ -121,6 +123,7 @@ pub fn back(upgrade: &UpgradeSpec, by: &str, now: WallTime) -> Result<UpgradeSpe
         state: UpgradeState::Running,
         reason: None,
         earlier_version: None,
+        watch_s: 0,
         nodes: nodes.collect(),
         work: UpgradeWork { version: Some(version), rollback: true, ..UpgradeWork::default() },
         ..upgrade.clone()

@@ -303,6 +303,16 @@ fn the_canary_is_observed_longest_and_only_new_errors_pause_the_upgrade() {
 }
 
 #[test]
+fn the_health_of_the_cluster_does_not_hold_up_a_rollback() {
+    let mut world = World::new(0, RebootPolicy::Never);
+    let rollback = upgrade::back(&world.run(30), "bob", NOW).expect("allowed");
+    world.write_upgrade(world.newest().upgrade.1, rollback);
+    world.hosts[0].has_error = true;
+    let ended = world.run(10);
+    assert_eq!((ended.state, ended.nodes_in(UpgradeNodeState::Done).len()), (UpgradeState::Done, NODES));
+}
+
+#[test]
 fn offline_nodes_upgrade_later_and_an_offline_voter_blocks_other_voters() {
     let mut world = World::new(0, RebootPolicy::Never);
     (world.hosts[2].is_off, world.hosts[3].is_off) = (true, true);
