@@ -126,7 +126,6 @@ pub fn back(upgrade: &UpgradeSpec, by: &str, now: WallTime) -> Result<UpgradeSpe
         watch_s: 0,
         nodes: nodes.collect(),
         work: UpgradeWork { version: Some(version), rollback: true, ..UpgradeWork::default() },
-        ..upgrade.clone()
     })
 }
 
