@@ -158,6 +158,7 @@ impl Owner {
             entry.work.start_turn = Some(ended.clone().drop_guard());
             self.starts.clone().wait(entry.job().cloned(), entry.leased.then(|| entry.lease.subscribe()))
         });
+        entry.work.is_step_automatic = entry.work.requester().is_empty();
         let act = StepContext {
             purpose: Purpose::Run,
             context: self.context.clone(),
@@ -168,7 +169,7 @@ impl Owner {
             additions: acp_core_system::additions::Additions::default(),
             parts,
             lease: entry.leased.then(|| entry.lease.subscribe()),
-            by: entry.work.tasks.last().map(|task| task.by.clone()).unwrap_or_default(),
+            by: entry.work.requester().to_owned(),
             is_awaited: entry.job().is_some(),
             job: entry.job().cloned(),
             vmm_ended: self.has_ended(&unit_name(VMM, uid)),
@@ -195,6 +196,11 @@ impl Owner {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         if !entry.system.awaits(step, attempt) {
             return;
+        }
+        // An automatic start has checks that a requested one skips. A request that has arrived meanwhile must not fail by them.
+        let was_requested_late = entry.work.is_step_automatic && !entry.work.requester().is_empty();
+        if step == Step::OpenVolumes && result.is_err() && was_requested_late {
+            return self.perform_step(uid, step, attempt);
         }
         if let Ok(Outcome::Accelerator(accelerator)) = result
             && self.preempts_for(uid, attempt, accelerator)

@@ -125,6 +125,15 @@ pub(crate) struct WorkState {
     pub(crate) start_began: Option<tokio::time::Instant>,
     /// Keeps the place of the current start in the queue of the node, and then its turn.
     pub(crate) start_turn: Option<DropGuard>,
+    /// Whether nobody had requested the current step when it began.
+    pub(crate) is_step_automatic: bool,
+}
+
+impl WorkState {
+    /// Returns the caller of the latest task; empty if there is none.
+    pub(crate) fn requester(&self) -> &str {
+        self.tasks.last().map_or("", |task| &task.by)
+    }
 }
 
 /// A system, as the owner task sees it.

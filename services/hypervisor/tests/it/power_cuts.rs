@@ -5,7 +5,10 @@ use acp_wire_api::hypervisor::{RecordReplica, RecordReplicaRequest, StartSystem}
 use acp_wire_model::{Kind, system::SystemState};
 use serde_json::json;
 
-use crate::{fakes::THERE, node::Node};
+use crate::{
+    fakes::THERE,
+    node::{Node, name},
+};
 
 /// Runs a system with a backup and with replicas on these nodes, and lets the quorum end.
 async fn lose_quorum(node: &Node, replicas: &[Uid]) -> Uid {
@@ -28,6 +31,20 @@ async fn a_system_with_a_backup_starts_as_soon_as_its_repository_excludes_a_take
     node.wait("a second start", |node| node.world.count("SpawnUnit qemu") == 2).await;
     node.wait_for_state(system, SystemState::Running).await;
     assert_eq!(node.world.count("CheckNotTakenOver"), 2);
+}
+
+#[tokio::test]
+async fn a_requested_start_does_not_fail_with_the_automatic_one_that_it_meets() {
+    let mut node = Node::start().await;
+    let system = lose_quorum(&node, &[]).await;
+    node.world.fail("CheckNotTakenOver", Failure::unavailable("repository nas has not answered yet"));
+    node.world.hold("CheckNotTakenOver");
+    node.reboot_host(&[system]).await;
+    node.wait("the automatic start", |node| node.world.was_called("CheckNotTakenOver")).await;
+    let job = node.call::<StartSystem>(name().into()).await.expect("it begins").job.expect("a job");
+    node.world.release();
+    node.wait_for_job(job).await.expect("it starts");
+    node.wait_for_state(system, SystemState::Running).await;
 }
 
 #[tokio::test]
