@@ -33,27 +33,15 @@ def make_site(number, programs, directory):
 
 def open_site(number, programs, directory, command):
     source = RELEASES / number
-    node.run(
-        "tar",
-        "--extract",
-        "--numeric-owner",
-        "--xattrs",
-        "--xattrs-include=*",
-        "--file",
-        source / "site.tar.xz",
-        "-C",
-        directory,
-    )
-    node.install(
-        programs, directory, json.loads((source / "facts.json").read_text())["stopped_s"] + 60 - int(time.time())
-    )
+    node.run("tar", "--extract", "--numeric-owner", "--xattrs", "--xattrs-include=*", "--file", source / "site.tar.xz", "-C", directory)
+    node.install(programs, directory, json.loads((source / "facts.json").read_text())["stopped_s"] + 60 - int(time.time()))
     node.enter(directory)
     # The path of a node determines the names of its namespace and cgroups.
     n1 = node.Node("n1", (node.SITE / "n1").rename(node.SITE / f"n1-{os.getpid()}"), programs / "xtask")
     try:
         n1.resume()
         enter = ["nsenter", "--net", "--target", str(n1.guard())]
-        return subprocess.call(enter + (command or ["bash"]), env={**n1.environment, "NODE_DIR": n1.dir})
+        return subprocess.run(enter + (command or ["bash"]), env={**n1.environment, "NODE_DIR": n1.dir}).returncode
     finally:
         n1.stop()
 
@@ -63,9 +51,7 @@ def main():
     parser.add_argument("verb", choices=["make", "open"])
     parser.add_argument("format")
     parser.add_argument("programs", type=Path, help="directory with acp, acp-shim, acpctl, acp-backup-worker and xtask")
-    parser.add_argument(
-        "command", nargs=argparse.REMAINDER, help="for open: runs in the node's network; default: a shell"
-    )
+    parser.add_argument("command", nargs=argparse.REMAINDER, help="for open: runs in the node's network; default: a shell")
     arguments = parser.parse_args()
     if not os.environ.pop("ACP_SITE_IS_PRIVATE", None):
         os.execvp("unshare", ["unshare", "--mount", "env", "ACP_SITE_IS_PRIVATE=1", sys.executable, *sys.argv])

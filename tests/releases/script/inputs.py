@@ -58,42 +58,28 @@ def container_image(path, version):
     program = path.with_name("probe")
     flags = "-Os -s -static -nostdlib -ffreestanding -fno-stack-protector -fno-pie -no-pie -Wl,--build-id=none,-z,noseparate-code"
     run("cc", *flags.split(), "-o", program, Path(__file__).with_name("probe.c"))
-    layer = archive(
-        [
-            ("probe", program.read_bytes(), 0o755, 0),
-            ("etc", None, 0o755, 0),
-            ("etc/passwd", b"root:x:0:0::/:/probe\napp:x:1000:1000::/home:/probe\n", 0o644, 0),
-            ("etc/group", b"root:x:0:\napp:x:1000:\n", 0o644, 0),
-            ("data", None, 0o755, 1000),
-            ("home", None, 0o755, 1000),
-            *((f"home/{name}", b"of the image", 0o644, 1000) for name in ["kept", "changed", "deleted"]),
-        ]
-    )
+    layer = archive([
+        ("probe", program.read_bytes(), 0o755, 0),
+        ("etc", None, 0o755, 0),
+        ("etc/passwd", b"root:x:0:0::/:/probe\napp:x:1000:1000::/home:/probe\n", 0o644, 0),
+        ("etc/group", b"root:x:0:\napp:x:1000:\n", 0o644, 0),
+        ("data", None, 0o755, 1000),
+        ("home", None, 0o755, 1000),
+        *((f"home/{name}", b"of the image", 0o644, 1000) for name in ["kept", "changed", "deleted"]),
+    ])
     files = []
 
     def blob(media_type, content):
         digest = hashlib.sha256(content).hexdigest()
         files.append((f"blobs/sha256/{digest}", content, 0o644, 0))
-        return {
-            "mediaType": f"application/vnd.oci.image.{media_type}",
-            "digest": f"sha256:{digest}",
-            "size": len(content),
-        }
+        return {"mediaType": f"application/vnd.oci.image.{media_type}", "digest": f"sha256:{digest}", "size": len(content)}
 
     layers = [blob("layer.v1.tar", layer)]
     process = {"Entrypoint": ["/probe"], "Cmd": ["serve"], "Env": [f"VERSION={version}"]}
-    config = {
-        "architecture": "amd64",
-        "os": "linux",
-        "config": process,
-        "rootfs": {"type": "layers", "diff_ids": [layers[0]["digest"]]},
-    }
+    config = {"architecture": "amd64", "os": "linux", "config": process, "rootfs": {"type": "layers", "diff_ids": [layers[0]["digest"]]}}
     manifest = {"schemaVersion": 2, "config": blob("config.v1+json", json.dumps(config).encode()), "layers": layers}
     index = {"schemaVersion": 2, "manifests": [blob("manifest.v1+json", json.dumps(manifest).encode())]}
-    head = [
-        ("oci-layout", b'{"imageLayoutVersion":"1.0.0"}', 0o644, 0),
-        ("index.json", json.dumps(index).encode(), 0o644, 0),
-    ]
+    head = [("oci-layout", b'{"imageLayoutVersion":"1.0.0"}', 0o644, 0), ("index.json", json.dumps(index).encode(), 0o644, 0)]
     path.write_bytes(archive([("blobs", None, 0o755, 0), ("blobs/sha256", None, 0o755, 0), *head, *files]))
     return path
 
@@ -104,14 +90,7 @@ def usb_devices():
     for number, serial in [(1, "A17"), (2, "B18")]:
         device = Path(f"/sys/bus/usb/devices/250-{number}")
         device.mkdir(parents=True)
-        files = {
-            "busnum": 250,
-            "devnum": number,
-            "devpath": number,
-            "idVendor": "0529",
-            "idProduct": f"000{number}",
-            "serial": serial,
-        }
+        files = {"busnum": 250, "devnum": number, "devpath": number, "idVendor": "0529", "idProduct": f"000{number}", "serial": serial}
         for name, text in files.items():
             (device / name).write_text(f"{text}\n")
 
@@ -120,16 +99,5 @@ def certificate(directory, host):
     """Returns a self-signed certificate and its key."""
     chain, key = directory / "chain.pem", directory / "key.pem"
     options = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 36500"
-    run(
-        "openssl",
-        *options.split(),
-        "-subj",
-        f"/CN={host}",
-        "-addext",
-        f"subjectAltName=DNS:{host}",
-        "-out",
-        chain,
-        "-keyout",
-        key,
-    )
+    run("openssl", *options.split(), "-subj", f"/CN={host}", "-addext", f"subjectAltName=DNS:{host}", "-out", chain, "-keyout", key)
     return chain.read_text(), key.read_text()

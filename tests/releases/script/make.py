@@ -38,18 +38,8 @@ class Site:
 
     def make(self, target):
         try:
-            for step in [
-                self.form_cluster,
-                self.add_storage,
-                self.run_machines,
-                self.run_containers,
-                self.add_others,
-                self.sign_in,
-                self.replicate,
-                self.upgrade,
-                self.lose_node,
-                self.describe,
-            ]:
+            for step in [self.form_cluster, self.add_storage, self.run_machines, self.run_containers, self.add_others, self.sign_in,
+                         self.replicate, self.upgrade, self.lose_node, self.describe]:
                 step()
             self.record(target)
         finally:
@@ -57,13 +47,7 @@ class Site:
             self.n1.stop()
         self.facts["stopped_s"] = int(self.now_s())
         write_json(target / "facts.json", self.facts)
-        content = [f"{node}/{part}" for node in ["n1", "n2"] for part in ["state", "etc"]] + [
-            "bulk",
-            "nas",
-            "films",
-            "backups",
-            "files",
-        ]
+        content = [f"{node}/{part}" for node in ["n1", "n2"] for part in ["state", "etc"]] + ["bulk", "nas", "films", "backups", "files"]
         options = "--create --sparse --numeric-owner --xattrs --xattrs-include=* --sort=name"
         run("tar", *options.split(), "--use-compress-program=xz -6", "--file", target / "site.tar.xz", *content)
 
@@ -81,9 +65,7 @@ class Site:
             node.inside("ip", "link", "set", "eth0", "up")
         n1.acpctl(f"cluster init site --address {n1.address}")
         n2.acpctl(f"node join {n1.address} --token-file -", input=n1.acpctl("node token create"))
-        self.declare(
-            [("node", "n1", {"notes": {"tags": {"site": "a"}}}), ("node", "n2", {"notes": {"tags": {"site": "b"}}})]
-        )
+        self.declare([("node", "n1", {"notes": {"tags": {"site": "a"}}}), ("node", "n2", {"notes": {"tags": {"site": "b"}}})])
 
     def add_storage(self):
         for name, service in [("bulk", "storage"), ("nas", "storage"), ("backups", "backup")]:
@@ -95,14 +77,10 @@ class Site:
         # A container cannot mount its own /sys while a part of the host's is covered.
         run("umount", "--lazy", "/sys/bus")
         for kind, name in [("pool", "default"), ("pool", "bulk"), ("pool", "nas"), ("repository", "local")]:
-            wait_for(f"{kind} {name}", lambda kind=kind, name=name: self.n1.status(kind, name).get("state") == "ready")
-        images = {
-            "base": inputs.disk(INPUTS / "base.qcow2", "i"),
-            "installer": inputs.iso(INPUTS / "installer.iso"),
-            "efi": inputs.uefi_disk(INPUTS / "efi.raw"),
-            "probe": inputs.container_image(INPUTS / "probe.tar", 1),
-            "probe-2": inputs.container_image(INPUTS / "probe-2.tar", 2),
-        }
+            wait_for(f"{kind} {name}", lambda: self.n1.status(kind, name).get("state") == "ready")
+        images = {"base": inputs.disk(INPUTS / "base.qcow2", "i"), "installer": inputs.iso(INPUTS / "installer.iso"),
+                  "efi": inputs.uefi_disk(INPUTS / "efi.raw"),
+                  "probe": inputs.container_image(INPUTS / "probe.tar", 1), "probe-2": inputs.container_image(INPUTS / "probe-2.tar", 2)}
         for name, path in images.items():
             self.n1.acpctl(f"image import {name} {path}")
         self.declare(self.format.systems())
@@ -118,14 +96,10 @@ class Site:
     def run_machines(self):
         """Gives the disks of `vault` the letter s in its snapshot, b in its backup, and n now. Each has its own firmware state."""
         n1, self.facts["firmware"] = self.n1, {}
-        for state, command in [
-            ("snapshot", f"{self.format.SNAPSHOT} vault first"),
-            ("backup", "backup create local/vault"),
-            ("now", None),
-        ]:
+        for state, command in [("snapshot", f"{self.format.SNAPSHOT} vault first"), ("backup", "backup create local/vault"), ("now", None)]:
             boots = self.boots()
             n1.acpctl("system start vault")
-            wait_for("the firmware to try the disks", lambda boots=boots: self.boots() > boots)
+            wait_for("the firmware to try the disks", lambda: self.boots() > boots)
             n1.acpctl(f"{self.format.POWER_OFF} vault")
             for pool, name in [("default", "vault-root.qcow2"), ("bulk", "vault-data.qcow2")]:
                 inputs.overwrite(self.volume(n1, pool, name), state[0])
@@ -148,13 +122,9 @@ class Site:
         n1 = self.n1
         for system in ["app", "db"]:
             n1.acpctl(f"system start {system}")
-            wait_for(system, lambda system=system: n1.acpctl(f"system exec {system} -- /probe read /home/kept"))
+            wait_for(system, lambda: n1.acpctl(f"system exec {system} -- /probe read /home/kept"))
             n1.acpctl(f"system exec {system} -- /probe remove /home/deleted")
-            for state, command in [
-                ("snapshot", f"{self.format.SNAPSHOT} {system} first"),
-                ("backup", f"backup create local/{system}"),
-                ("now", None),
-            ]:
+            for state, command in [("snapshot", f"{self.format.SNAPSHOT} {system} first"), ("backup", f"backup create local/{system}"), ("now", None)]:
                 for path in ["/data/note", "/home/note", "/home/changed"]:
                     self.write(system, path, state)
                 if command:
@@ -178,18 +148,14 @@ class Site:
 
     def post(self, path, **body):
         headers = ["-H", f"Origin: {URL}", "-H", "Content-Type: application/json"]
-        reply = self.n1.inside(
-            "curl", "-sSk", "--noproxy", "*", "--fail-with-body", *headers, "--data", json.dumps(body), URL + path
-        )
+        reply = self.n1.inside("curl", "-sSk", "--noproxy", "*", "--fail-with-body", *headers, "--data", json.dumps(body), URL + path)
         return json.loads(reply or "{}")
 
     def sign_in(self):
         """Gives anna a password, a context and a key, and tom a password with a second factor."""
         n1 = self.n1
         for user in ["anna", "tom"]:
-            self.post(
-                "/session/setup", link=n1.json(f"user reset {user}")["link"].split("#setup=")[1], password=PASSWORD
-            )
+            self.post("/session/setup", link=n1.json(f"user reset {user}")["link"].split("#setup=")[1], password=PASSWORD)
         offer = self.post("/session", user="tom", password=PASSWORD, enrol=True)
         digest = hmac.digest(base64.b32decode(offer["secret"]), int(self.now_s() // 30).to_bytes(8, "big"), "sha1")
         code = (int.from_bytes(digest[digest[-1] % 16 :][:4], "big") & 0x7FFF_FFFF) % 1_000_000
@@ -198,11 +164,9 @@ class Site:
         self.facts["fingerprint"] = fingerprint = n1.call("webapi.GetEndpoint")["fingerprint"]
         laptop = ["env", "-i", f"HOME={FILES}/home", BIN / "acpctl"]
         n1.inside(*laptop, "login", URL, "--fingerprint", fingerprint, "--password", "anna", input=PASSWORD + "\n")
-        keys = {
-            "annas": n1.inside(*laptop, "key", "create", "annas", "--scope", "write"),
-            "reader": n1.acpctl("key create reader --scope read --lifetime 720h"),
-            "revoked": n1.acpctl("key create revoked --scope admin"),
-        }
+        keys = {"annas": n1.inside(*laptop, "key", "create", "annas", "--scope", "write"),
+                "reader": n1.acpctl("key create reader --scope read --lifetime 720h"),
+                "revoked": n1.acpctl("key create revoked --scope admin")}
         n1.acpctl("key revoke revoked")
         for name, secret in keys.items():
             (FILES / f"{name}.key").touch(0o600)
@@ -213,9 +177,7 @@ class Site:
         self.n2.acpctl("system start far")
         self.n2.acpctl(f"{self.format.POWER_OFF} far")
         inputs.overwrite(self.volume(self.n2, "default", "far-root.qcow2"), "r")
-        self.n1.declare(
-            "schedule", "replicas", {**specs.SCHEDULE, **self.format.REPLICATION, "systems": "far", "replicate": ["n1"]}
-        )
+        self.n1.declare("schedule", "replicas", {**specs.SCHEDULE, **self.format.REPLICATION, "systems": "far", "replicate": ["n1"]})
         wait_for("the transfer", lambda: self.n2.acpctl("replica sync n1/far"))
 
     def upgrade(self):
@@ -226,11 +188,7 @@ class Site:
     def lose_node(self):
         """Leaves n2 drained and off, amid two moves of disks. Nothing acts on its objects then, so they can have fields that need hardware."""
         for system in ["moved", "moving"]:
-            self.n1.declare(
-                "system",
-                system,
-                {**self.format.ON_N2, "memory_bytes": 64 * specs.MIB, "disks": {"root": {"size_bytes": specs.MIB}}},
-            )
+            self.n1.declare("system", system, {**self.format.ON_N2, "memory_bytes": 64 * specs.MIB, "disks": {"root": {"size_bytes": specs.MIB}}})
             self.n2.acpctl(f"system start {system}")
             self.n2.acpctl(f"{self.format.POWER_OFF} {system}")
         self.n2.fail("hypervisor.move-disk.deleted", "errors 1", "system move-disk moved root nas")
@@ -243,9 +201,7 @@ class Site:
 
     def describe(self):
         """Gives one object of each kind notes. Only ACP changes upgrades and proposals."""
-        self.openapi = json.loads(
-            self.n1.inside("curl", "-sSf", "--noproxy", "*", "http://127.0.0.1:9933/v1/openapi.json")
-        )
+        self.openapi = json.loads(self.n1.inside("curl", "-sSf", "--noproxy", "*", "http://127.0.0.1:9933/v1/openapi.json"))
         self.openapi["components"]["schemas"].update(self.format.MISSING_SCHEMAS)
         self.kinds = schema.declared_kinds(self.openapi)
         for kind in self.kinds:
@@ -258,10 +214,7 @@ class Site:
         n1.acpctl(f"cluster backup {FILES}/cluster.backup")
         self.facts["keys"] = sorted(key["name"] for key in n1.json("key list"))
         objects = [one for kind in self.kinds for one in n1.objects(kind)]
-        write_json(
-            target / "objects.json",
-            [{key: one[key] for key in ["kind", "name", "uid", "spec", "runtime"] if key in one} for one in objects],
-        )
+        write_json(target / "objects.json", [{key: one[key] for key in ["kind", "name", "uid", "spec", "runtime"] if key in one} for one in objects])
         for kind in ["volume", "snapshot", "backup", "replica"]:
             self.facts[f"{kind}s"] = sorted(one["name"] for one in n1.objects(kind) if n1.status(kind, one["name"]))
         (target / "fields.tsv").write_text("\n".join(schema.fields(self.openapi, self.kinds)) + "\n")

@@ -23,9 +23,7 @@ exec "${{0%/*}}/real/${{0##*/}}" "$@"
 
 def run(*words, **options):
     """Runs a program, and returns its output."""
-    result = subprocess.run(
-        [str(word) for word in words], capture_output=True, text=True, timeout=240, check=False, **options
-    )
+    result = subprocess.run([str(word) for word in words], capture_output=True, text=True, timeout=240, **options)
     if result.returncode != 0:
         raise RuntimeError(f"{' '.join(map(str, words))}: status {result.returncode}: {result.stdout}{result.stderr}")
     return result.stdout
@@ -144,9 +142,7 @@ class Node:
 
     def status(self, kind, name):
         slots = (self.get(kind, name) or {}).get("slots", [])
-        return next(
-            (slot["data"] for slot in slots if slot["facet"] == "status" and slot["reporter"].endswith(self.name)), {}
-        )
+        return next((slot["data"] for slot in slots if slot["facet"] == "status" and slot["reporter"].endswith(self.name)), {})
 
     def declare(self, kind, name, spec):
         """Creates an object, or changes the given fields of an existing one."""

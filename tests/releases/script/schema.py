@@ -8,9 +8,7 @@ def fields(document, kinds):
     def walk(schema, path):
         if "$ref" in schema:
             yield from walk(schemas[schema["$ref"].rsplit("/", 1)[1]], path)
-        elif options := [
-            one for key in ("oneOf", "anyOf", "allOf") for one in schema.get(key, []) if one.get("type") != "null"
-        ]:
+        elif options := [one for key in ("oneOf", "anyOf", "allOf") for one in schema.get(key, []) if one.get("type") != "null"]:
             for option in options:
                 yield from walk(option, path)
         elif "properties" in schema:
