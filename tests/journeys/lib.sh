@@ -52,11 +52,12 @@ prints() {
 
 # eventually COMMAND...: repeats a command until it succeeds, and prints its last output.
 eventually() {
-    local deadline=$((SECONDS + limit_s))
+    local started=$SECONDS deadline=$((SECONDS + limit_s))
     show eventually "$@"
     until "$@" >attempt.log 2>&1; do
         ((SECONDS < deadline)) || { cat attempt.log; echo "No success within $limit_s s"; return 1; }
-        sleep 2
+        # Most waits are short. In a long one, the attempts would take processor time from a guest.
+        if ((SECONDS - started < 5)); then sleep 0.3; else sleep 1; fi
     done
     cat attempt.log
 }

@@ -7,7 +7,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, ExitStatus},
 };
 
 use acp_dev_fixtures::{command::workspace, image, out, packages, programs::Build, python, recipe, tools};
@@ -44,16 +44,18 @@ pub(crate) fn names() -> Result<Vec<String>> {
 }
 
 /// Installs and builds everything that a journey needs, and runs it.
-pub(crate) fn run(name: &str) -> Result<()> {
+fn run(name: &str) -> Result<()> {
     ensure!(names()?.iter().any(|known| known == name), "there is no journey {name}; choose one of:\n{}", list()?);
     crate::needs_root("a journey (namespaces, cgroups, users)")?;
     let mut command = prepare(&script(name))?;
-    out::noisy_step(&format!("journey {name}"), |_note| {
-        let status = command.status()?;
-        ensure!(status.code() != Some(NOT_RUN), "unmet need: see the last lines of the journey");
-        ensure!(status.success(), "the journey has ended with {status}");
-        Ok(())
-    })
+    out::noisy_step(&format!("journey {name}"), |_note| verdict(command.status()?))
+}
+
+/// Fails unless a journey has passed.
+pub(crate) fn verdict(status: ExitStatus) -> Result<()> {
+    ensure!(status.code() != Some(NOT_RUN), "unmet need: see the last lines of the journey");
+    ensure!(status.success(), "the journey has ended with {status}");
+    Ok(())
 }
 
 /// Installs and builds what the first comment of a script names. Returns the command that runs it.
@@ -94,6 +96,6 @@ fn directory() -> PathBuf {
     workspace().join("tests/journeys")
 }
 
-fn script(name: &str) -> PathBuf {
+pub(crate) fn script(name: &str) -> PathBuf {
     directory().join(format!("{name}.sh"))
 }

@@ -6,6 +6,7 @@ mod all;
 mod budget;
 mod gate;
 mod guarantees;
+mod journeys;
 mod leftovers;
 mod nextest;
 mod plan;

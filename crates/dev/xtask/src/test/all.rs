@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    RESULT_FILES, Test, budget,
+    RESULT_FILES, Test, budget, journeys,
     nextest::{Nextest, Results},
-    plan::{self, Runner},
+    plan::{self, Runner, Sharing},
     record::{Outcome, RECORD, Record, Run},
     select, tasks,
     tier::LongTests,
@@ -19,7 +19,7 @@ use super::{
 use crate::{
     bench, check,
     command::{command, lock, output, workspace},
-    idle, journey,
+    idle,
     mutants::Sandbox,
     needs_root, out, programs,
 };
@@ -55,9 +55,10 @@ pub(super) fn run(options: &Test) -> Result<()> {
     plan::sort(&mut queue, &record);
     let limit = options.minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(60) * minutes);
     let (selected, mut results, mut sandbox) = (queue.len(), Results::new(), Sandbox::default());
+    let sharing = Sharing { tier: options.tier(), jobs: options.jobs };
     let mut was_idle = idle::is_idle()?;
     loop {
-        let batch = plan::next_batch(&mut queue, &record, limit.saturating_sub(started.elapsed()), options.jobs);
+        let batch = plan::next_batch(&mut queue, &record, limit.saturating_sub(started.elapsed()), sharing);
         let Some(first) = batch.first() else { break };
         let others = if batch.len() == 1 { String::new() } else { format!(" and {} more", batch.len() - 1) };
         out::line(format_args!("\n── {} of {selected}: {first}{others}", results.len() + 1));
@@ -105,7 +106,7 @@ fn run_batch(batch: &[String], nextest: &Nextest, sandbox: &mut Sandbox, commit:
     let mut started = Instant::now();
     let result = match Runner::of(&batch[0]) {
         Runner::Nextest => return nextest.results(batch),
-        Runner::Journey(name) => journey::run(name),
+        Runner::Journey(_) => return Ok(journeys::run(batch)),
         Runner::Bench(name) => bench::prepare(name).and_then(|mut command| {
             // The first benchmark of a run would otherwise be recorded with the duration of the release build.
             started = Instant::now();
@@ -114,15 +115,15 @@ fn run_batch(batch: &[String], nextest: &Nextest, sandbox: &mut Sandbox, commit:
         Runner::Mutant(name) => sandbox.test(name),
         Runner::Task(name) => tasks::run_task(name),
     };
-    let outcome = match result {
-        Ok(()) => Outcome::Pass,
-        Err(error) => {
-            let message = format!("{}: {error:#}", batch[0]);
-            out::line(&message);
-            Outcome::of_failure(&message)
-        }
-    };
-    Ok(Results::from([(batch[0].clone(), (outcome, started.elapsed()))]))
+    Ok(Results::from([(batch[0].clone(), (outcome(&batch[0], result), started.elapsed()))]))
+}
+
+/// Returns the outcome of a test, and prints its error.
+pub(super) fn outcome(name: &str, result: Result<()>) -> Outcome {
+    let Err(error) = result else { return Outcome::Pass };
+    let message = format!("{name}: {error:#}");
+    out::line(&message);
+    Outcome::of_failure(&message)
 }
 
 fn conclude(results: &Results, selected: usize, duration: Duration) -> Result<()> {

@@ -5,8 +5,7 @@ use std::{cmp::Reverse, time::Duration};
 use anyhow::{Result, ensure};
 
 use super::{
-    is_in_module,
-    plan::Runner,
+    plan::{Runner, Sharing},
     record::Record,
     tier::{LongTests, Tier},
 };
@@ -14,10 +13,6 @@ use crate::out;
 
 /// Number of tests over their limit that a report names.
 const NAMED_MAX: usize = 15;
-
-/// End-to-end tests, and other test functions, that run at once on two cores (`.config/nextest.toml`).
-const END_TO_END_AT_ONCE: u32 = 3;
-const OTHERS_AT_ONCE: u32 = 8;
 
 /// Returns the time that the command of a tier may take.
 pub(super) const fn of(tier: Tier) -> Duration {
@@ -36,17 +31,6 @@ fn limit(name: &str) -> Duration {
     }
 }
 
-/// Returns the number of tests that share the machine while this one runs.
-fn at_once(name: &str) -> u32 {
-    if Runner::of(name) != Runner::Nextest || is_in_module(name, "alone") {
-        1
-    } else if name.starts_with("acp-e2e") {
-        END_TO_END_AT_ONCE
-    } else {
-        OTHERS_AT_ONCE
-    }
-}
-
 /// The recorded times of the tests of one command.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Account<'a> {
@@ -60,12 +44,13 @@ struct Account<'a> {
 impl<'a> Account<'a> {
     fn of(tier: Tier, record: &'a Record, long: &LongTests) -> Self {
         let mut account = Self::default();
+        let sharing = Sharing { tier, jobs: None };
         for (name, entry) in record.iter().filter(|(name, _)| tier.includes(long.tier(name))) {
             if entry.was_busy {
                 account.untimed += 1;
                 continue;
             }
-            account.total += entry.duration / at_once(name);
+            account.total += entry.duration / sharing.at_once(name);
             if tier == Tier::All && entry.duration > limit(name) {
                 account.too_long.push((name, entry.duration));
             }
@@ -134,7 +119,7 @@ mod tests {
         ]);
         let totals =
             [Tier::Gate, Tier::All, Tier::Long].map(|tier| Account::of(tier, &record, &long()).total.as_secs());
-        assert_eq!(totals, [1, 511, 3_000]);
+        assert_eq!(totals, [1, 311, 3_000]);
         assert_eq!(Account::of(Tier::All, &record, &long()).untimed, 1);
     }
 

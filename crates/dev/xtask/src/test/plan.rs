@@ -1,14 +1,23 @@
 //! Decides in which order the long tiers run the tests, and which of them run together.
 
-use std::time::Duration;
+use std::{cmp::Reverse, mem::discriminant, time::Duration};
 
 use super::{
     is_in_gate, is_in_module,
     record::{Outcome, Record},
+    tier::Tier,
 };
 
-/// Limit for the sum of the durations in a batch. An interrupted run loses the results of one batch.
-const BATCH_DURATION_MAX: Duration = Duration::from_secs(600);
+/// Limit for the expected duration of a batch. An interrupted run loses the results of one batch, and each batch leaves a
+/// processor idle at its end.
+const BATCH_DURATION_MAX: Duration = Duration::from_mins(15);
+
+/// End-to-end tests, and other test functions, that run at once on two cores (`.config/nextest.toml`).
+const END_TO_END_AT_ONCE: u32 = 3;
+const OTHERS_AT_ONCE: u32 = 8;
+
+/// Journeys that run at once. An emulated guest needs a processor of its own.
+pub(super) const JOURNEYS_AT_ONCE: u32 = 2;
 
 /// Limit for the tests in a batch, which keeps the command line short.
 const BATCH_TESTS_MAX: usize = 500;
@@ -41,23 +50,61 @@ pub(super) fn sort(names: &mut [String], record: &Record) {
     names.sort_by(|one, other| (urgency(one), one).cmp(&(urgency(other), other)));
 }
 
-/// Takes the next tests that run together from the front of the queue, and drops those that took longer than the time
-/// that is left. `jobs` is the option `--jobs`. Returns no test if the run is over.
-pub(super) fn next_batch(queue: &mut Vec<String>, record: &Record, left: Duration, jobs: Option<u16>) -> Vec<String> {
-    queue.retain(|name| !left.is_zero() && record.get(name).is_none_or(|entry| entry.duration <= left));
-    let Some(first) = queue.first() else { return Vec::new() };
-    let (mut count, mut sum) = (1, expected_duration(first, record));
-    for name in queue.iter().take(BATCH_TESTS_MAX).skip(1) {
-        sum += expected_duration(name, record);
-        // Only tests of nextest can have the same runner.
-        let is_compatible = Runner::of(name) == Runner::of(first);
-        let is_alone = jobs.is_none() && (is_in_module(first, "alone") || is_in_module(name, "alone"));
-        if !is_compatible || is_alone || sum > left.min(BATCH_DURATION_MAX) * u32::from(jobs.unwrap_or(1)) {
-            break;
+/// The rules by which tests share the machine.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sharing {
+    pub(super) tier: Tier,
+    /// The option `--jobs`
+    pub(super) jobs: Option<u16>,
+}
+
+impl Sharing {
+    /// Returns the number of tests that share two cores while this one runs.
+    pub(super) fn at_once(self, name: &str) -> u32 {
+        match (Runner::of(name), self.jobs) {
+            _ if self.is_alone(name) => 1,
+            (Runner::Nextest, Some(jobs)) => jobs.into(),
+            (Runner::Nextest, None) if name.starts_with("acp-e2e") => END_TO_END_AT_ONCE,
+            (Runner::Nextest, None) => OTHERS_AT_ONCE,
+            _ => JOURNEYS_AT_ONCE,
         }
-        count += 1;
     }
-    queue.drain(..count).collect()
+
+    fn is_alone(self, name: &str) -> bool {
+        match Runner::of(name) {
+            Runner::Nextest => self.jobs.is_none() && is_in_module(name, "alone"),
+            // The nodes of a long journey are emulated, or it measures time.
+            Runner::Journey(_) => self.tier == Tier::Long,
+            Runner::Bench(_) | Runner::Mutant(_) | Runner::Task(_) => true,
+        }
+    }
+
+    fn allows_together(self, one: &str, other: &str) -> bool {
+        let has_same_runner = discriminant(&Runner::of(one)) == discriminant(&Runner::of(other));
+        has_same_runner && !self.is_alone(one) && !self.is_alone(other)
+    }
+}
+
+/// Takes the first test from the queue, and the next ones that can run beside it, with the longest first. Drops those that
+/// took longer than the time that is left. Returns no test if the run is over.
+pub(super) fn next_batch(queue: &mut Vec<String>, record: &Record, left: Duration, sharing: Sharing) -> Vec<String> {
+    queue.retain(|name| !left.is_zero() && record.get(name).is_none_or(|entry| entry.duration <= left));
+    if queue.is_empty() {
+        return Vec::new();
+    }
+    let first = queue.remove(0);
+    let share = |name: &str| expected_duration(name, record) / sharing.at_once(name);
+    let mut sum = share(&first);
+    let companions = queue.extract_if(.., |name| {
+        sharing.allows_together(&first, name) && {
+            sum += share(name);
+            sum <= left.min(BATCH_DURATION_MAX)
+        }
+    });
+    let mut batch: Vec<String> = companions.take(BATCH_TESTS_MAX - 1).collect();
+    batch.insert(0, first);
+    batch.sort_by_key(|name| Reverse(expected_duration(name, record)));
+    batch
 }
 
 /// Returns the last duration of a test, or a typical one if it has never run.
@@ -70,9 +117,11 @@ fn expected_duration(name: &str, record: &Record) -> Duration {
 mod tests {
     use super::{super::record::Run, *};
 
+    const ALL: Sharing = Sharing { tier: Tier::All, jobs: None };
+
     fn batches(names: &[&str], record: &Record, left: Duration) -> Vec<String> {
         let mut queue: Vec<String> = names.iter().copied().map(String::from).collect();
-        let batches = std::iter::repeat_with(|| next_batch(&mut queue, record, left, None).join(", "));
+        let batches = std::iter::repeat_with(|| next_batch(&mut queue, record, left, ALL).join(", "));
         batches.take_while(|batch| !batch.is_empty()).collect()
     }
 
@@ -93,29 +142,37 @@ mod tests {
     }
 
     #[test]
-    fn only_test_functions_share_a_batch() {
-        let names = ["a x", "b slow::y", "b alone::z", "c x", "bench a", "bench b"];
-        let expected = ["a x, b slow::y", "b alone::z", "c x", "bench a", "bench b"];
+    fn a_batch_collects_tests_of_one_runner_from_the_whole_queue() {
+        let names = ["b slow::y", "journey a", "b alone::z", "c x", "bench a", "journey b", "bench b"];
+        let expected = ["b slow::y, c x", "journey a, journey b", "b alone::z", "bench a", "bench b"];
         assert_eq!(batches(&names, &Record::default(), Duration::MAX), expected);
+    }
+
+    #[test]
+    fn long_journeys_run_alone() {
+        let mut queue = ["journey a", "journey b"].map(String::from).to_vec();
+        let sharing = Sharing { tier: Tier::Long, jobs: None };
+        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, sharing), ["journey a"]);
     }
 
     #[test]
     fn with_jobs_no_test_runs_alone() {
         let mut queue = ["a x", "b alone::y", "b alone::z", "bench a"].map(String::from).to_vec();
-        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, Some(2)).len(), 3);
+        let sharing = Sharing { jobs: Some(2), ..ALL };
+        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, sharing).len(), 3);
     }
 
     #[test]
     fn a_batch_has_a_limited_size() {
         let mut queue: Vec<String> = (0..2_400).map(|number| format!("a t{number}")).collect();
-        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, None).len(), BATCH_TESTS_MAX);
+        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, ALL).len(), BATCH_TESTS_MAX);
         assert_eq!(queue.len(), 2_400 - BATCH_TESTS_MAX);
     }
 
     #[test]
     fn nothing_starts_that_needs_more_than_the_remaining_time() {
         let mut record = Record::default();
-        for (name, seconds) in [("a long", 61), ("a one", 30), ("a two", 30), ("a three", 30)] {
+        for (name, seconds) in [("a long", 61), ("journey a", 50), ("journey b", 60), ("journey c", 50)] {
             record.set(
                 name,
                 &Run { commit: "c", date: "day1", was_busy: false },
@@ -123,8 +180,9 @@ mod tests {
                 Duration::from_secs(seconds),
             );
         }
-        let names = ["a long", "a one", "a two", "a three", "task new"];
-        assert_eq!(batches(&names, &record, Duration::from_secs(60)), ["a one, a two", "a three", "task new"]);
+        let names = ["a long", "journey a", "journey b", "journey c", "task new"];
+        let expected = ["journey b, journey a", "journey c", "task new"];
+        assert_eq!(batches(&names, &record, Duration::from_secs(60)), expected);
         assert!(batches(&names, &record, Duration::ZERO).is_empty());
     }
 }
