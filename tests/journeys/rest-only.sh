@@ -1,20 +1,22 @@
 #!/bin/bash
-# With curl alone, a Debian server is created, cloned, published, rebuilt, tested from its backup, and imported.
-# packages: jq openssh-client
-# fixtures: cloud-disk
+# With curl alone, a server is created, cloned, published, rebuilt, tested from its backup, and imported.
+# packages: jq
 . "$(dirname "$0")/lib.sh"
 
-cat >ssh_config <<END
-User debian
-IdentityFile $work/key
-UserKnownHostsFile /dev/null
-StrictHostKeyChecking no
-LogLevel error
-BatchMode yes
-ConnectTimeout 20
+# At each boot, the guest adds its host name to a file on its root disk, and serves that file.
+cat >user-data <<'END'
+#!/bin/sh
+mkdir /disk && mount -t vfat "$(findfs LABEL=ACP)" /disk
+sed 's/.*"local-hostname":"\([^"]*\)".*/\1 /' /seed/meta-data | tr -d '\n' >>/disk/boots
+cp /disk/boots /tmp && umount /disk && mv /tmp/boots /www
 END
-# ssh SYSTEM COMMAND: finds the address in the leases of the site's router.
-ssh() { at client timeout --foreground $limit_s ssh -n -F ssh_config "$(awk -v name="$1" '$4 == name { print $3 }' leases)" "$2"; }
+# boots SYSTEM: prints that file. The address is in the leases of the site's router.
+boots() {
+    local mac address
+    mac=$(rest GET "systems/$1" | jq --exit-status --raw-output .spec.nics.lan.mac) || return
+    address=$(grep " $mac " leases | cut -d ' ' -f 3) || return
+    at client curl --fail --silent --show-error --max-time 5 "http://$address/boots"
+}
 procedure() { start_job "$@" && finish_job succeeded; }
 
 # upload PATH FILE: sends a file in parts of 1 MiB. The upload of an image names its job in each later part.
@@ -39,15 +41,14 @@ make_backup_directory
 use_key ops admin
 run rest POST networks '{"name": "lan", "spec": {"uplink": "eth1"}}'
 run rest POST repositories "{\"name\": \"nas\", \"spec\": {\"location\": \"$work/backups\"}}" >/dev/null
-disk=$fixtures/cloud-disk/disk.qcow2
-upload images/debian "$disk"
+disk=$bin/demo.qcow2
+upload images/base "$disk"
 finish_job succeeded
 
 step "Create and start a server"
-run ssh-keygen -q -t ed25519 -N '' -f key
-procedure systems "$(jq --null-input --compact-output --rawfile key key.pub '{name: "web", start: true, spec: {
-    disks: {root: {image: "debian"}}, nics: {lan: {}}, vm: {cloud_init: {keys: [$key | rtrimstr("\n")]}}}}')"
-eventually ssh web 'echo first >note && sync'
+procedure systems "$(jq --null-input --compact-output --rawfile user_data user-data '{name: "web", start: true, spec: {
+    disks: {root: {image: "base"}}, nics: {lan: {}}, vm: {cloud_init: {$user_data}}}}')"
+eventually prints '^web $' boots web
 
 step "Clone it. A name that is taken fails the plan like the request"
 run prints AlreadyExists rest POST 'systems/web/clone?plan=true' '{"to": "web"}'
@@ -55,15 +56,14 @@ run prints AlreadyExists rest POST systems/web/clone '{"to": "web"}'
 procedure systems/web/clone '{"to": "twin"}'
 procedure systems/web/shutdown
 procedure systems/twin/start
-eventually prints '^first$' ssh twin 'cat note'
-run ssh twin 'echo second >note && sync'
+eventually prints '^web twin $' boots twin
 procedure systems/twin/shutdown
 
 step "Publish the clone, and rebuild the server from that image"
 procedure systems/twin/publish '{"image": "golden"}'
 procedure systems/web/rebuild '{"image": "golden"}'
 procedure systems/web/start
-eventually prints '^second$' ssh web 'cat note'
+eventually prints '^web twin web $' boots web
 procedure systems/web/shutdown
 
 step "Test a backup"
