@@ -20,7 +20,7 @@ for disc in first second third; do
     run acpctl image import $disc "$work/$disc.iso"
 done
 run acpctl network create wire --uplink eth1 --subnet 198.18.8.0/24 --gateway $router
-run acpctl system create db --on n1 --image debian --key key.pub --memory 1GiB --nic wire,address=$guest \
+run acpctl system create db --on n1 --image debian --key key.pub --memory 512MiB --nic wire,address=$guest \
     --disk data,size=8TiB,bus=scsi --cd first --cd second --cd third --cpu-features aes --start
 eventually ssh true
 run prints '^sda +8T +0$' ssh lsblk --nodeps --output name,size,rota
@@ -31,11 +31,12 @@ eventually prints '^sdb +1G +1$' ssh lsblk --nodeps --output name,size,rota
 
 step "Scattered data in almost as many layers as a disk can have"
 for layer in $(seq 12); do
-    ssh "for n in \$(seq 16); do echo $layer | sudo dd of=/dev/sda bs=4k seek=\$((n * 120000000 + $layer * 7000000)) conv=fsync status=none; done"
+    write_layer="for n in \$(seq 16); do echo $layer | dd of=/dev/sda bs=4k seek=\$((n * 120000000 + $layer * 7000000)) conv=fsync status=none; done"
+    ssh "sudo sh -ec '$write_layer'"
     run acpctl snapshot create db layer-$layer
 done
 # This fills the memory of the guest with its page cache.
-run ssh 'sudo dd if=/dev/sda of=/dev/null bs=1M count=1200 status=none'
+run ssh 'sudo dd if=/dev/sda of=/dev/null bs=1M count=600 status=none'
 read_layers="for layer in \$(seq 12); do dd if=/dev/sda bs=4k skip=\$((1920000000 + layer * 7000000)) count=1 iflag=direct status=none | head -n 1; done"
 has_data() { [ "$(ssh "sudo sh -c '$read_layers'")" = "$(seq 12)" ]; }
 run has_data
@@ -44,18 +45,19 @@ step "A migration keeps the generation ID and takes a snapshot with memory along
 run acpctl snapshot create db running --memory
 run acpctl system move db n2
 run has_data
-run test "$(du --summarize --block-size 1M lab/n2/state | cut -f 1)" -lt 3000
+run test "$(du --summarize --block-size 1M lab/n2/state | cut -f 1)" -lt 2500
 run reseeded 0
 run acpctl snapshot restore db running --yes
 eventually reseeded 1
 run has_data
 
 step "A slow guest gets its time to stop"
-run ssh sudo systemd-run --quiet --property=ExecStop='"sleep 240"' --property=TimeoutStopSec=300 --remain-after-exit true
+# Without a stop time of the system, `acpctl stop` gives up after 60 s.
+run ssh sudo systemd-run --quiet --property=ExecStop='"sleep 70"' --property=TimeoutStopSec=300 --remain-after-exit true
 run acpctl set db --stop-timeout 10m
 begun=$SECONDS
 run acpctl stop db
-run test $((SECONDS - begun)) -ge 240
+run test $((SECONDS - begun)) -ge 70
 acpctl logs db >console.log
 run grep 'Power down' console.log
 run acpctl start db
