@@ -121,22 +121,23 @@ run laptop scp -F ssh_config 'site/two words/größe.bin' web:upload
 run laptop scp -F ssh_config web:upload download
 run cmp 'site/two words/größe.bin' download
 
+# Each boot of Debian is slow under emulation. So the guests from the export show whether the site has survived all three steps.
 next_step "Somebody removes the site, and a snapshot brings it back"
 run laptop acpctl cp site/ web:/srv/
 run laptop acpctl ssh web -- sync
 run prints '^Created snapshot web/snap1\.$' laptop acpctl snapshot create web
 run laptop acpctl ssh web -- sudo rm -r /srv/site
+run laptop acpctl ssh web -- sync
 run laptop acpctl snapshot restore web snap1
-has_site laptop acpctl ssh web --
 
-next_step "Export the running guest, delete it, get it back, and protect it"
-run laptop acpctl export web web.tar
+next_step "Delete the running guest, get it back, export it, and protect it"
 run laptop acpctl delete web --force
 run laptop acpctl undelete web --start
+run laptop acpctl export web web.tar
 run laptop acpctl protect web
 run prints '^error: cannot delete system web: it is protected' laptop acpctl delete web --force
-has_site laptop acpctl ssh web --
-run laptop acpctl stop web
+run prints '^web +running' laptop acpctl list
+run laptop acpctl stop web --force
 
 next_step "Plain QEMU boots the exported disk, and ACP imports the archive"
 mkdir exported
@@ -155,6 +156,7 @@ eventually "${plain[@]}" true
 has_site "${plain[@]}"
 kill $qemu
 has_site laptop acpctl ssh copy --
+run laptop acpctl stop copy
 run laptop acpctl delete copy --force
 
 next_step "nginx from the site's registry"
