@@ -4,8 +4,8 @@
 # fixtures: cloud-disk incus
 . "$(dirname "$0")/lib.sh"
 
-# Sizes for the figures, which never fail the journey. To judge them, use release programs, KVM and COPY_MIB=1024.
-systems=${SYSTEMS:-200} copy_mib=${COPY_MIB:-32}
+# Sizes for the figures, which never fail the journey. To judge them, use release programs, KVM, SYSTEMS=200 and COPY_MIB=1024.
+systems=${SYSTEMS:-20} copy_mib=${COPY_MIB:-4}
 node=198.18.8.11
 
 # Both clients start directly and use a Unix socket, so that their times can be compared.
