@@ -39,11 +39,13 @@ run prints "$client is already used by the host with the MAC address $(at client
 run acpctl --yes delete twin --force --purge
 
 step "Two servers: by DHCP, and with static addresses"
-run acpctl system create web --image debian --key key.pub --nic wire,rate=8Mbit --disk data,size=8TiB,iops=50 --start
+run acpctl system create web --image debian --key key.pub --nic wire,rate=8Mbit --disk data,size=8TiB,iops=50
+run acpctl set web --nic inner,address=10.9.0.1,trusted=yes
+run acpctl start web
 run acpctl system create db --image debian --key key.pub --nic wire,address=auto,address6=2001:db8:8::60 --start
 eventually grep ' web ' leases
 web=$(awk '$4 == "web" { print $3 }' leases) db=198.18.8.60
-eventually prints "^web .* $web " acpctl list
+eventually prints "^web .*\<$web\>" acpctl list
 run prints "$web \(observed\) on wire" acpctl show web
 eventually ssh $db true
 run prints "^default via $router " ssh 2001:db8:8::60 ip route
@@ -92,11 +94,10 @@ run acpctl --yes delete lonely --force --purge
 eventually is_healthy
 run acpctl --yes delete deaf --force --purge
 
-step "Later cards on a plain switch: one server is the router of the other"
-run acpctl set web --nic inner,address=10.9.0.1,trusted=yes
+step "A later card on a plain switch: one server is the router of the other"
 run acpctl network set inner --gateway 10.9.0.254
 run acpctl set db --unset nic.wire --nic inner,address=10.9.0.2
-run acpctl restart web db
+run acpctl restart db
 eventually ssh "$web" sudo sh -c "'sysctl net.ipv4.ip_forward=1; ip address replace 10.9.0.254/24 dev \$(ip -o route get 10.9.0.2 | cut -d \" \" -f 3)'"
 at client ip route add 10.9.0.0/24 via "$web"
 eventually prints '^db$' ssh 10.9.0.2 hostname
