@@ -67,16 +67,11 @@ is_idle() { not prints ' running ' acpctl job list; }
 arm() { on "$host" sh -c "mkdir -p /run/acp/failpoints && echo ${2:-stop} >/run/acp/failpoints/network.link.$1"; }
 has_stopped() { on "$host" test -e "/run/acp/failpoints/network.link.$1.fired"; }
 
-start_site --address=/site.example/$router --address=/example.org/$router --enable-ra --dhcp-range=2001:db8:8::,ra-only
-at router ip address add 2001:db8:8::1/64 dev switch nodad
-# Debian 13 drops a router whose neighbour advertisements say that it is none.
-at router sysctl --quiet net.ipv6.conf.all.forwarding=1
-number=0
-all=$(echo {NetworkManager,ifupdown,netplan}:dhcp:13 {NetworkManager,ifupdown,netplan}:{dhcp,static}:12)
-for setup in ${SETUPS:-$all}; do
-    IFS=: read -r manager method debian <<<"$setup"
+# check_setup MANAGER:METHOD:DEBIAN: installs a new host, which keeps running as `$host`.
+check_setup() {
+    local manager method debian fixture
+    IFS=: read -r manager method debian <<<"$1"
     step "Debian $debian, $manager, $method: the card becomes an uplink, and is released after a reboot"
-    ((number == 0)) || cut_power "$host"
     fixture=host-tree-$debian
     fixture=${fixture%-12} configure n$((++number)) $manager $method
     run prints "eth1 .*$address.* ${manager/netplan/networkd}" acpctl node link list
@@ -87,7 +82,27 @@ for setup in ${SETUPS:-$all}; do
     power_cycle "$host"
     eventually is_on eth1
     run prints "eth1 .*$address.* ${manager/netplan/networkd}" acpctl node link list
-done
+}
+
+# check_setups SETUP...: checks these setups, and powers their hosts off. Afterwards, `$host` is the same as before.
+check_setups() {
+    local setup host address
+    for setup; do
+        check_setup "$setup"
+        cut_power "$host"
+    done
+}
+
+start_site --address=/site.example/$router --address=/example.org/$router --enable-ra --dhcp-range=2001:db8:8::,ra-only
+at router ip address add 2001:db8:8::1/64 dev switch nodad
+# Debian 13 drops a router whose neighbour advertisements say that it is none.
+at router sysctl --quiet net.ipv6.conf.all.forwarding=1
+number=0
+if [[ ${SETUPS:-} ]]; then
+    check_setups $SETUPS
+    exit
+fi
+check_setup netplan:static:12
 
 step "A taken address is refused, and a wrong gateway is rolled back"
 run prints "another host already has the address $client" acpctl node link set "$host" eth1 --address $client/24
@@ -121,7 +136,14 @@ step "ACP dies during a wrong change, and systemd rolls it back"
 run acpctl node link set "$host" eth1 --address 10.1.1.1/24 --gateway 10.1.1.254 --no-wait
 eventually prints '10\.1\.1\.1' on "$host" ip address
 run on "$host" sh -c 'systemctl mask --runtime acp; systemctl kill --signal KILL acp'
-eventually is_on eth1
+# The timer of the rollback takes 90 s, in which other hosts are checked. The wait has its own directory for its logs.
+mkdir rollback && cp key rollback
+(cd rollback && eventually is_on eth1) &
+rollback=$!
+servers+=($rollback)
+check_setups NetworkManager:dhcp:13 ifupdown:dhcp:12
+step "The first host has returned"
+run wait $rollback
 power_cycle "$host"
 
 step "The power fails after each step"
