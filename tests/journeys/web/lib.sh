@@ -7,6 +7,8 @@ start_hosts() {
     # The lab has no hosts. This program takes the request for a reboot, and the browser's part then ends and starts the node.
     mkdir bin && ln --symbolic "$bin"/acp* bin && touch booted
     [ ! -e "$bin/docker-compose" ] || cp "$bin/docker-compose" bin
+    # Without its images, the button of the selftest is refused.
+    cp "$bin"/demo.{qcow2,tar} bin
     install /dev/stdin bin/host <<END
 #!/bin/sh
 case \$1 in boot-id) echo boot \$(cat $work/booted) ;; version) echo 1.0 ;; reboot) touch $work/reboot ;; esac
