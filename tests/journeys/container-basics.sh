@@ -140,14 +140,15 @@ run acpctl start two
 eventually is side ready '$'
 
 step "Logs are records"
-create loud --tag team=logs --command "sh -c 'seq 1000000; sleep 1; echo late >&2; printf open'" --start
+# The lines fill about half of the log's files.
+create loud --tag team=logs --log-size 6MiB --command "sh -c 'seq 100000; sleep 1; echo late >&2; printf open'" --start
 eventually is loud completed ''
-run cmp <(seq 1000000; echo late; echo open) <(acpctl logs loud | grep -v '^\[acp: ')
+run cmp <(seq 100000; echo late; echo open) <(acpctl logs loud | grep -v '^\[acp: ')
 acpctl logs loud --tail 3 --output json | tee tail.json
 run test "$(jq --raw-output '"\(.system) \(.stream)"' tail.json | xargs)" = 'loud stderr loud stdout loud acp'
 late=$(jq --raw-output 'select(.text == "late") | .time' tail.json)
 run test "$(acpctl logs loud --since "$late" --until "$late" --timestamps)" = "$late late"
-run test "$(acpctl logs loud --since 1h | wc --lines)" -gt 1000000
+run test "$(acpctl logs loud --since 1h | wc --lines)" -gt 100000
 create small --tag team=logs --log-size 64KiB --command "sh -c 'for i in \$(seq 60); do seq \$i\"00\" \$i\"99\"; sleep 0.1; done'"
 run acpctl start small --no-wait
 eventually prints '^100' acpctl logs small >/dev/null
