@@ -1,6 +1,6 @@
 #!/bin/bash
 # Two running machines leave an ESXi host, which is govmomi's simulator. One is a Debian router with four cards and without virtio.
-# packages: golang-go golang-github-vmware-govmomi-dev python3-pyvmomi nbdkit libnbd-bin guestfish virt-v2v linux-image-amd64
+# packages: golang-go golang-github-vmware-govmomi-dev python3-pyvmomi nbdkit guestfish virt-v2v linux-image-amd64
 # fixtures: foreign-disk
 . "$(dirname "$0")/lib.sh"
 
@@ -44,7 +44,7 @@ mkdir second && echo mounted >second/note
 mke2fs -q -t ext4 -d second "${gateway%/*}/second-flat.vmdk" 16M
 printf '%s\n' 'createType="vmfs"' 'RW 32768 VMFS "second-flat.vmdk"' >"${gateway%/*}/second.vmdk"
 printf '%s\n' 'scsi0:1.present = "TRUE"' 'scsi0:1.fileName = "second.vmdk"' >>"$gateway"
-head --bytes 512M /dev/urandom >"${data%/*}/$disk-flat.vmdk"
+head --bytes 32M /dev/urandom >"${data%/*}/$disk-flat.vmdk"
 describe "$data" 1
 
 step "An unknown certificate, a wrong password and a running machine are refused"
@@ -64,13 +64,11 @@ rm down
 
 step "One machine is imported, although a connection is cut"
 touch cut
-time run import "$esx/ha-data/old 1" data --shutdown --keep-guest-unchanged
+run import "$esx/ha-data/old 1" data --shutdown --keep-guest-unchanged
 run test ! -e cut
 run prints 'old 1 +poweredOff' import $esx
 run acpctl volume download default/data-root "$work/copy.qcow2"
 run qemu-img compare -F raw copy.qcow2 "${data%/*}/$disk-flat.vmdk"
-time run at client nbdcopy -- [ nbdkit -r curl sslverify=false cookie=vmware_soap_session=1 \
-    "https://$router:8443/folder/ha-host_VM1/disk%20%231%20%26b-flat.vmdk?dcPath=ha-datacenter&dsName=LocalDS_0" ] peer.raw
 
 step "The batch skips it. The router gets the virtio drivers, and responds at each of its old addresses"
 run prints 'already imported, as system data' import "$esx/ha-*" --shutdown --start | tee batch.log
