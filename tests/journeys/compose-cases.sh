@@ -26,10 +26,16 @@ step "Rights beyond Docker's defaults need a grant"
 run prints 'must --grant /dev/net/tun, NET_ADMIN' up k20-gateway
 
 step "The cases"
+# The job of this case takes 15 s. The others begin once it has its containers, and thus its subnet.
+run up k5-completed --grant &
+slow_case=$!
+eventually prints '^k5-completed-check ' acpctl list
 for case in k*/; do
+    [[ $case != k5-completed/ ]] || continue
     # As under Docker, a check that fails and a first run that fails end the wait, and the program goes on.
     run up "$case" --grant || [[ $case == k2-health/ || $case == k13-nested-keys/ ]]
 done
+run wait $slow_case
 for case in k*/; do
     eventually has_completed "${case%/}"
     run acpctl --yes stack down "${case%/}" --volumes
