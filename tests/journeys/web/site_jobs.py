@@ -291,7 +291,7 @@ def install_from_iso(page, dialog):
 
 
 def create_vm(page, dialog):
-    """The first VM, on the LAN: Debian's login takes the generated password, and sshd the key."""
+    """The first VM is created on the LAN."""
     go(page, "Network")
     button(page, "New network").click()
     dialog.get_by_role("tab", name="LAN", exact=True).click()
@@ -311,6 +311,13 @@ def create_vm(page, dialog):
         look_at(page, "new-vm")
         button(dialog, "Create and start").click()
     password = page.get_by_role("region", name="Password").locator("code").inner_text()
+    expect(page.locator(".xterm")).to_be_visible()
+    return page.url, password
+
+
+def log_in_to_vm(page, dialog, console_url, password):
+    """Debian's login takes the generated password, and sshd the key."""
+    page.goto(console_url)
     eventually(lambda: ssh("cloud-init status --wait; id"))
     console = page.locator(".xterm-rows")
     page.locator(".xterm").click()
@@ -351,18 +358,28 @@ def reboot_node(page, dialog):
     assert ssh("cat /proc/sys/kernel/random/boot_id") == boot
 
 
-JOBS = [deploy_compose_file, edit, stop_and_start, deploy_image, open_ports, deploy_template, download_log, undo_change, back_up, restore_file,
-        add_colleague, replace_certificate, install_from_iso, create_vm]
+def perform(page, job, *arguments):
+    """Does a job as a step of the transcript, and returns its result."""
+    step(job.__doc__)
+    if job not in (edit, stop_and_start):
+        go(page, "Overview")
+    return job(page, page.get_by_role("dialog"), *arguments)
+
+
+JOBS = [deploy_compose_file, edit, stop_and_start, deploy_image, open_ports, deploy_template, download_log, undo_change, back_up, add_colleague,
+        install_from_iso]
 
 if __name__ == "__main__":
     with browsers(os.environ["CLIENT"]) as [browser], window(browser) as first:
         step("Create a cluster, and join it")
         make_cluster(browser, first, "n1", ["n2", "n3"])
         for job in JOBS:
-            step(job.__doc__)
-            if job not in (edit, stop_and_start):
-                go(first, "Overview")
-            job(first, first.get_by_role("dialog"))
+            perform(first, job)
+        login = perform(first, create_vm)
+        # Debian boots meanwhile.
+        perform(first, restore_file)
+        perform(first, replace_certificate)
+        perform(first, log_in_to_vm, *login)
         for name in ("Storage", "Network", "Overview"):
             go(first, name)
             expect(first.get_by_role("main")).to_contain_text("shop-db")
