@@ -33,6 +33,9 @@ const LOGINS: [&str; 2] = ["sAMAccountName", "uid"];
 const ATTRIBUTES: &str = "cn displayName entryUUID objectGUID userAccountControl accountExpires pwdAccountLockedTime nsAccountLock \
     shadowExpire pwdEndTime";
 
+/// Attribute with the name that contains `@`, in Active Directory.
+const PRINCIPAL: &str = "userPrincipalName";
+
 /// Value of `pwdAccountLockedTime` with which an administrator locks an account.
 const LOCKED_FOR_GOOD: &str = "000001010000Z";
 
@@ -46,13 +49,29 @@ const NAMES_PER_SEARCH: usize = 100;
 /// Times of Active Directory count 100 ns since 1601.
 const MS_BEFORE_1970: u64 = 11_644_473_600_000;
 
-/// An entry: the first value of each attribute, by its name in lower case.
+/// An entry: the values of each attribute, by its name in lower case.
 #[derive(Debug, Default)]
-struct Entry(BTreeMap<String, Vec<u8>>);
+struct Entry(BTreeMap<String, Vec<Vec<u8>>>);
 
 impl Entry {
+    fn values(&self, attribute: &str) -> &[Vec<u8>] {
+        self.0.get(&attribute.to_ascii_lowercase()).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Returns the first value of an attribute.
     fn text(&self, attribute: &str) -> Option<&str> {
-        str::from_utf8(self.0.get(&attribute.to_ascii_lowercase())?).ok()
+        str::from_utf8(self.values(attribute).first()?).ok()
+    }
+
+    /// Returns whether a login, by which the server has found this entry, may be used for it.
+    ///
+    /// A server ignores repeated spaces and many differences between characters beyond ASCII. Failed attempts are counted
+    /// by the name in lower case, so each further spelling would allow more guesses.
+    fn accepts_spelling(&self, login: &str) -> bool {
+        let names = LOGINS.into_iter().chain([PRINCIPAL]).flat_map(|attribute| self.values(attribute));
+        let mut names = names.filter_map(|name| str::from_utf8(name).ok());
+        login.bytes().all(|byte| byte.is_ascii_graphic())
+            || names.any(|name| name.to_lowercase() == login.to_lowercase())
     }
 
     fn is_disabled(&self, now_ms: u64) -> bool {
@@ -85,7 +104,13 @@ fn entries(ldif: &str) -> Vec<Entry> {
         };
         Some((name.to_ascii_lowercase(), value))
     };
-    let all = ldif.split("\n\n").map(|text| Entry(text.lines().rev().filter_map(pair).collect()));
+    let all = ldif.split("\n\n").map(|text| {
+        let mut entry = Entry::default();
+        for (name, value) in text.lines().filter_map(pair) {
+            entry.0.entry(name).or_default().push(value);
+        }
+        entry
+    });
     all.filter(|entry| entry.0.contains_key("dn")).collect()
 }
 
@@ -100,7 +125,7 @@ fn escaped(value: &[u8]) -> String {
 /// Returns the filter for the name of an account, or for a principal name of Active Directory.
 fn with_login(login: &str) -> String {
     match escaped(login.as_bytes()) {
-        name if login.contains('@') => format!("(userPrincipalName={name})"),
+        name if login.contains('@') => format!("({PRINCIPAL}={name})"),
         name => format!("(|{})", LOGINS.map(|attribute| format!("({attribute}={name})")).concat()),
     }
 }
@@ -181,7 +206,7 @@ impl<'a> Directory<'a> {
 
     /// Returns the only user who matches a filter, unless the account is disabled.
     async fn user(&self, filter: &str) -> Result<Option<Entry>, Failure> {
-        let attributes: Vec<&str> = ATTRIBUTES.split(' ').chain(LOGINS).collect();
+        let attributes: Vec<&str> = ATTRIBUTES.split(' ').chain(LOGINS).chain([PRINCIPAL]).collect();
         let filter = format!("(&(|(objectClass=person)(objectClass=posixAccount)){filter})");
         let mut found = self.search("sub", &filter, &attributes).await?;
         Ok(found.pop().filter(|user| found.is_empty() && !user.is_disabled(acp_io_daemon::wall_now().0)))
@@ -189,15 +214,12 @@ impl<'a> Directory<'a> {
 
     /// Returns the claims of the user with this login and this password.
     pub(crate) async fn sign_in(&self, login: &str, password: &Secret) -> Result<Option<Claims>, Failure> {
-        // A server takes an empty password for an anonymous login. And it ignores differences between other characters, so
-        // that one user would have any number of names for guesses.
-        if password.reveal().is_empty()
-            || password.reveal().contains('\0')
-            || !login.bytes().all(|byte| byte.is_ascii_graphic())
-        {
+        // A server takes an empty password for an anonymous login.
+        if password.reveal().is_empty() || password.reveal().contains('\0') {
             return Ok(None);
         }
-        let Some(user) = self.user(&with_login(login)).await? else { return Ok(None) };
+        let found = self.user(&with_login(login)).await?;
+        let Some(user) = found.filter(|user| user.accepts_spelling(login)) else { return Ok(None) };
         let Some(dn) = user.text("dn").filter(|dn| !dn.is_empty()) else { return Ok(None) };
         match self.ask(Some((dn, password)), &["-b", "", "-s", "base", "1.1"]).await? {
             Some(_root) => self.claims(&user).await.map(Some),
@@ -236,7 +258,7 @@ impl<'a> Directory<'a> {
 
     async fn claims(&self, user: &Entry) -> Result<Claims, Failure> {
         self.check_state_is_known(user).await?;
-        let (guid, dn) = (user.0.get("objectguid"), escaped(user.text("dn").unwrap_or_default().as_bytes()));
+        let (guid, dn) = (user.values("objectGUID").first(), escaped(user.text("dn").unwrap_or_default().as_bytes()));
         let subject = guid.map(|bytes| to_hex(bytes)).or_else(|| user.text("entryUUID").map(str::to_owned));
         let subject =
             subject.ok_or_else(|| Failure::precondition("the directory shows neither entryUUID nor objectGUID"))?;
@@ -294,16 +316,50 @@ mod tests {
         assert_eq!((found[0].text("uid"), escaped(b"a*)(\\").as_str()), (Some("a"), r"a\2a\29\28\5c"));
     }
 
-    /// Looks a user up with two shell scripts in place of the client programs.
-    async fn find_with(search: &str, compare: &str) -> Result<Option<Claims>, Failure> {
-        let (state, spec) = (tempfile::tempdir().expect("a directory"), ProviderSpec::default());
+    /// Returns a directory with two shell scripts in place of the client programs.
+    async fn fake_programs(search: &str, compare: &str) -> tempfile::TempDir {
+        let state = tempfile::tempdir().expect("a directory");
         for (program, cases) in [("ldapsearch", search), ("ldapcompare", compare)] {
             let script = format!("#!/bin/sh\ncase \"$*\" in {cases} esac\n");
             // A file that this process writes could still be open in the child of another test.
             let install = Command::new("install").arg("/dev/stdin").arg(state.path().join(program));
             assert!(install.stdin(script.as_str()).run().await.expect("it runs").status.success());
         }
+        state
+    }
+
+    /// Looks a user up with such scripts.
+    async fn find_with(search: &str, compare: &str) -> Result<Option<Claims>, Failure> {
+        let state = fake_programs(search, compare).await;
+        let spec = ProviderSpec::default();
         Directory { spec: &spec, authorities: PathBuf::new(), programs: state.path().into() }.find("some-id").await
+    }
+
+    /// This server finds its only user under every name, and accepts every password.
+    #[tokio::test]
+    async fn a_name_with_an_umlaut_or_a_space_signs_in_as_the_directory_spells_it() {
+        let user = format!(
+            "dn: cn=j\nentryUUID: 7\nuid:: {}\nuid: j m\nuid: jm\nuserPrincipalName:: {}",
+            BASE64.encode("Jürgen Müller".as_bytes()),
+            BASE64.encode("jürgen@example.org".as_bytes())
+        );
+        let programs = fake_programs(&format!("*'(member'*) ;; *) echo '{user}';;"), "*) exit 16;;").await;
+        let spec = ProviderSpec::default();
+        let directory = Directory { spec: &spec, authorities: PathBuf::new(), programs: programs.path().into() };
+        let password = Secret::from("right".to_owned());
+        for (login, is_accepted) in [
+            ("Jürgen Müller", true),
+            ("JÜRGEN MÜLLER", true),
+            ("j m", true),
+            ("jm", true),
+            ("jürgen@example.org", true),
+            ("Jürgen  Müller", false),
+            ("Jür\u{ad}gen Müller", false),
+            ("\u{ff4a}m", false),
+        ] {
+            let claims = directory.sign_in(login, &password).await.expect("the server answers");
+            assert_eq!(claims.is_some(), is_accepted, "{login:?}");
+        }
     }
 
     /// Looks a user up in a directory that answers each search for users, for the user's groups, and for groups by name.
