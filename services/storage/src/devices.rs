@@ -7,6 +7,7 @@ mod findings;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    path::Path,
     time::Duration,
 };
 
@@ -28,12 +29,15 @@ use findings::{Device, END};
 const TEMPLATE: &str = "device-scan";
 const INSTANCE: &str = "all";
 
+/// Directory in which the kernel lists the block devices.
+const BLOCK_DEVICES: &str = "/sys/block";
+
 /// Pause before the first scan. The following pauses double, because a node that has just started has more urgent work, and its disks may
 /// not answer in time.
 const FIRST_PAUSE: Duration = Duration::from_secs(15);
 /// Maximum pause between scans. Disks fail slowly, and queries keep them awake.
 const INTERVAL: Duration = Duration::from_secs(300);
-/// Interval at which a new disk or path is noticed, and starts a scan.
+/// Interval at which a new disk or path, or a change of an array, is noticed, and starts a scan.
 const LOOK_INTERVAL: Duration = Duration::from_secs(15);
 /// Time limit for a scan of all disks. The unit allows 10 s for each disk.
 const SCAN_LIMIT: Duration = Duration::from_secs(240);
@@ -47,16 +51,19 @@ pub(crate) async fn run(api: Api, reporter: Reporter) {
         tracing::debug!(%failure, "cannot remove an earlier scan of the disks");
     }
     sleep(FIRST_PAUSE).await;
-    let (mut devices, mut pause) = (Vec::new(), FIRST_PAUSE);
+    let (mut devices, mut pause) = (Vec::<Device>::new(), FIRST_PAUSE);
+    let blocks = Path::new(BLOCK_DEVICES);
     loop {
-        let attached = attached_disks();
+        let attached = attached_disks(blocks);
         match scan(&api.context.client).await {
             Ok(answer) => devices = findings::read(&answer, &devices),
             Err(failure) => tracing::info!(%failure, "cannot read the health of the node's disks"),
         }
+        // An array may have stopped during the scan, or since the last one that succeeded.
+        devices.retain(|device| device.has_serial || !is_stopped_array(blocks, &device.name));
         pause = INTERVAL.min(pause * 2);
         let next = Instant::now() + pause;
-        while Instant::now() < next && attached == attached_disks() {
+        while Instant::now() < next && attached == attached_disks(blocks) {
             let pools = api.look(pools);
             // A new name of the node must not change the uids of its disks.
             let node = api.context.node_uid().map(|uid| uid.to_string()).unwrap_or_default();
@@ -66,18 +73,29 @@ pub(crate) async fn run(api: Api, reporter: Reporter) {
     }
 }
 
-/// Describes the SCSI, NVMe and virtio disks without waking them. The result changes when one is replaced, resized or formatted.
-fn attached_disks() -> BTreeSet<[String; 4]> {
-    let entries = std::fs::read_dir("/sys/block").into_iter().flatten().flatten();
+/// Describes the SCSI, NVMe and virtio disks without waking them, and the `md` arrays. The result changes when one is replaced,
+/// resized or formatted, and when an array starts, stops, loses a disk or is complete again.
+fn attached_disks(blocks: &Path) -> BTreeSet<[String; 5]> {
+    let entries = std::fs::read_dir(blocks).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let read = |path: String| std::fs::read_to_string(path).unwrap_or_default();
     let describe = |name: String| {
-        let [number, sequence, size] = ["dev", "diskseq", "size"].map(|file| read(format!("/sys/block/{name}/{file}")));
-        let udev = read(format!("/run/udev/data/b{}", number.trim()));
+        let [number, sequence, size, missing] =
+            ["dev", "diskseq", "size", "md/degraded"].map(|file| attribute(blocks, &name, file));
+        let udev = std::fs::read_to_string(format!("/run/udev/data/b{number}")).unwrap_or_default();
         let content = udev.lines().filter(|line| line.starts_with("E:ID_") && line.contains("_TYPE=")).collect();
-        [name, sequence, size, content]
+        [name, sequence, size, missing, content]
     };
-    names.filter(|name| ["sd", "nvme", "vd"].iter().any(|kind| name.starts_with(kind))).map(describe).collect()
+    names.filter(|name| ["sd", "nvme", "vd", "md"].iter().any(|kind| name.starts_with(kind))).map(describe).collect()
+}
+
+/// Returns whether this is the name of an `md` array that does not run. The kernel may keep such an array, without a size.
+fn is_stopped_array(blocks: &Path, name: &str) -> bool {
+    name.starts_with("md") && matches!(attribute(blocks, name, "size").as_str(), "" | "0")
+}
+
+/// Reads an attribute of a block device; empty if it is missing.
+fn attribute(blocks: &Path, device: &str, file: &str) -> String {
+    std::fs::read_to_string(blocks.join(device).join(file)).unwrap_or_default().trim().to_owned()
 }
 
 fn pools(view: &View) -> BTreeMap<Name, Pool> {
@@ -127,4 +145,36 @@ async fn read(answer: Receiver) -> io::Result<String> {
         }
     }
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn an_array_that_degrades_or_stops_is_noticed_without_a_scan() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let blocks = directory.path();
+        let array = blocks.join("md0");
+        fs::create_dir_all(array.join("md")).expect("a directory");
+        let mut before = attached_disks(blocks);
+        for (file, value, is_stopped) in [
+            ("size", "2048\n", false),
+            ("md/degraded", "0\n", false),
+            ("md/degraded", "1\n", false),
+            ("size", "0\n", true),
+        ] {
+            fs::write(array.join(file), value).expect("written");
+            let now = attached_disks(blocks);
+            assert_ne!(now, before, "{file} {value}");
+            assert_eq!(is_stopped_array(blocks, "md0"), is_stopped, "{file} {value}");
+            before = now;
+        }
+        fs::remove_dir_all(array).expect("removed");
+        assert_ne!(attached_disks(blocks), before);
+        assert!(is_stopped_array(blocks, "md0"));
+        assert!(!is_stopped_array(blocks, "zpool-tank"));
+    }
 }
