@@ -56,7 +56,7 @@ fn vitest(project: &str) -> Result<()> {
     run_linter(script("test")?.args(["--", "--project", project]))
 }
 
-fn directory() -> PathBuf {
+pub(crate) fn directory() -> PathBuf {
     workspace().join("services/webapi/ui")
 }
 
@@ -67,7 +67,7 @@ fn script(name: &str) -> Result<Command> {
 }
 
 /// Installs the packages unless they are up to date. `npm ci` also fails if the manifests and the lock file disagree.
-fn install_packages() -> Result<()> {
+pub(crate) fn install_packages() -> Result<()> {
     let _lock = lock("npm")?;
     let manifests = ["package.json", "typegen/package.json", "package-lock.json"];
     let wanted = manifests.iter().map(|name| read(&directory().join(name))).collect::<Result<String>>()?;
