@@ -78,6 +78,7 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     if is_tagged {
         check_checkout(&workspace(), VERSION)?;
         test::check_budgets()?;
+        test::check_all_have_passed()?;
     }
     if !options.debug && options.version.is_none() {
         check_unreleased(&workspace(), VERSION)?;

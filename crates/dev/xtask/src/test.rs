@@ -41,7 +41,7 @@ pub(crate) const TIERS: [&str; 2] = ["slow", "alone"];
 pub(crate) const RESULT_FILES: [&str; 3] = [RECORD, bench::figures::FILE, bench::page::PAGE];
 
 /// Options of `test`.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct Test {
     /// Runs only the tests whose names contain one of these words, and no checks. With nextest, a name begins with
     /// its package.
@@ -109,6 +109,13 @@ pub(crate) fn test(options: &Test) -> Result<()> {
 /// Prints the recorded time of each tier. Fails if one is over its budget.
 pub(crate) fn check_budgets() -> Result<()> {
     budget::check(&[Tier::Gate, Tier::All, Tier::Long], &Record::load()?, &LongTests::load()?)
+}
+
+/// Fails unless every test of every tier has a recorded pass. Builds the tests to list them.
+pub(crate) fn check_all_have_passed() -> Result<()> {
+    crate::check::build()?;
+    let names = with_other_kinds(nextest::Nextest::ensure(&Test::default())?.names()?)?;
+    Record::load()?.check_all_have_passed(&names)
 }
 
 /// Adds the names of all tests that are no test functions.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::command::workspace;
 
@@ -134,6 +134,18 @@ impl Record {
         self.0.insert(name.to_owned(), entry);
     }
 
+    /// Fails unless each of these tests has passed at some time. A test that was only skipped has not.
+    pub(super) fn check_all_have_passed(&self, names: &[String]) -> Result<()> {
+        let lacks_pass = |name: &&str| self.get(name).is_none_or(|entry| entry.last_pass == NEVER);
+        let missing: Vec<&str> = names.iter().map(String::as_str).filter(lacks_pass).collect();
+        ensure!(
+            missing.is_empty(),
+            "{RECORD} has no pass of these tests: {}; run `cargo xtask test` with --all and --long, and commit that file",
+            missing.join(", ")
+        );
+        Ok(())
+    }
+
     /// Drops the results of tests that do not exist any more.
     pub(super) fn keep_only(&mut self, names: &[String]) {
         self.0.retain(|name, _entry| names.contains(name));
@@ -189,6 +201,18 @@ mod tests {
             assert!(record.text().contains(&format!("\t{expected}\t")), "{}", record.text());
             assert_eq!(Record::parse(&record.text()).unwrap(), record);
         }
+    }
+
+    #[test]
+    fn a_test_that_has_never_run_or_was_only_skipped_has_no_pass() {
+        let mut record = Record::default();
+        let run = Run { commit: "c", date: "day", was_busy: false };
+        record.set("a passed", &run, Outcome::Pass, Duration::ZERO);
+        record.set("a skipped", &run, Outcome::Skipped, Duration::ZERO);
+        let names = ["a passed", "a skipped", "journey new"].map(String::from);
+        record.check_all_have_passed(&names[..1]).unwrap();
+        let error = record.check_all_have_passed(&names).unwrap_err().to_string();
+        assert!(error.contains("tests: a skipped, journey new;"), "{error}");
     }
 
     #[test]
