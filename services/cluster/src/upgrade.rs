@@ -9,6 +9,7 @@ use acp_base::{Failure, Name, Uid};
 use acp_core_cdb::{Spec, State};
 use acp_core_maintenance::upgrade::{Coordinator, Decision, Facts, HealthError, NodePackages, Options, Plan, plan};
 use acp_io_daemon::{boot_now, every, new_uid, wall_now};
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     cluster::{PrepareUpgrade, PrepareUpgradeRequest, UpgradeRequest},
@@ -95,7 +96,7 @@ impl Upgrader {
             *coordinator = Coordinator::default();
             return Ok(false);
         }
-        let (errors, view) = (self.errors().await, self.node.placer.view().await?);
+        let (errors, view) = (health_errors(&self.node.client).await, self.node.placer.view().await?);
         let specs = nodes.iter().map(|(name, node)| (name.clone(), node.spec.clone())).collect();
         let (version, now, instant) = (upgrade.version, wall_now(), boot_now());
         let windows = &self.node.database.look(open_windows).await?;
@@ -192,22 +193,6 @@ impl Upgrader {
         Some((name, found.map(packages).map_err(|failure| failure.message)))
     }
 
-    /// Returns the current errors of the cluster, or `None` if no monitor answers.
-    pub(crate) async fn errors(&self) -> Option<Vec<HealthError>> {
-        // Only controllers ask, and each has a monitor. That of another node refuses the call of a daemon.
-        let monitor = self.node.client.own("monitor").deadline(ANSWER_LIMIT);
-        let lines = monitor.call::<GetScore>(ScoreRequest::default()).await.ok()?.groups;
-        let lines = lines.iter().filter(|line| line.severity == Severity::Error && line.kind != Kind::Upgrade);
-        let errors = lines.flat_map(|line| {
-            line.problems.iter().map(|problem| HealthError {
-                key: format!("{} {} {}", line.rule, line.kind, problem.name),
-                node: problem.node.clone(),
-                text: format!("{} {}: {}", line.kind, problem.name, problem.text()),
-            })
-        });
-        Some(errors.collect())
-    }
-
     /// Returns whether this node coordinates. If two nodes believe that, the log rejects the entries of the slower one.
     pub(crate) async fn leads(&self) -> bool {
         let peers = self.node.peers.borrow().clone();
@@ -219,6 +204,22 @@ impl Upgrader {
     }
 }
 
+/// Returns the current errors of the cluster, or `None` if no monitor answers.
+pub(crate) async fn health_errors(client: &Client) -> Option<Vec<HealthError>> {
+    // Only controllers ask, and each has a monitor. That of another node refuses the call of a daemon.
+    let monitor = client.own("monitor").deadline(ANSWER_LIMIT);
+    let lines = monitor.call::<GetScore>(ScoreRequest::default()).await.ok()?.groups;
+    let lines = lines.iter().filter(|line| line.severity == Severity::Error && line.kind != Kind::Upgrade);
+    let errors = lines.flat_map(|line| {
+        line.problems.iter().map(|problem| HealthError {
+            key: format!("{} {} {}", line.rule, line.kind, problem.name),
+            node: problem.node.clone(),
+            text: format!("{} {}: {}", line.kind, problem.name, problem.text()),
+        })
+    });
+    Some(errors.collect())
+}
+
 /// Returns the upgrade and all nodes, if the upgrade needs a coordinator.
 fn open(state: &State) -> Option<(UpgradeRecord, BTreeMap<Name, NodeRecord>)> {
     let upgrade = read(state).filter(|upgrade| {
@@ -227,4 +228,38 @@ fn open(state: &State) -> Option<(UpgradeRecord, BTreeMap<Name, NodeRecord>)> {
     })?;
     let nodes = state.objects(Kind::Node).filter_map(|record| read_node(state, record));
     Some((upgrade, nodes.map(|node| (node.name.clone(), node)).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use acp_base::Code;
+    use acp_dev_fakes::{Nodes, only};
+    use acp_io_daemon::Router;
+    use acp_wire_api::monitor::{self, Score};
+
+    use super::*;
+
+    fn add_monitor(nodes: &mut Nodes, node: &str, answer: Result<Score, Failure>) {
+        let mut router = Router::new();
+        router.once::<GetScore, _, _>(move |_call| std::future::ready(answer.clone()));
+        nodes.add(node, "monitor", vec![only::<GetScore>(monitor::interface())], router);
+    }
+
+    #[tokio::test]
+    async fn the_own_monitor_is_asked_although_the_agent_prefers_another_controller() {
+        let healthy = Score {
+            at_ms: 0,
+            score: 100,
+            state: Severity::Healthy,
+            summary: String::new(),
+            groups: Vec::new(),
+            kinds: Vec::new(),
+        };
+        let mut nodes = Nodes::start();
+        add_monitor(&mut nodes, "n1", Ok(healthy));
+        add_monitor(&mut nodes, "n2", Err(Failure::new(Code::PermissionDenied, "a daemon of another node")));
+        nodes.script().hub = "n2".into();
+        let errors = health_errors(&Client::new(nodes.run("n1"))).await;
+        assert!(errors.expect("the monitor of n1 answers").is_empty());
+    }
 }

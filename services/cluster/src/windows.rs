@@ -16,7 +16,7 @@ use acp_wire_model::{Kind, entry::NodeVerdict, upgrade::RebootPolicy, window::Wi
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::upgrade::{Upgrader, read};
+use crate::upgrade::{Upgrader, health_errors, read};
 
 /// Interval at which the windows are looked at.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -115,7 +115,7 @@ impl WindowRunner {
         if !open.does(WindowTask::Balance) || is_upgrading || view.nodes().any(|(_name, node)| node.is_going_down) {
             return Ok(SHORT_PAUSE);
         }
-        if self.upgrader.errors().await.is_none_or(|errors| !errors.is_empty()) {
+        if health_errors(&node.client).await.is_none_or(|errors| !errors.is_empty()) {
             return Err(Failure::precondition("no system is migrated while there are errors; see: acpctl health"));
         }
         let closed = view.nodes().filter(|(name, _node)| !open.does_on(WindowTask::Balance, name));
