@@ -169,7 +169,7 @@ struct Plan {
 impl Plan {
     fn of(model: &Model, at: usize, verb: Verb, client: usize, disk: &str, random: &mut Random) -> Self {
         let item = &model.items[at];
-        let (noun, name) = (item.kind.noun(), item.name.as_str());
+        let name = item.name.as_str();
         let mut plan =
             Self { verb, words: Vec::new(), called: String::new(), network: None, source: None, sizes: Vec::new() };
         let size = item.sizes.iter().max().copied().unwrap_or_default();
@@ -204,8 +204,7 @@ impl Plan {
             (Verb::Stop, _) => format!("--yes system stop --force {name}"),
             (Verb::Shutdown, _) => format!("--yes system stop {name} --within 1s --force"),
             (Verb::Reset, _) => format!("--yes system reset {name}"),
-            (Verb::Delete, Kind::System) => format!("--yes system delete --purge {name}"),
-            (Verb::Delete, _) => format!("--yes {noun} delete {name}"),
+            (Verb::Delete, _) => deletion(item),
         };
         plan.words = line.split(' ').map(str::to_owned).collect();
         plan.called = plan.words.iter().filter(|word| *word != "--yes").take(2).cloned().collect::<Vec<_>>().join(" ");
@@ -230,6 +229,15 @@ impl Plan {
     }
 }
 
+/// Returns the command that deletes an object for good. In the recycle bin, it would keep its files, and a volume its name.
+fn deletion(item: &Item) -> String {
+    let purge = match item.kind {
+        Kind::System | Kind::Volume => " --purge",
+        Kind::Image | Kind::Network => "",
+    };
+    format!("--yes {} delete{purge} {}", item.kind.noun(), item.name)
+}
+
 /// Deletes the remaining objects of a client: clones before their sources, systems before their networks.
 pub(super) fn delete_all(layout: &Layout, model: &mut Model) -> Result<()> {
     let rank = |kind: Kind| match kind {
@@ -244,11 +252,11 @@ pub(super) fn delete_all(layout: &Layout, model: &mut Model) -> Result<()> {
         let at = left.iter().position(|item| !is_source(&item.name)).context("clones of each other")?;
         let item = left.remove(at);
         let words = |line: String| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        let (noun, name) = (item.kind.noun(), &item.name);
+        let name = &item.name;
         if item.power == Power::On {
             must(layout, &words(format!("--yes system stop --force {name}")))?;
         }
-        must(layout, &words(format!("--yes {noun} delete {name}")))?;
+        must(layout, &words(deletion(&item)))?;
     }
     Ok(())
 }
