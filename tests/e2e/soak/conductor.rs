@@ -10,12 +10,12 @@ use std::{
 };
 
 use acp_base::Mutex;
-use acp_dev_testkit::wait_for;
+use acp_dev_testkit::{node, wait_for};
 use anyhow::{Context as _, Result, bail, ensure};
 
 use super::{
     Plan, failpoints,
-    faults::{self, Fault},
+    faults::Fault,
     load::{self, NodeAccess, Shared},
     look,
     model::{Kind, Model},
@@ -57,6 +57,7 @@ pub(super) struct Soak<'a> {
     /// Last known index of the log.
     index: Mutex<u64>,
     longest_agreement: Mutex<Duration>,
+    failpoints_fired: Mutex<u64>,
 }
 
 /// Runs the soak test and returns the final table. An error contains the violation and the last events.
@@ -91,6 +92,7 @@ impl<'a> Soak<'a> {
             hurt: Mutex::default(),
             index: Mutex::default(),
             longest_agreement: Mutex::default(),
+            failpoints_fired: Mutex::default(),
         };
         soak.agree().context("before the first fault")?;
         Ok(soak)
@@ -107,6 +109,15 @@ impl<'a> Soak<'a> {
             let names = Model::new(client, None).items.into_iter().filter(|item| item.kind == Kind::System);
             names.for_each(|item| self.hurt(&item.name));
         }
+    }
+
+    /// Deactivates all failpoints, and records those that have acted.
+    pub(super) fn disarm(&self) -> Result<()> {
+        for point in failpoints::disarm(self.world)? {
+            self.shared.journal.note(&format!("failpoint {point} has acted"));
+            *self.failpoints_fired.lock() += 1;
+        }
+        Ok(())
     }
 
     fn conduct(&self, plan: Plan, say: &dyn Fn(&str)) -> Result<()> {
@@ -174,9 +185,10 @@ impl<'a> Soak<'a> {
     fn agree(&self) -> Result<()> {
         let pause = self.shared.gate.write().unwrap_or_else(PoisonError::into_inner);
         let mut models: Vec<MutexGuard<'_, Model>> = self.shared.models.iter().map(|model| model.lock()).collect();
-        failpoints::disarm(self.world)?;
+        self.disarm()?;
         let began = Instant::now();
-        faults::wait_ready(self.world)?;
+        // A daemon reports a failure that was caused three times for up to half an hour.
+        node::wait_recovered(self.world.node.layout())?;
         let hurt = self.hurt.lock().clone();
         let layout = self.world.node.layout();
         let differences = |models: &[MutexGuard<'_, Model>]| {
@@ -208,9 +220,10 @@ impl<'a> Soak<'a> {
     fn progress(&self) -> String {
         let (journal, watched) = (&self.shared.journal, self.witness.watched());
         format!(
-            "{:>5.0} s: {} faults, {} operations, {} pages of the witness, at most {:.1} s apart",
+            "{:>5.0} s: {} faults, {} failpoints have acted, {} operations, {} pages of the witness, at most {:.1} s apart",
             journal.elapsed().as_secs_f64(),
             journal.faults(),
+            *self.failpoints_fired.lock(),
             journal.operations(),
             watched.pages,
             watched.longest.as_secs_f64(),

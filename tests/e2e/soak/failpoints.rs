@@ -35,16 +35,19 @@ pub(super) fn arm(world: &World, random: &mut Random) -> Result<Option<String>> 
     Ok(Some(format!("{deed} at {point}")))
 }
 
-/// Deactivates all failpoints, and removes remaining files.
-pub(super) fn disarm(world: &World) -> Result<()> {
-    let Ok(entries) = fs::read_dir(directory(world)) else { return Ok(()) };
+/// Deactivates all failpoints, and removes remaining files. Returns the failpoints that have acted since the last call.
+pub(super) fn disarm(world: &World) -> Result<Vec<String>> {
+    let mut fired = Vec::new();
+    let Ok(entries) = fs::read_dir(directory(world)) else { return Ok(fired) };
     for entry in entries {
-        let path = entry?.path();
+        let entry = entry?;
+        fired.extend(entry.file_name().to_string_lossy().strip_suffix(".fired").map(str::to_owned));
+        let path = entry.path();
         if !path.ends_with("trace") && fs::remove_file(&path).is_err() && path.exists() {
             anyhow::bail!("cannot remove {}", path.display());
         }
     }
-    Ok(())
+    Ok(fired)
 }
 
 /// Stops recording.

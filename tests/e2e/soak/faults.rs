@@ -1,12 +1,8 @@
 //! Failures of a single node, one after the other. Each time, the test waits until the node has recovered.
 
-use std::{
-    fs,
-    sync::atomic::Ordering,
-    time::{Duration, Instant},
-};
+use std::{fs, sync::atomic::Ordering, time::Duration};
 
-use acp_dev_testkit::{node, process as proc, process::Identity, wait_for};
+use acp_dev_testkit::{process as proc, process::Identity, wait_for};
 use acp_wire_api::daemons::NOUNS;
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
@@ -227,9 +223,9 @@ fn lose_power(soak: &Soak<'_>) -> Result<String> {
     running.iter().for_each(|(_, name)| soak.hurt(name));
     // Systems that were starting are affected as well.
     soak.hurt_all();
+    // Failpoints that were not reached must not affect the witness, which the node may start by itself.
+    soak.disarm()?;
     soak.world.node.boot()?;
-    // Failpoints that were not reached must not affect the witness.
-    failpoints::disarm(soak.world)?;
     // The witness starts first, because several emulated guests that boot at once would slow each other down too much.
     soak.witness.start(soak.world)?;
     soak.shared.is_away.store(false, Ordering::SeqCst);
@@ -319,11 +315,4 @@ fn fill_pool(soak: &Soak<'_>) -> Result<String> {
     soak.shared.stop.wait_for_end(FULL);
     soak.tight.empty()?;
     Ok(super::tight::POOL.to_owned())
-}
-
-/// Waits until every unit responds.
-pub(super) fn wait_ready(world: &World) -> Result<Duration> {
-    let began = Instant::now();
-    node::wait_ready(world.node.layout())?;
-    Ok(began.elapsed())
 }
