@@ -30,6 +30,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 
+use self::faults::Mix;
 use crate::fixtures::{
     host::{Programs, Release},
     run_in, seed, times,
@@ -38,8 +39,9 @@ use crate::fixtures::{
 
 cases! {
     slow {
-        a_node_survives_the_faults_of_seed_2: |world: &World| on_a_node(world, Plan { time: SHORT, seed: 2 });
-        a_node_survives_the_faults_of_seed_3: |world: &World| on_a_node(world, Plan { time: SHORT, seed: 3 });
+        a_node_survives_the_faults_of_seed_2: |world: &World| on_a_node(world, Plan { time: SHORT, seed: 2 }, Mix::Usual);
+        a_node_survives_the_faults_of_seed_3: |world: &World| on_a_node(world, Plan { time: SHORT, seed: 3 }, Mix::Usual);
+        a_node_survives_random_failpoints: with_many_failpoints;
     }
     alone {
         a_node_survives_thirty_minutes_of_faults: |release: &Release| for_long(&release.bin);
@@ -50,6 +52,9 @@ cases! {
 /// Duration of the failures in a short run and in the promised one, without preparation and cleanup.
 const SHORT: Duration = Duration::from_secs(15);
 const LONG: Duration = Duration::from_secs(30 * 60);
+
+/// The same for the short run in which every second failure is a failpoint.
+const WITH_FAILPOINTS: Duration = Duration::from_secs(45);
 
 /// Number of rounds of the tests that count rounds instead of time.
 const ROUNDS: u32 = 20;
@@ -76,10 +81,16 @@ fn report(text: &str) {
     println!("{text}");
 }
 
-fn on_a_node(world: &World, plan: Plan) -> Result<()> {
-    conductor::run(world, plan, &report).map(|table| report(&table))
+fn on_a_node(world: &World, plan: Plan, mix: Mix) -> Result<()> {
+    conductor::run(world, plan, mix, &report).map(|table| report(&table))
 }
 
 fn for_long(programs: &Path) -> Result<()> {
-    run_in(World::with_programs(programs)?, |world| on_a_node(world, Plan::random(LONG)?))
+    run_in(World::with_programs(programs)?, |world| on_a_node(world, Plan::random(LONG)?, Mix::Usual))
+}
+
+fn with_many_failpoints(programs: &Programs) -> Result<()> {
+    run_in(World::with_programs(&programs.bin)?, |world| {
+        on_a_node(world, Plan::random(WITH_FAILPOINTS)?, Mix::Failpoints)
+    })
 }

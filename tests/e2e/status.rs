@@ -17,7 +17,10 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use self::loss::DetectionCounts;
-use crate::fixtures::five::{Five, HOST, LIMIT, NODES};
+use crate::fixtures::{
+    five::{Five, HOST, LIMIT, NODES},
+    times,
+};
 
 cases! {
     gate {
@@ -26,10 +29,11 @@ cases! {
     slow {
         a_cluster_service_resynchronises_after_a_crash: killed;
         datagrams_of_non_members_are_rejected: strangers;
+        a_node_stays_synchronised_through_a_few_silences: |five: &Five| bursts(five, loss::SHORT);
     }
     alone {
         unicast_replaces_blocked_multicast: deaf;
-        a_repeatedly_silent_node_stays_synchronised: bursts;
+        a_repeatedly_silent_node_stays_synchronised: |five: &Five| bursts(five, loss::LONG);
         partitions_synchronise_after_they_heal: halves;
     }
 }
@@ -170,10 +174,10 @@ fn deaf(five: &Five) -> Result<()> {
     delete(five, "copied")
 }
 
-fn bursts(five: &Five) -> Result<()> {
+fn bursts(five: &Five, length: Duration) -> Result<()> {
     create(five, "burst")?;
     let before = DetectionCounts::so_far(five)?;
-    let (started, length, mut longest) = (Instant::now(), loss::length()?, Duration::ZERO);
+    let (started, length, mut longest) = (Instant::now(), length * times()?, Duration::ZERO);
     while started.elapsed() < length {
         let silent = Instant::now();
         five.lab().silence(crate::fixtures::five::name(HOST)?)?;

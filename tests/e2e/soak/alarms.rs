@@ -18,14 +18,20 @@ use crate::fixtures::{
 };
 
 cases! {
+    slow {
+        alarms_are_delivered_after_each_kind_of_fault: |five: &Five| alarms(five, SHORT_ROUNDS);
+    }
     alone {
-        alarms_are_delivered_and_repetitions_are_marked: alarms;
+        alarms_are_delivered_and_repetitions_are_marked: |five: &Five| alarms(five, ROUNDS);
     }
 }
 
 /// Number of rounds. In each one, a problem begins and monitors are disturbed. Every fourth round has two faults, so
 /// this makes 200 in a quarter of an hour.
 const ROUNDS: u32 = 160;
+
+/// Number of rounds in which each kind of fault occurs.
+const SHORT_ROUNDS: u32 = 8;
 
 /// Pipeline that takes the alarms.
 const TOLD: &str = "told";
@@ -40,8 +46,8 @@ const LASTS: usize = 5;
 /// a problem must last for some time.
 const TOLD_LIMIT: Duration = Duration::from_secs(150);
 
-fn alarms(five: &Five) -> Result<()> {
-    let rounds = usize::try_from(ROUNDS * times()?)?;
+fn alarms(five: &Five, rounds: u32) -> Result<()> {
+    let rounds = usize::try_from(rounds * times()?)?;
     five.run(1, &["pipeline", "create", TOLD, "--inputs", "alarm", "--run", "cat >> told"])?;
     let uid = five.json(1, &["pipeline", "show", TOLD])?["uid"].as_str().context("it has one")?.replace('-', "");
     let before = five.json(1, &["primary", "show", "monitor"])?["version"].as_u64().context("it has a version")?;

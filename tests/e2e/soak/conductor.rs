@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use super::{
     Plan, failpoints,
-    faults::Fault,
+    faults::{Fault, Mix},
     load::{self, NodeAccess, Shared},
     look,
     model::{Kind, Model},
@@ -52,6 +52,7 @@ pub(super) struct Soak<'a> {
     pub(super) shared: Shared,
     pub(super) witness: Witness,
     pub(super) tight: SmallFileSystem,
+    mix: Mix,
     /// Systems whose guests were ended by a failure since the last complete comparison.
     hurt: Mutex<BTreeSet<String>>,
     /// Last known index of the log.
@@ -61,8 +62,8 @@ pub(super) struct Soak<'a> {
 }
 
 /// Runs the soak test and returns the final table. An error contains the violation and the last events.
-pub(super) fn run(world: &World, plan: Plan, say: &dyn Fn(&str)) -> Result<String> {
-    let soak = Soak::prepare(world)?;
+pub(super) fn run(world: &World, plan: Plan, mix: Mix, say: &dyn Fn(&str)) -> Result<String> {
+    let soak = Soak::prepare(world, mix)?;
     let before = verify::footprint(world.node.layout())?;
     let result = soak.conduct(plan, say);
     let result = match (result, soak.shared.journal.defects()) {
@@ -78,7 +79,7 @@ pub(super) fn run(world: &World, plan: Plan, say: &dyn Fn(&str)) -> Result<Strin
 }
 
 impl<'a> Soak<'a> {
-    fn prepare(world: &'a World) -> Result<Self> {
+    fn prepare(world: &'a World, mix: Mix) -> Result<Self> {
         failpoints::trace(world)?;
         let disk = world.scratch("soak")?.join("disk.raw");
         fs::write(&disk, boot_disk())?;
@@ -86,6 +87,7 @@ impl<'a> Soak<'a> {
         let tight = SmallFileSystem::make(world)?;
         let soak = Self {
             world,
+            mix,
             witness: Witness::make(world)?,
             tight,
             shared: Shared::new(disk, (0..load::CLIENTS).map(|client| Model::new(client, Some(tight::POOL)))),
@@ -159,7 +161,7 @@ impl<'a> Soak<'a> {
 
     fn strike(&self, random: &mut Random) -> Result<()> {
         let has_failpoints = !failpoints::known(self.world).is_empty();
-        let fault = Fault::draw(random, has_failpoints);
+        let fault = Fault::draw(random, has_failpoints, self.mix);
         let journal = &self.shared.journal;
         journal.note(&format!("fault {fault:?} ..."));
         let began = Instant::now();
@@ -247,6 +249,8 @@ impl<'a> Soak<'a> {
         })?;
         self.check_log()?;
         failpoints::end(self.world)?;
+        let fired = *self.failpoints_fired.lock();
+        ensure!(self.mix != Mix::Failpoints || fired > 0, "no failpoint has acted");
         growth(before, &verify::footprint(self.world.node.layout())?)
     }
 

@@ -64,9 +64,21 @@ const WEIGHTS: [(u64, Fault); 16] = [
     (12, Fault::Failpoint),
 ];
 
+/// Shares of the kinds of failures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mix {
+    /// The shares of [`WEIGHTS`].
+    Usual,
+    /// Every second failure is a failpoint, so that a short run reaches many.
+    Failpoints,
+}
+
 impl Fault {
     /// Selects the next failure. Failpoints are only available in debug builds.
-    pub(super) fn draw(random: &mut Random, has_failpoints: bool) -> Self {
+    pub(super) fn draw(random: &mut Random, has_failpoints: bool, mix: Mix) -> Self {
+        if has_failpoints && mix == Mix::Failpoints && random.below(2) == 0 {
+            return Self::Failpoint;
+        }
         let possible: Vec<(u64, Self)> =
             WEIGHTS.into_iter().filter(|(_, fault)| has_failpoints || *fault != Self::Failpoint).collect();
         random.weighed(&possible).unwrap_or(Self::KillDaemon)

@@ -13,22 +13,29 @@ use std::{path::PathBuf, time::Duration};
 use acp_dev_testkit::wait_for;
 use anyhow::{Context as _, Result};
 
-use super::{records, report, rounds};
+use super::{ROUNDS, records, report};
 use crate::{
     fixtures::{
         cluster::{Cluster, NodeId},
         random::Random,
-        run_in, seed,
+        run_in, seed, times,
     },
     migration::last_tick,
 };
 
 cases! {
+    // Each has as many rounds as fit into about 45 s.
+    slow {
+        a_few_migrations_with_local_disks_lose_no_write: || in_own_lab(moves::run, false, 5);
+        a_few_migrations_on_block_storage_lose_no_write: || in_own_lab(moves::run, true, 8);
+        a_few_failovers_on_a_shared_directory_lose_no_write: || in_own_lab(failover::run, false, 3);
+        a_few_failovers_on_block_storage_lose_no_write: || in_own_lab(failover::run, true, 2);
+    }
     alone {
-        migrations_with_local_disks_lose_no_write: || in_own_lab(moves::run, false);
-        migrations_on_block_storage_lose_no_write: || in_own_lab(moves::run, true);
-        failovers_on_a_shared_directory_lose_no_write: || in_own_lab(failover::run, false);
-        failovers_on_block_storage_lose_no_write: || in_own_lab(failover::run, true);
+        migrations_with_local_disks_lose_no_write: || in_own_lab(moves::run, false, ROUNDS);
+        migrations_on_block_storage_lose_no_write: || in_own_lab(moves::run, true, ROUNDS);
+        failovers_on_a_shared_directory_lose_no_write: || in_own_lab(failover::run, false, ROUNDS);
+        failovers_on_block_storage_lose_no_write: || in_own_lab(failover::run, true, ROUNDS);
     }
 }
 
@@ -38,8 +45,9 @@ const COUNT_LIMIT: Duration = Duration::from_secs(240);
 /// Soak test that runs a number of rounds, with or without block storage, and returns a summary.
 type Rounds = fn(&Cluster, bool, u64, &mut Random) -> Result<String>;
 
-fn in_own_lab(run: Rounds, is_block: bool) -> Result<()> {
-    let (rounds, mut random) = (rounds()?, Random::stream(seed()?, 0));
+fn in_own_lab(run: Rounds, is_block: bool, rounds: u32) -> Result<()> {
+    let rounds = u64::from(rounds * times()?);
+    let mut random = Random::stream(seed()?, 0);
     let (cluster, _devices) = storage::start(is_block)?;
     run_in(cluster, |cluster| run(cluster, is_block, rounds, &mut random).map(|summary| report(&summary)))
 }

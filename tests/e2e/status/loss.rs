@@ -13,20 +13,21 @@ use crate::fixtures::{
 };
 
 cases! {
+    slow {
+        a_short_ten_percent_packet_loss_changes_no_verdict: |five: &Five| a_tenth(five, SHORT);
+        a_short_thirty_percent_packet_loss_takes_no_node_down: |five: &Five| three_tenths(five, SHORT);
+    }
     alone {
-        ten_percent_packet_loss_changes_no_verdict: a_tenth;
-        thirty_percent_packet_loss_takes_no_node_down: three_tenths;
+        ten_percent_packet_loss_changes_no_verdict: |five: &Five| a_tenth(five, LONG);
+        thirty_percent_packet_loss_takes_no_node_down: |five: &Five| three_tenths(five, LONG);
     }
 }
 
-/// Duration of the packet loss.
-const LENGTH: Duration = Duration::from_secs(300);
+/// Duration of the packet loss in a short and in a full run.
+pub(super) const SHORT: Duration = Duration::from_secs(45);
+pub(super) const LONG: Duration = Duration::from_secs(300);
 /// Interval at which the conclusions are checked.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-
-pub(super) fn length() -> Result<Duration> {
-    Ok(LENGTH * times()?)
-}
 
 /// Conclusions of the rings and hubs of all nodes so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -64,13 +65,13 @@ impl DetectionCounts {
 }
 
 /// Every node loses this share of its packets in both directions. Meanwhile, the conclusions must fulfil the condition.
-fn lossy(five: &Five, percent: u8, is_fine: impl Fn(&DetectionCounts) -> bool) -> Result<()> {
+fn lossy(five: &Five, percent: u8, length: Duration, is_fine: impl Fn(&DetectionCounts) -> bool) -> Result<()> {
     super::wait_multicast(five)?;
     let before = DetectionCounts::so_far(five)?;
     for number in NODES {
         five.lab().lose(name(number)?, format!("{percent}%").parse()?)?;
     }
-    let (since, length) = (Instant::now(), length()?);
+    let (since, length) = (Instant::now(), length * times()?);
     while since.elapsed() < length {
         thread::park_timeout(LOOK_EVERY.min(length));
         let concluded = DetectionCounts::so_far(five)?.since(before);
@@ -88,11 +89,11 @@ fn lossy(five: &Five, percent: u8, is_fine: impl Fn(&DetectionCounts) -> bool) -
 }
 
 /// Loses one packet in ten between each pair of nodes: both ends lose one in twenty.
-fn a_tenth(five: &Five) -> Result<()> {
-    lossy(five, 5, |seen| seen.not_online == 0.0 && seen.ring_down == 0.0 && seen.suspected == 0.0)
+fn a_tenth(five: &Five, length: Duration) -> Result<()> {
+    lossy(five, 5, length, |seen| seen.not_online == 0.0 && seen.ring_down == 0.0 && seen.suspected == 0.0)
 }
 
 /// Loses three packets in ten: both ends lose one in six.
-fn three_tenths(five: &Five) -> Result<()> {
-    lossy(five, 16, |seen| seen.down == 0.0)
+fn three_tenths(five: &Five, length: Duration) -> Result<()> {
+    lossy(five, 16, length, |seen| seen.down == 0.0)
 }
