@@ -185,8 +185,10 @@ impl Machine {
         self.wish(PowerRequest::Quit);
     }
 
-    /// Ends the container cleanly, and lets the hypervisor start it in a new unit.
+    /// Ends the container cleanly, and lets the hypervisor start it in a new unit. Waits for the end of a pause first,
+    /// because a paused program cannot handle its stop signal.
     pub(crate) fn renew(&self) {
+        drop(self.changed.wait_while(self.state(), |state| state.phase == Phase::Paused && state.is_held()));
         if !self.should_end() {
             self.state().is_renewed = true;
             self.power_down();

@@ -27,6 +27,7 @@ mod snapshots;
 mod start_order;
 mod start_queue;
 mod stop_order;
+mod stop_signal;
 mod trash;
 mod units;
 mod work;

@@ -45,11 +45,16 @@ pub enum Input {
         until: BootInstant,
         /// Whether the guest is killed then. Otherwise it keeps running.
         force: bool,
+        /// Whether a paused guest is resumed, so that it can shut down.
+        can_resume: bool,
     },
     /// The shutdown of the node was given up, so the system runs again.
     NodeStays,
     /// A system of higher priority needs the memory, so the guest must stop. It starts again as soon as it can.
-    Preempt,
+    Preempt {
+        /// Whether a paused guest is resumed, so that it can shut down.
+        can_resume: bool,
+    },
     /// The deadline of [`crate::System::next_deadline`] has passed.
     Tick,
 }

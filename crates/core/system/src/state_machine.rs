@@ -315,9 +315,9 @@ impl System {
             Input::Declared(power) => self.declared(now, power, out),
             Input::Turn if self.phase == Phase::Queued => self.rest(out),
             Input::Turn => {}
-            Input::NodeEnds { until, force } => self.node_ends(now, until, force, out),
+            Input::NodeEnds { until, force, can_resume } => self.node_ends(now, until, force, can_resume, out),
             Input::NodeStays => self.node_stays(now),
-            Input::Preempt => self.preempt(now, out),
+            Input::Preempt { can_resume } => self.preempt(now, can_resume, out),
             Input::Tick => {
                 if self.deadline.is_some_and(|deadline| deadline <= now) {
                     self.deadline = None;

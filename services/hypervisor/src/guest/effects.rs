@@ -90,6 +90,8 @@ pub(crate) enum Outcome {
     Nics(Vec<OpenNic>),
     /// The unit that was spawned.
     Spawned(Unit),
+    /// A paused container runs again. It does not have its stop signal yet.
+    Resumed,
 }
 
 /// Purpose for which QEMU is started.
@@ -204,6 +206,17 @@ impl StepContext {
             Step::RemoveUnits => self.remove_units().await,
             Step::DeleteVolumes => self.delete_volumes().await,
             Step::DeleteSpec => self.delete_spec().await,
+        }
+    }
+
+    /// Resumes a paused container, so that its program can handle the stop signal.
+    pub(crate) async fn resume_for_shutdown(self) -> Result<Outcome, Failure> {
+        let vmm = self.client.instance(VMM, &self.system.uid.simple()).deadline(BUTTON_DEADLINE);
+        match vmm.call::<vmm::Resume>(Empty {}).await {
+            Ok(_status) => Ok(Outcome::Resumed),
+            // Its lease has lapsed. The state machine repeats the step.
+            Err(failure) if failure.code == Code::FailedPrecondition => Ok(Outcome::Nothing),
+            Err(failure) => Err(failure),
         }
     }
 

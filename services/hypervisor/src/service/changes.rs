@@ -48,6 +48,15 @@ impl Owner {
             .extend(shares.filter_map(|share| Some((share.name, (share.spec.pool, share.spec.volume?)))));
     }
 
+    /// Returns whether a container writes through a share to a disk that a snapshot is copying.
+    pub(super) fn writes_to_copied_disk(&self, entry: &Entry) -> bool {
+        let written = entry.written_shares().filter_map(|share| self.shared_volumes.get(share));
+        let written: BTreeSet<(&Name, &Name)> = written.map(|(pool, volume)| (pool, volume)).collect();
+        let copied = self.entries.values().filter(|other| other.is_active(Work::Snapshot));
+        let disks = copied.flat_map(|other| other.spec.disks.0.values());
+        disks.filter_map(DiskSpec::place).any(|place| written.contains(&place))
+    }
+
     /// Publishes the systems that have begun or ceased to change.
     pub(super) fn follow_changes(&mut self) {
         let shares = self.entries.values().flat_map(Entry::written_shares);

@@ -7,6 +7,7 @@ use acp_core_system::{
     command_line::Accelerator,
     limits::{self, HostMemory, MemoryReservation, Shortage},
     memory::HugePages,
+    stop_signal::Action,
     work::Work,
 };
 use acp_io_daemon::boot_now;
@@ -137,6 +138,7 @@ impl Owner {
         if step == Step::Quit {
             self.note_power_cut(uid);
         }
+        let shutdown = (step == Step::Powerdown).then(|| self.shutdown_action(uid));
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let parts = (step == Step::SpawnQemu).then(|| entry.gathered.take()).flatten();
         let system = Subject {
@@ -177,7 +179,13 @@ impl Owner {
         let inbox = self.inbox.clone();
         tracing::debug!(system = %act.system.name, ?step, attempt, "step begun");
         self.context.spawn("step", async move {
-            let (mut result, mut turn) = (act.perform(step).await, None);
+            let mut result = match shutdown {
+                Some(Action::Signal) | None => act.perform(step).await,
+                Some(Action::Resume) => act.resume_for_shutdown().await,
+                // The state machine repeats the step.
+                Some(Action::Wait) => Ok(Outcome::Nothing),
+            };
+            let mut turn = None;
             if let Some(queued) = queued.filter(|_| result.is_ok()) {
                 turn = ended.run_until_cancelled(queued).await;
                 if turn.is_none() {
@@ -202,6 +210,10 @@ impl Owner {
         if step == Step::OpenVolumes && result.is_err() && was_requested_late {
             return self.perform_step(uid, step, attempt);
         }
+        if matches!(result, Ok(Outcome::Resumed)) {
+            self.set_pause_reason(uid, None);
+            return self.perform_step(uid, step, attempt);
+        }
         if let Ok(Outcome::Accelerator(accelerator)) = result
             && self.preempts_for(uid, attempt, accelerator)
         {
@@ -214,7 +226,7 @@ impl Owner {
         let mut unit = None;
         let result = match result {
             Err(failure) => Err(failure),
-            Ok(Outcome::Nothing) => Ok(()),
+            Ok(Outcome::Nothing | Outcome::Resumed) => Ok(()),
             Ok(Outcome::Disks(disks)) => {
                 entry.gathered.disks = Some(disks);
                 Ok(())

@@ -2,7 +2,7 @@
 //! failed write.
 //!
 //! QEMU pauses a guest by itself before the guest sees a failed write; this module resumes it. A pause that a user has
-//! requested ends only with `resume`.
+//! requested ends only with `resume`, or with the shutdown of a container.
 
 use std::collections::BTreeMap;
 
@@ -27,14 +27,24 @@ use crate::{names::VMM, persist::PauseReason, service::entry::Entry};
 const PAUSE_LANDS_MAX: Duration = Duration::from_secs(60);
 
 impl Owner {
-    /// Compares the disks of all guests with the last status of the pools.
-    pub(super) fn check_pool_space(&mut self) {
+    /// Returns the last status of each pool, by its ID.
+    fn pool_statuses(&self) -> BTreeMap<Name, PoolStatus> {
         let pools = self
             .objects
             .objects()
             .filter(|object| object.kind == Kind::Pool)
             .filter_map(|object| Some((object.uid.to_string().parse().ok()?, object.status_as::<PoolStatus>()?)));
-        let pools: BTreeMap<Name, PoolStatus> = pools.collect();
+        pools.collect()
+    }
+
+    /// Returns whether the pools of all disks of a guest can take writes.
+    pub(super) fn has_pool_space(&self, entry: &Entry) -> bool {
+        are_pools_ready(entry, &self.pool_statuses())
+    }
+
+    /// Compares the disks of all guests with the last status of the pools.
+    pub(super) fn check_pool_space(&mut self) {
+        let pools = self.pool_statuses();
         let at_work = self.entries.values().filter(|entry| entry.suspending_job().is_none());
         let due: Vec<(Uid, Due)> = at_work.filter_map(|entry| Some((entry.uid, due(entry, &pools)?))).collect();
         // Their reason depends on the state of the pool.
@@ -101,10 +111,15 @@ enum Due {
     Forget,
 }
 
+fn are_pools_ready(entry: &Entry, pools: &BTreeMap<Name, PoolStatus>) -> bool {
+    let mut statuses = entry.run().disks.0.values().filter_map(|disk| pools.get(disk.place()?.0));
+    statuses.all(|status| status.state == PoolState::Ready)
+}
+
 fn due(entry: &Entry, pools: &BTreeMap<Name, PoolStatus>) -> Option<Due> {
     let disks = entry.run().disks.0.values().filter_map(|disk| disk.place());
     let disks: Vec<_> = disks.filter_map(|(pool, volume)| Some((pool, volume, pools.get(pool)?))).collect();
-    let has_room = disks.iter().all(|(_, _, status)| status.state == PoolState::Ready);
+    let has_room = are_pools_ready(entry, pools);
     let was_full = matches!(entry.still, Some(PauseReason::Full(_)));
     match entry.report.as_ref()?.state {
         SystemState::Running if was_full && has_room => {

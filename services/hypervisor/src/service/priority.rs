@@ -124,7 +124,8 @@ impl Owner {
         (entry.limit, entry.guest.used) = (Some(shortage.needed), ByteSize(0));
         for victim in victims {
             self.notes.tell(victim, "", &note);
-            self.drive(victim, Input::Preempt);
+            let can_resume = self.can_resume_for_shutdown(victim);
+            self.drive(victim, Input::Preempt { can_resume });
         }
         true
     }

@@ -100,7 +100,8 @@ impl Owner {
     fn obstacle(&self, entry: &Entry) -> Option<String> {
         let shutdown = self.shutdown.as_ref()?;
         let (name, now, is_planned) = (&entry.name, boot_now(), shutdown.cause == Cause::Planned);
-        if is_planned && entry.report.as_ref().is_some_and(|report| report.state == SystemState::Paused) {
+        let is_paused = entry.report.as_ref().is_some_and(|report| report.state == SystemState::Paused);
+        if is_planned && is_paused && !self.can_resume_for_shutdown(entry.uid) {
             return Some(format!(
                 "system {name} is paused and cannot shut down; resume it: acpctl system resume {name}"
             ));
@@ -141,7 +142,8 @@ impl Owner {
             if let Some(shutdown) = &mut self.shutdown {
                 shutdown.turns.insert(uid, turn);
             }
-            self.drive(uid, Input::NodeEnds { until: turn.until, force: cause != Cause::Planned });
+            let can_resume = self.can_resume_for_shutdown(uid);
+            self.drive(uid, Input::NodeEnds { until: turn.until, force: cause != Cause::Planned, can_resume });
         }
         self.delay_host(now);
     }

@@ -8,6 +8,7 @@ mod merging;
 mod moving;
 mod node;
 mod orphans;
+mod paused;
 mod power;
 mod power_cuts;
 mod qemu;

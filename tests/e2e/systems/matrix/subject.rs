@@ -61,7 +61,7 @@ const BOOT_CODE: [&[u8]; 16] = [
 /// Program of a container. It ends at the first signal.
 const PROGRAM: &str = "sh -c 'trap exit TERM; busybox sleep 100000 & wait'";
 
-/// A paused program does not react to a signal, so the stop time is short.
+/// A program that has only just started has no handler for the signal yet, so the stop time is short.
 const COMPOSE: &str = "\
 name: shop
 x-service: &service

@@ -49,12 +49,19 @@ impl System {
         self.is_node_ending && self.durable.is_on()
     }
 
-    pub(super) fn node_ends(&mut self, now: BootInstant, until: BootInstant, force: bool, out: &mut Vec<Effect>) {
+    pub(super) fn node_ends(
+        &mut self,
+        now: BootInstant,
+        until: BootInstant,
+        force: bool,
+        can_resume: bool,
+        out: &mut Vec<Effect>,
+    ) {
         self.is_node_ending = true;
         match &mut self.phase {
             Phase::Queued | Phase::Leasing | Phase::Preparing | Phase::Backoff => self.rest(out),
             Phase::Spawning | Phase::Resuming => self.remove(AfterRemoval::Rest, out),
-            Phase::Adopting | Phase::Running => self.leave(now, until, force, out),
+            Phase::Adopting | Phase::Running => self.leave(now, until, force, can_resume, out),
             Phase::ShuttingDown { until: asked, force: was_forced, .. } if force => {
                 *asked = if *was_forced { (*asked).min(until) } else { until };
                 *was_forced = true;
@@ -65,9 +72,9 @@ impl System {
     }
 
     /// Starts the shutdown. The reason is saved first, because the next hypervisor process needs it. A paused guest
-    /// does not react to the power button.
-    fn leave(&mut self, now: BootInstant, until: BootInstant, force: bool, out: &mut Vec<Effect>) {
-        let can_shut_down = self.guest != Some(Guest::Paused) && now < until;
+    /// does not react to the power button, unless it is resumed.
+    fn leave(&mut self, now: BootInstant, until: BootInstant, force: bool, can_resume: bool, out: &mut Vec<Effect>) {
+        let can_shut_down = (can_resume || self.guest != Some(Guest::Paused)) && now < until;
         if can_shut_down || force {
             self.note_node_stopped();
         }

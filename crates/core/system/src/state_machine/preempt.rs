@@ -28,12 +28,12 @@ impl System {
         self.durable.exit == Some(ExitReason::Preempted) && self.durable.is_on()
     }
 
-    pub(super) fn preempt(&mut self, now: BootInstant, out: &mut Vec<Effect>) {
+    pub(super) fn preempt(&mut self, now: BootInstant, can_resume: bool, out: &mut Vec<Effect>) {
         if !self.is_preemptible() {
             return;
         }
         self.note_preempted();
-        if self.guest == Some(Guest::Paused) {
+        if self.guest == Some(Guest::Paused) && !can_resume {
             return self.quit(now, out);
         }
         self.press(now, policy::PREEMPT_MAX, true, out);

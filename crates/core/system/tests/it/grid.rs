@@ -113,7 +113,11 @@ fn states() -> Vec<(&'static str, System, u32)> {
         ("shutting down", feed(new(on(), None), &join(adopted(), vec![Input::Begin(SHUTDOWN)])), 0),
         ("shutting down, to start again", feed(new(on(), None), &join(adopted(), vec![Input::Begin(AGAIN)])), 0),
         ("shutting down, forced", feed(new(on(), None), &join(adopted(), vec![Input::Begin(FORCED)])), 0),
-        ("shutting down, preempted", feed(new(on(), None), &join(adopted(), vec![Input::Preempt])), 0),
+        (
+            "shutting down, preempted",
+            feed(new(on(), None), &join(adopted(), vec![Input::Preempt { can_resume: false }])),
+            0,
+        ),
         ("quitting", feed(new(on(), None), &join(adopted(), vec![Input::Begin(Task::Stop)])), 0),
         ("ending", feed(new(on(), None), &join(adopted(), vec![units(ended(), UnitObservation::Alive)])), 0),
         (
@@ -215,8 +219,11 @@ fn inputs(attempt: u32) -> Vec<(String, Input)> {
     inputs.push(("declared on".into(), Input::Declared(PowerIntent::On)));
     inputs.push(("declared off".into(), Input::Declared(PowerIntent::Off)));
     inputs.push(("turn".into(), Input::Turn));
-    inputs.push(("node ends".into(), Input::NodeEnds { until: NOW + Duration::from_secs(3600), force: true }));
-    inputs.push(("preempt".into(), Input::Preempt));
+    inputs.push((
+        "node ends".into(),
+        Input::NodeEnds { until: NOW + Duration::from_secs(3600), force: true, can_resume: false },
+    ));
+    inputs.push(("preempt".into(), Input::Preempt { can_resume: false }));
     inputs.push(("deadline".into(), Input::Tick));
     inputs
 }

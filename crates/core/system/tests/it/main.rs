@@ -3,6 +3,7 @@
 mod grid;
 mod lease;
 mod moving;
+mod paused;
 mod power;
 mod prevented;
 mod properties;

@@ -272,7 +272,7 @@ impl World {
     fn end_with_node(&mut self) {
         if !self.forgotten && self.system.is_to_leave() {
             let until = self.now + Duration::from_secs(30);
-            self.step(Input::NodeEnds { until, force: true });
+            self.step(Input::NodeEnds { until, force: true, can_resume: false });
         }
     }
 

@@ -1,0 +1,57 @@
+//! Tests of the clean end of a paused container.
+
+use acp_base::Uid;
+use acp_wire_api::{
+    hypervisor::{
+        PauseSystem, ShutdownGuests, ShutdownGuestsRequest, ShutdownSystem, ShutdownSystemRequest, StartSystem,
+    },
+    vmm::MachineState,
+};
+use acp_wire_model::system::SystemState;
+use serde_json::json;
+
+use crate::node::{Node, name};
+
+async fn paused_container(node: &Node) -> Uid {
+    let disks = json!({"root": {"slot": 1, "pool": "default", "image": "app"}});
+    let spec = json!({"type": "container", "node": "test", "cpus": 1, "memory_bytes": 64 << 20, "disks": disks});
+    let uid = node.declare(name(), spec);
+    node.wait_for_spec(uid).await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.begin::<PauseSystem>().await.expect("it runs");
+    node.wait_for_state(uid, SystemState::Paused).await;
+    uid
+}
+
+/// Waits until the container is told to end, and returns its state at that time.
+async fn state_at_end(node: &Node, uid: Uid) -> Option<MachineState> {
+    node.wait("a request to end", |node| node.world.was_called("Powerdown") || node.world.was_called("Quit")).await;
+    let machine = node.world.lock().machines.get(&uid.simple()).map(|machine| machine.borrow().clone());
+    machine.map(|machine| machine.state)
+}
+
+#[tokio::test]
+async fn a_paused_container_is_resumed_for_its_stop_signal() {
+    let node = Node::start().await;
+    let uid = paused_container(&node).await;
+    let request = ShutdownSystemRequest { name: name(), within_ms: None, force: false };
+    node.call::<ShutdownSystem>(request).await.expect("it begins");
+    assert_eq!(state_at_end(&node, uid).await, Some(MachineState::Running));
+}
+
+#[tokio::test]
+async fn a_paused_container_is_resumed_when_its_host_shuts_down() {
+    let node = Node::start().await;
+    let uid = paused_container(&node).await;
+    node.world.framework().set_ending(true);
+    assert_eq!(state_at_end(&node, uid).await, Some(MachineState::Running));
+}
+
+#[tokio::test]
+async fn a_paused_container_does_not_prevent_a_planned_shutdown() {
+    let node = Node::start().await;
+    let uid = paused_container(&node).await;
+    let reply = node.call::<ShutdownGuests>(ShutdownGuestsRequest { force: false }).await.expect("it answers");
+    assert_eq!(reply.obstacles, [""; 0]);
+    assert_eq!(state_at_end(&node, uid).await, Some(MachineState::Running));
+}
