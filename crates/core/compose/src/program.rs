@@ -67,7 +67,9 @@ fn restart(service: &Key<'_>, spec: &mut Value) {
         _ => return key.refuse("use no, always, unless-stopped or on-failure"),
     };
     spec["container"]["restarts_max"] = json!(limit.filter(|limit| *limit > 0 && restart == "failure"));
-    (spec["container"]["restart"], spec["autostart"]) = (json!(restart), json!(restart == "always"));
+    // Without autostart, a system keeps its power intent over a reboot, which is what `unless-stopped` means.
+    let autostart = matches!(text.as_deref(), Some("always" | "any"));
+    (spec["container"]["restart"], spec["autostart"]) = (json!(restart), json!(autostart));
 }
 
 /// Returns the size of the log, if the file limits it.

@@ -278,6 +278,21 @@ mod tests {
     }
 
     #[test]
+    fn a_service_with_unless_stopped_keeps_its_power_state_over_a_reboot() {
+        let up = |restart: &str, earlier: Option<&Translation>| {
+            shop(&json!({ "web": { "image": "a", "restart": restart } }), &json!({}), earlier)
+        };
+        assert_eq!(spec(&up("always", None), "shop-web")["autostart"], true);
+        let mut stored = up("unless-stopped", Some(&up("unless-stopped", None)));
+        let web = spec(&stored, "shop-web").clone();
+        assert_eq!((&web["autostart"], &web["container"]["restart"]), (&json!(false), &json!("always")));
+
+        stored.objects.insert((Kind::System, stack_name("shop-web")), with(&web, &json!({ "autostart": true })));
+        let again = up("unless-stopped", Some(&stored));
+        assert_eq!(spec(&again, "shop-web"), &web, "a stored service loses only autostart");
+    }
+
+    #[test]
     fn a_stack_is_read_although_its_secrets_are_concealed() {
         let mut spec = json!({ "host": "n2", "config": "{}", "source": "{}" });
         acp_wire_model::resource::conceal(Kind::Stack, &mut spec);
