@@ -241,6 +241,9 @@ fn complaints_of(kind: Kind, slot: &Slot) -> Vec<Complaint> {
     complaints.map(|one| Complaint { since_ms: one.since_ms.filter(|_| !is_running), ..one }).collect()
 }
 
+/// Value of `problem_field` for a system whose disks do not match its spec.
+const DISKS_FIELD: &str = "disks";
+
 fn complaint(slot: &Slot, text: String, mend: RemedyKind) -> Option<Complaint> {
     let (service, node) = slot.reporter.split_once('@')?;
     Some(Complaint {
@@ -251,7 +254,8 @@ fn complaint(slot: &Slot, text: String, mend: RemedyKind) -> Option<Complaint> {
         text: text.replace("acpctl service ", &format!("acpctl --node {node} service ")),
         // `since_ms` is the time since which the service is ready, which says nothing about the deficiency.
         since_ms: slot.data["since_ms"].as_u64().filter(|_| !matches!(mend, RemedyKind::Lack | RemedyKind::Repeated)),
-        about: slot.data["problem_field"].as_str().map(str::to_owned),
+        // The field leads to an offer to undo its last change, but a disk cannot shrink.
+        about: slot.data["problem_field"].as_str().filter(|field| *field != DISKS_FIELD).map(str::to_owned),
         mend,
     })
 }
@@ -273,7 +277,9 @@ fn of_system(status: &SystemStatus) -> Option<(String, RemedyKind)> {
         };
         return Some((status.reason.clone(), mend));
     }
-    (!status.problem.is_empty()).then(|| (status.problem.clone(), RemedyKind::Unknown))
+    // A failure of the disks that is older than the last change is only in the reason.
+    let text = if status.problem_field.as_deref() == Some(DISKS_FIELD) { &status.reason } else { &status.problem };
+    (!text.is_empty()).then(|| (text.clone(), RemedyKind::Unknown))
 }
 
 /// Returns whether the program of a container has just ended with status 0.
@@ -405,4 +411,21 @@ fn ties_of<K: Resource>(object: &Object) -> SpecReferences {
         _other => None,
     });
     SpecReferences { home, nodes, needs, volumes: volumes.collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lasting_failure_of_the_disks_is_a_complaint_of_a_stopped_system() {
+        let complaint_with = |field: &str| {
+            let status = serde_json::json!({
+                "state": "stopped", "intent": "off", "reason": "why", "problem_field": field, "node": "n1", "since_ms": 1,
+            });
+            of_system(&serde_json::from_value(status).expect("a status")).map(|(text, _remedy)| text)
+        };
+        assert_eq!(complaint_with("disks").as_deref(), Some("why"));
+        assert_eq!(complaint_with("memory_bytes"), None);
+    }
 }

@@ -132,13 +132,15 @@ fn headline(system: &Object, spec: &SystemSpec, view: &Value, now_ms: u64) -> St
     let state = status["phase"].as_str().or(status["state"].as_str()).unwrap_or("unknown");
     let reason =
         ["reason", "problem"].into_iter().find_map(|field| status[field].as_str().filter(|text| !text.is_empty()));
+    let field = system.status_as::<SystemStatus>().and_then(|status| status.problem_field);
+    let has_problem = status["problem"] != "" || field.as_deref() == Some("disks");
     let problem = match (view["age_ms"].as_u64(), reason) {
         (None, _) => format!("Problem    {node} has not reported it; see: acpctl health\n"),
         (Some(old @ STALE_MS..), _) => {
             format!("Problem    {node} has not reported it for {}; see: acpctl health\n", age(old))
         }
         (_, Some(reason))
-            if (status["intent"] == "off" || state == "preparing") && state != "failed" && status["problem"] == "" =>
+            if (status["intent"] == "off" || state == "preparing") && state != "failed" && !has_problem =>
         {
             format!("Reason     {reason}\n")
         }

@@ -4,6 +4,7 @@
 
 use acp_base::{ByteSize, Failure, Retry, Uid};
 use acp_core_system::{Step, work::Work};
+use acp_wire_model::system::SystemSpec;
 
 use super::{Message, Owner, work::Cancel};
 use crate::{
@@ -20,6 +21,8 @@ pub(crate) struct Disks {
     found: Vec<String>,
     /// Reason why the disks do not match the spec.
     problem: Option<Failure>,
+    /// Whether that failure is older than the last change of the spec, which has left the disks as they were.
+    is_inherited: bool,
     /// Progress of fetching an image for the disks.
     coming: String,
     /// Steps that wait for the disks.
@@ -30,6 +33,11 @@ impl Disks {
     /// Explains why the disks do not match the spec; empty if they do.
     pub(crate) fn problem(&self) -> &str {
         self.problem.as_ref().map_or(&self.coming, |failure| &failure.message)
+    }
+
+    /// Returns whether the problem is a failure that the last change of the spec has not caused.
+    pub(super) const fn has_inherited_problem(&self) -> bool {
+        self.is_inherited && self.have_problem()
     }
 
     /// Returns whether the disks do not match the spec because of a failure.
@@ -44,6 +52,14 @@ impl Disks {
 }
 
 impl Entry {
+    /// Notes which failures a new version of the spec only inherits. They do not make that change fail.
+    pub(super) fn inherit_problems(&mut self, new: &SystemSpec) {
+        let has_same_disks = new.disks == self.spec.disks;
+        let has_same_limits = new.cpus == self.spec.cpus && new.memory_bytes == self.spec.memory_bytes;
+        self.disks.is_inherited = has_same_disks && self.disks.have_problem();
+        self.plugging.inherit_problem(if new.is_container() { has_same_limits } else { has_same_disks });
+    }
+
     /// Returns whether the disks are being created, or could not be created.
     pub(super) fn has_unmade_disks(&self) -> bool {
         self.is_active(Work::Disks) || self.disks.have_problem()
@@ -185,11 +201,15 @@ impl Owner {
         if let Err(failure) = &result {
             tracing::warn!(system = %entry.name, %failure, "the disks of a system do not match its spec");
         }
-        let is_done = result.as_ref().err().is_none_or(|failure| failure.retry == Retry::Never);
+        entry.disks.is_inherited &= result.is_err();
+        let is_done =
+            entry.disks.is_inherited || result.as_ref().err().is_none_or(|failure| failure.retry == Retry::Never);
         entry.disks.problem = result.as_ref().err().cloned();
+        // The limits of a container do not depend on its disks.
+        let can_plug = result.is_ok() || (entry.disks.is_inherited && entry.spec.is_container());
         // If the system runs, the changes are hot-plugged, and this version of the spec is complete after that.
         if is_done
-            && !(result.is_ok() && self.plug(uid, true))
+            && !(can_plug && self.plug(uid, true))
             && let Some(entry) = self.entries.get_mut(&uid)
         {
             entry.observed = entry.version;

@@ -40,12 +40,22 @@ pub(crate) struct HotplugState {
     failures: u32,
     /// Reason why a change failed; empty if only the guest has to respond.
     problem: String,
-    /// Whether that reason is only a missing USB device that the last change did not ask for.
+    /// Whether that reason concerns something that the last change did not ask for, such as a missing USB device.
     is_unrelated: bool,
+    /// Origin of a change of the disks, or of a container's limits, that has failed.
+    failed_change: FailedChange,
     /// Last version of the spec that changed the USB devices of the running guest.
     usb_version: u64,
     /// Receives the result of a test of the virtio driver, with which the next hot-plug begins.
     probe: Option<ProbeReply>,
+}
+
+/// Version of the spec that has asked for a failed change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum FailedChange {
+    #[default]
+    Current,
+    Earlier,
 }
 
 /// Receives whether a guest has a virtio driver.
@@ -66,6 +76,15 @@ impl HotplugState {
     /// Records why a change has failed. It is repeated later.
     pub(super) fn fail(&mut self, problem: String) {
         (self.problem, self.retry_at) = (problem, Some(Instant::now() + RETRY_PAUSE));
+        self.is_unrelated = self.failed_change == FailedChange::Earlier;
+    }
+
+    /// Notes a new version of the spec. `is_untouched`: it changes neither the disks of a virtual machine nor the limits
+    /// of a container.
+    pub(super) fn inherit_problem(&mut self, is_untouched: bool) {
+        let is_inherited = is_untouched && !self.problem.is_empty();
+        self.failed_change = if is_inherited { FailedChange::Earlier } else { FailedChange::Current };
+        self.is_unrelated |= is_inherited;
     }
 
     /// Explains why a change failed; empty if there is no problem.
@@ -193,6 +212,7 @@ impl Owner {
                 }
                 entry.plugging.is_unrelated = plugged.failure.is_none() && entry.plugging.usb_version != version;
                 entry.record_additions(&plugged.additions);
+                entry.plugging.is_unrelated |= entry.lacks_only_earlier_disks(&plugged);
                 if is_current {
                     entry.record_changes(&plugged);
                     self.save_now(uid);
@@ -245,6 +265,35 @@ impl Entry {
     /// Returns the spec of the running guest with the memory that it is about to get.
     pub(super) fn grown_run(&self) -> SystemSpec {
         SystemSpec { memory_bytes: self.spec.memory_bytes, ..self.run().clone() }
+    }
+
+    /// Lists the fields among `cpus` and `memory` whose increase can be hot-plugged, and that the guest lacks.
+    fn pending_growth(&self) -> Vec<&'static str> {
+        let (run, spec) = (self.run(), &self.spec);
+        let fields = [("cpus", spec.cpus.get() > run.cpus.get()), ("memory", spec.memory_bytes > run.memory_bytes)];
+        fields.into_iter().filter(|(_field, grows)| *grows && run.vm.hotplug).map(|(field, _grows)| field).collect()
+    }
+
+    /// Lists the changes that take effect with the next start. A paused virtual machine gets the others when it resumes.
+    pub(super) fn pending_start(&self, state: SystemState) -> Vec<String> {
+        match state {
+            SystemState::Paused if !self.spec.is_container() => {
+                let growth = self.pending_growth();
+                self.fixed().into_iter().filter(|field| !growth.contains(&field.as_str())).collect()
+            }
+            SystemState::Running | SystemState::Paused => self.pending(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns whether a hot-plug has made all changes, except for those of disks that had failed before.
+    fn lacks_only_earlier_disks(&self, plugged: &HotplugResult) -> bool {
+        let is_of_disk =
+            |change: &Change| matches!(change, Change::PlugDisk(_) | Change::GrowDisk(_) | Change::TakeDisk(_));
+        self.plugging.failed_change == FailedChange::Earlier
+            && !plugged.left.is_empty()
+            && plugged.left.iter().all(is_of_disk)
+            && self.pending_growth().is_empty()
     }
 
     /// Returns the memory limit that QEMU needs for its present and its new disks together.

@@ -64,6 +64,9 @@ impl Owner {
         if !is_new_spec && !is_new_state && entry.version == version {
             return;
         }
+        if entry.version != version {
+            entry.inherit_problems(&spec);
+        }
         entry.version = version;
         if is_new_spec {
             tracing::info!(system = %name, "the spec has changed");

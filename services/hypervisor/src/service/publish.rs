@@ -126,9 +126,11 @@ impl Owner {
             false => in_terms_of(entry, &reason(report, &entry.lease.borrow().reason)),
         };
         let ungrown_disks = if runs { entry.guest.ungrown_disks.clone() } else { Vec::new() };
-        let ungrown = ungrown_disks.first().map(|disk| not_grown(&entry.name, disk));
-        let problem = match entry.disks.problem() {
-            "" if let Some(ungrown) = &ungrown => ungrown,
+        // Clients take `problem` as the result of the last change. A failure with an earlier cause is only the reason.
+        let is_inherited = entry.disks.has_inherited_problem();
+        let is_about_disks = is_inherited && (is_stopped || reason.is_empty());
+        let disk_problem = if is_inherited { "" } else { entry.disks.problem() };
+        let problem = match disk_problem {
             "" if entry.spec.is_restoring() && report.state == SystemState::Stopped => {
                 "its disks are not completely restored: start it to continue the restore"
             }
@@ -144,27 +146,31 @@ impl Owner {
             let has_io_thread = identity::has_io_thread(&self.store.memory(uid))?;
             Some(data_path::describe(run, has_io_thread, crate::host::has_vhost_net(accelerator)))
         });
+        let lacked_memory = if runs { entry.guest.oom_kills > 0 } else { report.exit == Some(ExitReason::OutOfMemory) };
         let status = SystemStatus {
             data_path,
             state: if is_new { SystemState::Creating } else { report.state },
             phase: phase_of(entry, report),
             intent: report.intent,
-            problem_field: (if runs {
-                entry.guest.oom_kills > 0
-            } else {
-                report.exit == Some(ExitReason::OutOfMemory)
-            })
-            .then(|| "memory_bytes".to_owned()),
+            problem_field: match (is_about_disks, lacked_memory) {
+                (true, _) => Some("disks".to_owned()),
+                (false, true) => Some("memory_bytes".to_owned()),
+                (false, false) => None,
+            },
             reason: match reason.is_empty() {
+                _ if is_about_disks => entry.disks.problem().to_owned(),
+                true if let Some(disk) = ungrown_disks.first().filter(|_| problem.is_empty()) => {
+                    not_grown(&entry.name, disk)
+                }
+                true if problem.is_empty() && !entry.plugging.reason().is_empty() => entry.plugging.reason().to_owned(),
                 // For a virtual machine, this text is about QEMU and can be about a state that lasts only moments.
                 true if problem.is_empty() && runs && spec.is_container() => entry.guest.said.clone(),
-                true if problem.is_empty() => entry.plugging.reason().to_owned(),
                 true => problem.to_owned(),
                 false => reason,
             },
             observed: entry.observed_version(),
             problem: problem.to_owned(),
-            pending: if runs { entry.pending() } else { Vec::new() },
+            pending: entry.pending_start(report.state),
             cpus_now: (runs && run.cpus != spec.cpus).then_some(run.cpus.get()),
             memory_now_bytes: (runs && run.memory_bytes != spec.memory_bytes).then_some(run.memory_bytes),
             ungrown_disks,

@@ -2,8 +2,8 @@
 
 use acp_base::{ByteSize, Change, Failure};
 use acp_wire_api::hypervisor::{
-    DeleteSystem, DeleteSystemRequest, PauseSystem, RevertSystem, RevertSystemRequest, StartSystem, StopSystem,
-    SystemRequest, TakeSnapshot, TakeSnapshotRequest,
+    DeleteSystem, DeleteSystemRequest, PauseSystem, ResumeSystem, RevertSystem, RevertSystemRequest, StartSystem,
+    StopSystem, SystemRequest, TakeSnapshot, TakeSnapshotRequest,
 };
 use acp_wire_model::{
     Kind,
@@ -66,16 +66,58 @@ async fn a_boot_disk_is_new_until_the_system_starts_from_it() {
 }
 
 #[tokio::test]
-async fn a_disk_that_has_not_grown_is_a_problem_with_its_real_size() {
+async fn a_disk_that_has_not_grown_is_reported_with_its_real_size_and_fails_no_change() {
     let node = Node::start().await;
     let uid = node.create().await;
     node.act::<StartSystem>().await.expect("it starts");
     let ungrown = json!([{"name": "root", "size_bytes": 32 << 20, "reason": "resize2fs: Permission denied"}]);
     let ungrown = serde_json::from_value(ungrown).expect("a list of disks");
     node.world.lock().machines[&uid.simple()].send_modify(|status| status.ungrown_disks = ungrown);
-    let status = node.wait_for_status(uid, |status| !status.problem.is_empty()).await;
-    assert!(status.problem.starts_with("disk root still has 32MiB"), "{}", status.problem);
-    assert_eq!((status.reason, status.ungrown_disks.len()), (status.problem, 1));
+    let status = node.wait_for_status(uid, |status| !status.ungrown_disks.is_empty()).await;
+    assert!(status.reason.starts_with("disk root still has 32MiB"), "{}", status.reason);
+    assert_eq!((status.problem.as_str(), status.ungrown_disks.len()), ("", 1));
+}
+
+#[tokio::test]
+async fn a_failed_growth_fails_only_changes_of_the_disks() {
+    for is_running in [false, true] {
+        let node = Node::start().await;
+        let uid = node.create().await;
+        if is_running {
+            node.act::<StartSystem>().await.expect("it starts");
+        }
+        for label in ["ExpandVolume", "Apply block_resize"] {
+            node.world.fail(label, Failure::precondition("it cannot grow"));
+        }
+        for size in [128 << 20, 256 << 20] {
+            node.change(uid, |spec| spec["disks"]["root"]["size_bytes"] = json!(size));
+            let status = node.wait_for_spec_and(uid, |status| !status.problem.is_empty()).await;
+            assert!(status.problem.contains("it cannot grow"), "{status:?}");
+
+            node.change(uid, |spec| spec["start_order"] = json!(size >> 22));
+            let status = node.wait_for_spec(uid).await;
+            assert!(status.problem.is_empty() && status.reason.contains("it cannot grow"), "{status:?}");
+            assert!(is_running || status.problem_field.as_deref() == Some("disks"), "{status:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_paused_machine_needs_no_restart_for_a_new_disk() {
+    let node = Node::start().await;
+    let uid = node.create().await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.begin::<PauseSystem>().await.expect("it runs");
+    node.wait_for_state(uid, SystemState::Paused).await;
+    node.change(uid, |spec| {
+        spec["disks"]["data"] = json!({"slot": 2, "pool": "default", "volume": "demo-data", "size_bytes": 1 << 20});
+        spec["cpus"] = json!(2);
+    });
+    assert_eq!(node.wait_for_spec(uid).await.pending, ["cpus"]);
+
+    node.begin::<ResumeSystem>().await.expect("it is paused");
+    node.wait("the disk to be plugged in", |node| node.world.was_called("Apply device_add")).await;
+    node.wait_for_status(uid, |status| status.state == SystemState::Running && status.pending == ["cpus"]).await;
 }
 
 #[tokio::test]

@@ -188,14 +188,11 @@ impl<'a> Observer<'a> {
         ensure!(is_at_rest && status.job.is_none() && status.observed == object.version, "{}: {status:?}", object.name);
         let processes = self.processes.entry(object.uid).or_default();
         processes.extend(status.pid);
-        // A paused machine gets its disks when it resumes, and needs no start for that.
-        let waits_for_resume = status.state == SystemState::Paused && object.spec["type"] != "container";
-        let pending = status.pending.into_iter().filter(|change| !(waits_for_resume && change.starts_with("disk ")));
         Ok(System {
             spec: comparable(&object.name, &object.spec),
             state: status.state,
             starts: processes.len(),
-            pending: pending.collect(),
+            pending: status.pending.into_iter().collect(),
             is_protected: object.runtime.protected,
             snapshots,
         })
