@@ -78,7 +78,7 @@ pub(crate) fn release(options: &Release) -> Result<()> {
     if is_tagged {
         check_checkout(&workspace(), VERSION)?;
         test::check_budgets()?;
-        test::check_all_have_passed()?;
+        test::check_all_have_run()?;
     }
     if !options.debug && options.version.is_none() {
         check_unreleased(&workspace(), VERSION)?;

@@ -111,11 +111,11 @@ pub(crate) fn check_budgets() -> Result<()> {
     budget::check(&[Tier::Gate, Tier::All, Tier::Long], &Record::load()?, &LongTests::load()?)
 }
 
-/// Fails unless every test of every tier has a recorded pass. Builds the tests to list them.
-pub(crate) fn check_all_have_passed() -> Result<()> {
+/// Fails unless every test of every tier has a recorded result. Builds the tests to list them.
+pub(crate) fn check_all_have_run() -> Result<()> {
     crate::check::build()?;
     let names = with_other_kinds(nextest::Nextest::ensure(&Test::default())?.names()?)?;
-    Record::load()?.check_all_have_passed(&names)
+    Record::load()?.check_all_have_run(&names)
 }
 
 /// Adds the names of all tests that are no test functions.

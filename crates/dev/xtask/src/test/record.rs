@@ -134,13 +134,12 @@ impl Record {
         self.0.insert(name.to_owned(), entry);
     }
 
-    /// Fails unless each of these tests has passed at some time. A test that was only skipped has not.
-    pub(super) fn check_all_have_passed(&self, names: &[String]) -> Result<()> {
-        let lacks_pass = |name: &&str| self.get(name).is_none_or(|entry| entry.last_pass == NEVER);
-        let missing: Vec<&str> = names.iter().map(String::as_str).filter(lacks_pass).collect();
+    /// Fails unless each of these tests has a result. A skipped one has, because no machine may have what it needs.
+    pub(super) fn check_all_have_run(&self, names: &[String]) -> Result<()> {
+        let missing: Vec<&str> = names.iter().map(String::as_str).filter(|name| self.get(name).is_none()).collect();
         ensure!(
             missing.is_empty(),
-            "{RECORD} has no pass of these tests: {}; run `cargo xtask test` with --all and --long, and commit that file",
+            "{RECORD} has no result of these tests: {}; run `cargo xtask test` with --all and --long, and commit that file",
             missing.join(", ")
         );
         Ok(())
@@ -204,15 +203,15 @@ mod tests {
     }
 
     #[test]
-    fn a_test_that_has_never_run_or_was_only_skipped_has_no_pass() {
+    fn a_test_that_has_never_run_is_named() {
         let mut record = Record::default();
         let run = Run { commit: "c", date: "day", was_busy: false };
         record.set("a passed", &run, Outcome::Pass, Duration::ZERO);
         record.set("a skipped", &run, Outcome::Skipped, Duration::ZERO);
         let names = ["a passed", "a skipped", "journey new"].map(String::from);
-        record.check_all_have_passed(&names[..1]).unwrap();
-        let error = record.check_all_have_passed(&names).unwrap_err().to_string();
-        assert!(error.contains("tests: a skipped, journey new;"), "{error}");
+        record.check_all_have_run(&names[..2]).unwrap();
+        let error = record.check_all_have_run(&names).unwrap_err().to_string();
+        assert!(error.contains("tests: journey new;"), "{error}");
     }
 
     #[test]
