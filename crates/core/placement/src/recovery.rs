@@ -6,7 +6,11 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use acp_base::Name;
 use acp_wire_api::cluster::{RecoveredSystem, RecoverySource};
-use acp_wire_model::{Kind, entry::NodeVerdict};
+use acp_wire_model::{
+    Kind,
+    entry::NodeVerdict,
+    system::{Restart, SystemSpec},
+};
 
 use crate::{System, View, rank, refusals};
 
@@ -19,6 +23,15 @@ pub struct SystemCopy {
     pub nodes: Vec<Name>,
     /// Whether the system ran when the copy was made.
     pub was_running: bool,
+}
+
+impl SystemCopy {
+    /// Returns whether the system should start from this copy if its last state is unknown. A replica does not record
+    /// whether the system ran, so a container starts if its program is meant to run all the time.
+    fn suggests_start(&self, spec: &SystemSpec) -> bool {
+        let is_replica = self.source.repository.is_none();
+        self.was_running || (is_replica && spec.container.restart == Some(Restart::Always))
+    }
 }
 
 /// Plans the recovery of the systems in `copies`, in their start order. With `only`, all go to that node. `lost` has the
@@ -51,7 +64,8 @@ pub fn recover(
         view.take(&system.name);
         // After a restart of the whole site, nobody knows what the lost node ran.
         let own = &copies[&system.name];
-        let was_running = own.iter().max_by_key(|copy| copy.source.taken_ms).is_some_and(|copy| copy.was_running);
+        let newest = own.iter().max_by_key(|copy| copy.source.taken_ms);
+        let was_running = newest.is_some_and(|copy| copy.suggests_start(&system.spec));
         let networks =
             system.spec.nics.0.values().filter(|nic| !nic.aliases.is_empty()).filter_map(|nic| nic.network.as_ref());
         let shares = system
@@ -125,7 +139,7 @@ mod tests {
 
     use acp_base::ByteSize;
     use acp_core_system::command_line::Accelerator;
-    use acp_wire_model::system::{DiskSpec, SystemSpec};
+    use acp_wire_model::system::DiskSpec;
 
     use super::*;
     use crate::{Host, Node, Prerequisite};
@@ -191,6 +205,20 @@ mod tests {
     fn a_share_that_only_the_lost_node_had_follows_its_system() {
         assert_eq!(recovered_with_share(true, &[(1, "n2")], None, &["n1"]), "n2 1 true");
         assert!(recovered_with_share(true, &[(1, "n2")], None, &["n1", "n3"]).contains("n2 has no share uploads"));
+    }
+
+    #[test]
+    fn a_permanent_service_starts_from_a_replica_but_not_from_a_backup_of_its_stopped_state() {
+        let copy = |repository: Option<&str>| SystemCopy {
+            source: RecoverySource { repository: repository.map(name), restore_point: None, taken_ms: 1 },
+            nodes: Vec::new(),
+            was_running: false,
+        };
+        let mut spec = SystemSpec::on(name("n1"));
+        assert!(!copy(None).suggests_start(&spec));
+        spec.container.restart = Some(Restart::Always);
+        assert!(copy(None).suggests_start(&spec));
+        assert!(!copy(Some("nas")).suggests_start(&spec));
     }
 
     #[test]
