@@ -9,6 +9,7 @@ mod facts;
 mod model;
 mod plans;
 mod rows;
+mod spec;
 mod subject;
 
 use std::time::Instant;

@@ -13,7 +13,7 @@ use crate::calls::spec_of;
 use acp_base::WallTime;
 use acp_wire_api::cluster::RecoveryPlan;
 use acp_wire_model::{
-    image::is_downloadable,
+    image::{ImageSpec, is_downloadable},
     object::Slot,
     repository::{BackupKind, NO_BACKUP},
     system::SystemSpec,
@@ -64,11 +64,18 @@ const ATTEMPTS_MAX: usize = 5;
 pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Result<Procedure, Failure> {
     let RecoverNodeRequest { name: node, systems: filter, on, no_start } = request;
     let selectors = filter.as_deref().map(|filter| conditions(Kind::System, filter)).transpose()?;
-    let mut systems = acp.objects().list(Kind::System, selectors.unwrap_or_default()).await?;
-    let is_paired = |system: &&Object| [&system.spec["node"], &system.spec["partner"]].contains(&&node.as_str().into());
-    let mirrored: Vec<Object> =
-        systems.iter().filter(|system| system.runtime.mirror.is_some()).filter(is_paired).cloned().collect();
-    systems.retain(|system| system.spec["node"] == node.as_str());
+    let (mut systems, mut mirrored, mut floating) = (Vec::new(), Vec::new(), Vec::new());
+    for system in acp.objects().list(Kind::System, selectors.unwrap_or_default()).await? {
+        let spec = spec_of(&system)?;
+        let has_mirror = system.runtime.mirror.is_some();
+        if has_mirror && (spec.node == node || spec.partner.as_ref() == Some(&node)) {
+            mirrored.push(system.clone());
+        }
+        if spec.node == node {
+            floating.extend((spec.floating && !has_mirror).then(|| system.name.clone()));
+            systems.push(system);
+        }
+    }
     let (has_target, is_whole) = (on.is_some(), filter.is_none());
     let mut found = find_copies(&acp, vec![node.clone()], &systems, on.clone()).await?;
     if !acp.nodes().offline().await.contains(&node) {
@@ -104,9 +111,8 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
     plan.warnings.extend(
         (!status.degraded.is_empty()).then(|| format!("there is no quorum, so {} becomes the only voter", status.node)),
     );
-    let floating = systems.iter().filter(|system| system.spec["floating"] == true && system.runtime.mirror.is_none());
     plan.warnings.extend(
-        floating.map(|one| format!("{} is floating, and fails over by itself; see: acpctl ha status", one.name)),
+        floating.iter().map(|name| format!("{name} is floating, and fails over by itself; see: acpctl ha status")),
     );
     steps.extend((!steps.is_empty()).then(|| {
         Step::FinishRecovery(format!("to continue with those that are still on {node}: acpctl recover node {node}"))
@@ -222,7 +228,8 @@ async fn sources(
         let is_online = |slot: &Slot| slot.node().is_some_and(|node| offline.iter().all(|one| one.as_str() != node));
         if !image.slots.iter().any(|slot| slot.data["present"] == true && is_online(slot)) {
             let source = copies.of(&target, BackupKind::Image, &name).await?.into_iter().next();
-            if source.is_none() && spec.is_container() && !image.spec["source"].as_str().is_some_and(is_downloadable) {
+            let can_download = image.spec_as::<ImageSpec>().is_ok_and(|image| is_downloadable(&image.source));
+            if source.is_none() && spec.is_container() && !can_download {
                 let command = format!("acpctl --node {target} image import {name} FILE");
                 return Err(Failure::precondition(format!(
                     "image {name} is lost; import the same file again: {command}"
@@ -327,7 +334,7 @@ impl Recovery {
     pub(crate) async fn clean_up(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         shares::revoke(calls).await?;
         match optional(calls.acp.objects().get_consistent(Kind::System, &self.system.to_string()).await)? {
-            Some(system) if system.spec["node"] != self.lost.as_str() => self.leave_shares(calls, &system).await,
+            Some(system) if spec_of(&system)?.node != self.lost => self.leave_shares(calls, &system).await,
             _ => Ok(()),
         }
     }
@@ -352,8 +359,8 @@ impl Recovery {
         }
         for source in &self.data {
             let system = calls.acp.objects().get_consistent(Kind::System, &self.system.to_string()).await?;
-            let attached = &system.spec["shares"][source.name.as_str()];
-            if source.kind == BackupKind::Share && attached.is_null() {
+            let attached = spec_of(&system)?.shares.0.remove(&source.name);
+            if source.kind == BackupKind::Share && attached.is_none() {
                 continue;
             }
             if let Some(other) = source.restore(calls, target, &self.lost).await? {
@@ -377,7 +384,7 @@ impl Recovery {
     async fn attempt(&self, calls: &StepCalls<'_>, target: &Name) -> Result<(), Failure> {
         let read = async || calls.acp.objects().get_consistent(Kind::System, &self.system.to_string()).await;
         let mut system = read().await?;
-        if system.spec["node"] == self.lost.as_str() {
+        if spec_of(&system)?.node == self.lost {
             // In a new epoch, the hub needs a moment to find out.
             if !self.backups.is_empty() && !calls.acp.nodes().offline().await.contains(&self.lost) {
                 return Err(Failure::unavailable(format!("node {} is not known to be offline", self.lost)));

@@ -20,6 +20,7 @@ use acp_wire_model::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
+use super::spec::PlannedSpec;
 use crate::fixtures::world::{LIMIT, World};
 
 /// Byte that tells from which moment the data of a volume is. A new volume has 0.
@@ -51,7 +52,7 @@ pub(super) struct Facts {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct System {
     /// See [`comparable`].
-    pub(super) spec: Value,
+    pub(super) spec: PlannedSpec,
     pub(super) state: SystemState,
     /// Number of processes in which the guest was seen.
     pub(super) starts: usize,
@@ -73,23 +74,13 @@ pub(super) fn find_system(world: &World, name: &str) -> Result<Option<Object>> {
 
 /// Returns the `POOL/VOLUME` of each disk that has a volume.
 pub(super) fn volumes_of(spec: &Value) -> BTreeMap<String, String> {
-    let disks = spec["disks"].as_object().into_iter().flatten();
-    let place = |disk: &Value| Some(format!("{}/{}", disk["pool"].as_str()?, disk["volume"].as_str()?));
-    disks.filter_map(|(name, disk)| Some((name.clone(), place(disk)?))).collect()
+    PlannedSpec::read(spec).volumes()
 }
 
 /// Returns the part of a spec that a plan predicts. A copy gets its addresses only when it is created.
-pub(super) fn comparable(name: &str, spec: &Value) -> Value {
-    if name != COPY {
-        // Plans conceal the command of a container.
-        let mut spec = spec.clone();
-        spec["container"] = Value::Null;
-        return spec;
-    }
-    let disks = spec["disks"].as_object().into_iter().flatten().filter(|(_name, disk)| disk["volume"].is_string());
-    let disks = disks.map(|(name, disk)| (name, json!({ "pool": disk["pool"], "volume": disk["volume"] })));
-    let shares: Vec<&String> = spec["shares"].as_object().into_iter().flat_map(|shares| shares.keys()).collect();
-    json!({ "disks": disks.collect::<Value>(), "shares": shares })
+pub(super) fn comparable(name: &str, spec: &Value) -> PlannedSpec {
+    let spec = PlannedSpec::read(spec);
+    if name == COPY { spec.of_copy() } else { spec }
 }
 
 pub(super) struct Observer<'a> {
@@ -270,7 +261,7 @@ fn difference(found: &Facts, expected: &Facts) -> String {
         let systems = facts.systems.iter().flat_map(|(name, system)| {
             let System { spec, state, starts, pending, is_protected, snapshots } = system;
             [
-                format!("{name} has the spec {spec}"),
+                format!("{name} has the spec {spec:?}"),
                 format!("{name} is {state:?} after {starts} starts, pending {pending:?}, protected: {is_protected}"),
                 format!("{name} has the snapshots {snapshots:?}"),
             ]

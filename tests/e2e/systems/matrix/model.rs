@@ -2,17 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use acp_base::Name;
 use acp_wire_api::{
     backup::{DiskAction, PlannedDisk},
     cluster::{ObjectPlan, PlanAction},
 };
-use acp_wire_model::system::SystemState;
+use acp_wire_model::system::{DiskSpec, SystemState};
 use anyhow::{Context as _, Result, bail};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{
     facts::{COPY, Facts, Mark, System, comparable, volumes_of},
     plans::AcceptedPlan,
+    spec::PlannedSpec,
 };
 
 /// Marks by the names of the disks.
@@ -76,7 +78,7 @@ impl Model {
         let name = change.name.as_str();
         let after = change.after.as_ref().unwrap_or(&Value::Null);
         match change.action {
-            PlanAction::Create => self.create_copy(after),
+            PlanAction::Create => self.create_copy(PlannedSpec::read(after)),
             PlanAction::Update | PlanAction::Replace => {
                 let system = self.system(name)?;
                 system.spec = comparable(name, after);
@@ -99,7 +101,7 @@ impl Model {
                 self.facts.recycle_bin.remove(name);
                 self.deleted = self.facts.systems.remove(name).or(self.deleted.take());
                 let system = self.deleted.as_ref().context("there is no such system")?;
-                for volume in volumes_of(&system.spec).values().filter(|_volume| !change.data_loss.is_empty()) {
+                for volume in system.spec.volumes().values().filter(|_volume| !change.data_loss.is_empty()) {
                     self.facts.volumes.remove(volume);
                 }
             }
@@ -108,14 +110,17 @@ impl Model {
     }
 
     /// Adds a clone, whose disks name their snapshot, or an import.
-    fn create_copy(&mut self, spec: &Value) {
-        for (disk, volume) in volumes_of(spec) {
-            let source = spec["disks"][&disk]["snapshot"].as_str().and_then(|frozen| frozen.split_once('@'));
-            let content = source.map_or_else(|| self.archive.clone(), |(_volume, name)| self.content_of(name));
-            self.facts.volumes.insert(volume, content.get(&disk).copied().unwrap_or_default());
+    fn create_copy(&mut self, spec: PlannedSpec) {
+        for (name, disk) in &spec.disks {
+            let Some((pool, volume)) = disk.place() else { continue };
+            let source = disk.snapshot.as_ref().map(|frozen| frozen.snapshot.as_str());
+            let content = source.map_or_else(|| self.archive.clone(), |snapshot| self.content_of(snapshot));
+            self.facts
+                .volumes
+                .insert(format!("{pool}/{volume}"), content.get(name.as_str()).copied().unwrap_or_default());
         }
         let copy = System {
-            spec: comparable(COPY, spec),
+            spec: spec.of_copy(),
             state: SystemState::Stopped,
             starts: 0,
             pending: BTreeSet::new(),
@@ -206,7 +211,7 @@ impl Model {
             }
             ["container", name, "gets", "image", image, "again"]
             | ["container", name, "returns", "from", "image", _, "to", "image", image] => {
-                self.system(name)?.spec["disks"]["root"]["image"] = json!(image);
+                self.system(name)?.spec.disk_mut("root")?.image = Some(image.parse()?);
             }
             ["image", image, "is", "made", "of", ..] => drop(self.facts.images.insert(image.to_owned())),
             // The changes of the plan have this system.
@@ -224,7 +229,7 @@ impl Model {
 
     /// Returns the volumes of the subject by its disks.
     fn volumes(&self) -> BTreeMap<String, String> {
-        self.facts.systems.get(self.subject).map(|system| volumes_of(&system.spec)).unwrap_or_default()
+        self.facts.systems.get(self.subject).map(|system| system.spec.volumes()).unwrap_or_default()
     }
 
     fn content(&self) -> Content {
@@ -262,15 +267,18 @@ impl Model {
     fn restore_copy(&mut self, disks: &[PlannedDisk], warnings: &[String]) -> Result<()> {
         let own = self.volumes();
         let disks: Vec<&PlannedDisk> = disks.iter().filter(|row| own.contains_key(row.disk.as_str())).collect();
-        let mut shares = self.system(self.subject)?.spec["shares"].as_object().cloned().unwrap_or_default();
-        let is_left_out = |share: &String| {
+        let mut shares = self.system(self.subject)?.spec.shares.clone();
+        let is_left_out = |share: &str| {
             warnings.iter().any(|warning| warning.starts_with("the copy lacks") && warning.contains(share))
         };
-        shares.retain(|share, _mount| !own.contains_key(share) && !is_left_out(share));
-        let place = |row: &&PlannedDisk| {
-            (row.disk.to_string(), json!({ "pool": "default", "volume": format!("{COPY}-{}", row.disk) }))
-        };
-        self.create_copy(&json!({ "disks": disks.iter().map(place).collect::<Value>(), "shares": shares }));
+        shares.retain(|share| !own.contains_key(share.as_str()) && !is_left_out(share.as_str()));
+        let mut places = BTreeMap::new();
+        for row in &disks {
+            let volume: Name = format!("{COPY}-{}", row.disk).parse()?;
+            let place = DiskSpec { pool: Some("default".parse()?), volume: Some(volume), ..DiskSpec::default() };
+            places.insert(row.disk.clone(), place);
+        }
+        self.create_copy(PlannedSpec { disks: places, shares, settings: None });
         for row in disks {
             let mark = if row.reason.ends_with("created empty") { 0 } else { self.last_backup[row.disk.as_str()] };
             self.facts.volumes.insert(format!("default/{COPY}-{}", row.disk), mark);
@@ -281,7 +289,7 @@ impl Model {
     fn move_disk(&mut self, name: &str, disk: &str, pool: &str) -> Result<()> {
         let from = self.volumes().remove(disk).context("there is no such disk")?;
         let mark = self.facts.volumes.remove(&from).context("there is no such volume")?;
-        self.system(name)?.spec["disks"][disk]["pool"] = json!(pool);
+        self.system(name)?.spec.disk_mut(disk)?.pool = Some(pool.parse()?);
         self.facts.volumes.insert(self.volumes()[disk].clone(), mark);
         Ok(())
     }

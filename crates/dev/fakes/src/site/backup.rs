@@ -15,14 +15,15 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
-    notes::NOTES,
+    notes::{NOTES, Notes},
     repository::{BackupKind, MUST_EXIST},
+    system::SystemSpec,
 };
 use serde_json::{Value, json};
 
 use super::{
     Call, Data, Site,
-    cluster::spec_of,
+    cluster::{share_spec_of, spec_of},
     storage::{Origin, Volume, VolumeId, disks_of},
 };
 use crate::name;
@@ -42,7 +43,9 @@ pub(super) struct Backup {
     pub(super) of: Uid,
     node: Name,
     taken_ms: u64,
-    spec: Value,
+    /// Absent unless it is the backup of a system.
+    spec: Option<SystemSpec>,
+    notes: Notes,
     image: Option<Uid>,
     snapshot: Option<Name>,
     was_running: bool,
@@ -139,7 +142,8 @@ impl Site {
         };
         let backup = Backup {
             parts: disks_of(spec).map(|(disk, id)| (disk.clone(), volumes[&id].clone())).collect(),
-            spec: Value::clone(&system.value),
+            spec: Some(spec.clone()),
+            notes: Notes::of(&system.value),
             image: self.container_image(spec)?.map(|image| image.uid),
             snapshot,
             was_running: self.guests[&system.uid].running.is_some(),
@@ -173,7 +177,8 @@ impl Site {
             of,
             node: node.clone(),
             taken_ms: self.next_ms(),
-            spec: Value::Null,
+            spec: None,
+            notes: Notes::default(),
             image: None,
             snapshot: None,
             was_running: false,
@@ -215,11 +220,13 @@ impl Site {
     }
 
     fn restore_copy(&mut self, backup: &Backup, copy: &Name, request: &RestoreBackupRequest) -> Result<(), Failure> {
-        let mut spec = backup.spec.clone();
-        spec["nics"] = json!({});
-        for disk in backup.parts.keys() {
-            spec["disks"][disk.as_str()]["volume"] = json!(format!("{copy}-{disk}"));
+        let mut spec = backup.spec.clone().expect("the backup of a system");
+        spec.nics.0.clear();
+        for (called, disk) in spec.disks.0.iter_mut().filter(|(called, _disk)| backup.parts.contains_key(*called)) {
+            disk.volume = Some(name(&format!("{copy}-{called}")));
         }
+        let mut spec = json!(spec);
+        acp_wire_model::merge(&mut spec, &json!({ NOTES: backup.notes }));
         self.create(CreateRequest::new(Kind::System, copy.clone(), request.uid, spec))?;
         let copy = self.find(Kind::System, copy)?;
         self.put_disks(&copy, &spec_of(&copy).node, &backup.parts);
@@ -263,7 +270,7 @@ impl Site {
             Some(_) | None => {}
         }
         self.directories.insert(directory, backup.files());
-        if share.value[NOTES]["tags"][MUST_EXIST].is_null() {
+        if !Notes::of(&share.value).tags.0.contains_key(&name(MUST_EXIST)) {
             return Ok(());
         }
         self.patch(&share, json!({ NOTES: { "tags": { MUST_EXIST: null } } }))
@@ -281,5 +288,5 @@ impl Site {
 
 /// Returns the place of the files that a node has in a share.
 pub(super) fn directory(node: &Name, share: &Record) -> (Name, String) {
-    (node.clone(), share.value["path"].as_str().unwrap_or(share.name.as_str()).to_owned())
+    (node.clone(), share_spec_of(share).path.clone().unwrap_or_else(|| share.name.to_string()))
 }

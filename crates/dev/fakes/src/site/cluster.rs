@@ -17,6 +17,7 @@ use acp_wire_model::{
     Kind,
     deletion::DeletionChange,
     entry::{Action, Entry, FEATURE_LEVEL},
+    share::ShareSpec,
     system::SystemSpec,
 };
 use serde_json::{Value, json};
@@ -204,4 +205,10 @@ pub(super) fn as_system(record: &Record) -> Option<&SystemSpec> {
 /// Returns the spec of a system.
 pub(super) fn spec_of(system: &Record) -> &SystemSpec {
     as_system(system).expect("the record of a system")
+}
+
+/// Returns the spec of a share.
+pub(super) fn share_spec_of(share: &Record) -> &ShareSpec {
+    let Spec::Share(spec) = &share.spec else { panic!("{} is no share", share.name) };
+    spec
 }

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use acp_base::Name;
 use acp_core_cdb::Record;
 use acp_wire_api::hypervisor::BEFORE_REVERT;
-use acp_wire_model::{Kind, notes::NOTES, system::SystemState};
-use serde_json::Value;
+use acp_wire_model::{Kind, notes::Notes, system::SystemState};
 
-use super::{Data, Site, cluster::spec_of};
+use super::{
+    Data, Site,
+    cluster::{share_spec_of, spec_of},
+};
 
 /// Subjects such as `volume n1/db-data`, each with its state.
 pub type Facts = BTreeMap<String, String>;
@@ -79,9 +82,9 @@ impl Site {
                 details.chain([(subject.clone(), self.power(record))]).collect()
             }
             Kind::Share => {
-                let nodes = record.value["nodes"].as_array().into_iter().flatten().filter_map(Value::as_str);
-                let tags = record.value[NOTES]["tags"].as_object().into_iter().flat_map(|tags| tags.keys());
-                vec![(subject, list(["exists"].into_iter().chain(nodes).chain(tags.map(String::as_str))))]
+                let nodes = share_spec_of(record).nodes.iter().flatten().map(Name::as_str);
+                let tags = Notes::of(&record.value).tags.0;
+                vec![(subject, list(["exists"].into_iter().chain(nodes).chain(tags.keys().map(Name::as_str))))]
             }
             _ => vec![(subject, "exists".to_owned())],
         }

@@ -6,7 +6,7 @@ use acp_base::Uid;
 use acp_wire_api::{cluster::Trash, plan::Plan};
 use acp_wire_model::{
     object::Facet,
-    system::{SystemState, SystemStatus},
+    system::{SystemSpec, SystemState, SystemStatus},
 };
 
 use crate::{fakes::target, node::Node};
@@ -43,10 +43,11 @@ pub(super) struct Facts {
 
 impl Facts {
     pub(super) fn read(node: &Node, uid: Uid, name: &str) -> Self {
+        let home = || node.system(uid).spec_as::<SystemSpec>().expect("the spec of a system").node;
         let place = match node.world.cluster.save().get(uid) {
             None => Place::Purged,
             Some(record) if record.is_deleted() => Place::RecycleBin,
-            Some(_record) if node.system(uid).spec["node"] == target::NODE => Place::OtherNode,
+            Some(_record) if home().as_str() == target::NODE => Place::OtherNode,
             Some(_record) => Place::Here,
         };
         let report = node.world.cluster.report(uid, Facet::Status);

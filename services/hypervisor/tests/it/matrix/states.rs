@@ -3,7 +3,7 @@
 use acp_base::{Name, Uid};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::hypervisor::{PauseSystem, ResumeSystem, StartSystem, StopSystem};
-use acp_wire_model::{Kind, deletion::DeletionChange, entry::Action, object::Facet, system::SystemState};
+use acp_wire_model::{Kind, deletion::DeletionChange, entry::Action, merge, object::Facet, system::SystemState};
 use serde_json::json;
 
 use crate::{
@@ -63,9 +63,10 @@ impl State {
     pub(super) async fn create(self, node: &Node, name: &str) -> Uid {
         let volumes = [format!("{name}-root"), format!("{name}-data")];
         let mut spec = other_spec(name);
-        spec["disks"]["data"] = json!({ "slot": 2, "pool": "default", "volume": volumes[1], "size_bytes": 64 << 20 });
+        let data = json!({ "slot": 2, "pool": "default", "volume": volumes[1], "size_bytes": 64 << 20 });
+        merge(&mut spec, &json!({ "disks": { "data": data } }));
         if self.setup == Setup::Share {
-            spec["shares"] = json!({ "docs": {} });
+            merge(&mut spec, &json!({ "shares": { "docs": {} } }));
         }
         let uid = node.declare(name.parse().expect("a name"), spec);
         node.wait_for_spec_and(uid, |status| status.state == SystemState::Stopped).await;
