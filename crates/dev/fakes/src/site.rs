@@ -58,6 +58,8 @@ pub struct Site {
     directories: BTreeMap<(Name, String), Data>,
     /// Each with its node.
     failed_pools: BTreeSet<(Name, Name)>,
+    /// Images whose files are lost, each after its node.
+    lost_images: BTreeSet<(Name, Name)>,
     backups: Vec<backup::Backup>,
     /// IDs of the backups that were fetched for a takeover.
     fetched: BTreeSet<String>,

@@ -213,6 +213,7 @@ impl Site {
                 BackupKind::System if request.r#as.is_some() => site.restore_copy(&backup, &target, &request)?,
                 BackupKind::System => site.restore_in_place(&backup, &request)?,
                 BackupKind::Share => site.restore_share(&backup, (&node, &target), request.if_empty)?,
+                BackupKind::Image => site.lost_images.retain(|(home, image)| *home != node || *image != target),
                 _ => site.restore_volume(&backup, (&node, &target))?,
             }
             Ok(json!({}))

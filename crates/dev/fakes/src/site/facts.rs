@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use acp_base::Name;
-use acp_core_cdb::Record;
+use acp_core_cdb::{Record, Spec};
 use acp_wire_api::hypervisor::BEFORE_REVERT;
 use acp_wire_model::{Kind, notes::Notes, system::SystemState};
 
@@ -47,6 +47,14 @@ impl Site {
         }
         facts.extend(self.user_data().map(|record| (format!("data {record}"), "kept".to_owned())));
         facts.extend(self.failed_pools.iter().map(|(node, pool)| (format!("pool {node}/{pool}"), "failed".to_owned())));
+        facts.extend(self.lost_images.iter().map(|(node, image)| (format!("image {node}/{image}"), "lost".to_owned())));
+        for stack in self.state.objects(Kind::Stack) {
+            if let Spec::Stack(spec) = &stack.spec
+                && let Some(host) = spec.host.as_ref().filter(|host| self.offline.contains(*host))
+            {
+                facts.insert(format!("lost host of stack {}", stack.name), host.to_string());
+            }
+        }
         facts.extend(self.delegations.iter().map(|_job| ("delegation".to_owned(), "exists".to_owned())));
         facts.extend(self.rejected.iter().map(|reason| (format!("call {reason}"), "rejected".to_owned())));
         facts

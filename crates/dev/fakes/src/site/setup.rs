@@ -119,11 +119,16 @@ impl Site {
         self.take_snapshot(&system, name(snapshot)).expect("a free name");
     }
 
-    /// Backs up a system, or a share or a volume of a node.
+    /// Backs up a system, or a share, an image or a volume of a node.
     pub fn back_up(&mut self, node: &str, kind: BackupKind, called: &str) {
         match kind {
             BackupKind::System => self.back_up_system(&name(called), None).expect("it has its disks"),
             BackupKind::Share => self.back_up_share(&name(node), &name(called), false).expect("it exists"),
+            BackupKind::Image => {
+                let uid = self.find(Kind::Image, &called).expect("it exists").uid;
+                let backup = self.new_backup(kind, (&name(called), uid), &name(node), Data::new());
+                self.backups.push(backup);
+            }
             _ => {
                 let Volume { uid, data, .. } = self.volumes[&volume_id(node, called)].clone();
                 let backup = self.new_backup(kind, (&name(called), uid), &name(node), data);
@@ -149,6 +154,16 @@ impl Site {
         self.failed_pools.insert((name(node), name("default")));
         self.volumes.retain(|id, _volume| id.node.as_str() != node);
         self.directories.retain(|(home, path), _files| home.as_str() != node || path.starts_with('/'));
+    }
+
+    /// Takes the file of an image from a node.
+    pub fn lose_image(&mut self, node: &str, image: &str) {
+        self.lost_images.insert((name(node), name(image)));
+    }
+
+    /// Deletes a volume that no system has.
+    pub fn remove_volume(&mut self, node: &str, volume: &str) {
+        self.volumes.remove(&volume_id(node, volume));
     }
 
     /// Begins a start of a system that never ends.

@@ -48,7 +48,7 @@ impl Site {
             }
             Kind::Pool => json!({ "state": "ready", "path": "" }),
             Kind::Repository => json!({ "state": "ready" }),
-            Kind::Image => json!({ "present": true }),
+            Kind::Image => json!({ "present": !self.lost_images.contains(&(node.clone(), record.name.clone())) }),
             _ => json!({}),
         };
         status["observed"] = json!(record.version);

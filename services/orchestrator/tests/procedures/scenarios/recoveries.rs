@@ -5,16 +5,25 @@ use acp_wire_api::orchestrator::{RecoverNode, RecoverPool, RecoverSite};
 use acp_wire_model::{
     Kind,
     repository::{BackupKind, LOST_SITE},
+    stack::STACK_TAG,
 };
 use serde_json::json;
 
-use super::{add_machine, with_machine};
-use crate::scenario::{
-    AfterFailure::{Partial, Repeatable},
-    Given, Scenario,
-};
+use super::{add_machine, with_container, with_machine};
+use crate::scenario::{AfterFailure::Repeatable, Given, Scenario};
 
-scenarios!(node, node_with_a_directory, pool, pool_with_a_waiting_start, pool_with_other_data, site);
+scenarios!(
+    node,
+    node_with_a_directory,
+    node_with_a_stack,
+    pool,
+    pool_with_a_waiting_start,
+    pool_with_other_data,
+    pool_with_an_image,
+    pool_for_the_second_time,
+    site,
+    site_with_a_stack,
+);
 
 /// Returns a site whose node `n2` runs `mail`, which has a backup.
 fn with_second_node() -> Site {
@@ -79,6 +88,28 @@ fn node_with_a_directory() -> Scenario {
         ])
 }
 
+fn add_stack(site: &mut Site) {
+    site.declare(Kind::Stack, "shop", json!({ "host": "n2" }));
+    site.change(Kind::System, "mail", json!({ "notes": { "tags": { STACK_TAG: "shop" } } }));
+}
+
+/// The second request may find no system on the lost node, but its stack.
+fn node_with_a_stack() -> Scenario {
+    Given::new(with_second_node())
+        .then(|site| {
+            add_stack(site);
+            site.lose_node("n2");
+        })
+        .run::<RecoverNode>(json!({ "name": "n2" }))
+        .changes(&[
+            "lost host of stack shop: gone",
+            "system mail: running on n1",
+            "volume n1/mail-root: [from debian, letters]",
+        ])
+        .after_failure(Repeatable)
+        .may_leave(&["system mail: left off on n1"])
+}
+
 fn pool() -> Scenario {
     Given::new(with_machine())
         .then(|site| {
@@ -107,7 +138,7 @@ fn pool_with_a_waiting_start() -> Scenario {
         .may_leave(&["system web: left off on n1"])
 }
 
-/// A second request only continues with the disks of systems. Shares and volumes then need `backup restore`.
+/// No system has the share `media`.
 fn pool_with_other_data() -> Scenario {
     Given::new(with_machine())
         .then(|site| {
@@ -116,6 +147,9 @@ fn pool_with_other_data() -> Scenario {
             site.start("web");
             site.write_share("n1", "docs", "contracts");
             site.back_up("n1", BackupKind::Share, "docs");
+            site.declare(Kind::Share, "media", json!({}));
+            site.write_share("n1", "media", "films");
+            site.back_up("n1", BackupKind::Share, "media");
             site.back_up("n1", BackupKind::System, "web");
             add_spare_volume(site, "n1");
             site.lose_pool("n1");
@@ -123,12 +157,46 @@ fn pool_with_other_data() -> Scenario {
         .run::<RecoverPool>(json!({ "name": "default" }))
         .changes(&[
             "files n1:docs: [contracts]",
+            "files n1:media: [films]",
             "pool n1/default: gone",
             "volume n1/spare: [old files]",
             "volume n1/web-root: [from debian, pages]",
         ])
-        .after_failure(Partial)
-        .may_leave(&["share docs: exists, must-exist", "system web: left off on n1"])
+        .after_failure(Repeatable)
+        .may_leave(&["share docs: exists, must-exist", "share media: exists, must-exist", "system web: left off on n1"])
+}
+
+/// The second request may find that the container has its disks, but not its image.
+fn pool_with_an_image() -> Scenario {
+    Given::new(with_container())
+        .then(|site| {
+            site.back_up("n1", BackupKind::Image, "box-1");
+            site.back_up("n1", BackupKind::System, "db");
+            site.lose_pool("n1");
+            site.lose_image("n1", "box-1");
+        })
+        .run::<RecoverPool>(json!({ "name": "default" }))
+        .changes(&["image n1/box-1: gone", "pool n1/default: gone", "volume n1/db-own: [by box-1, rows]"])
+        .after_failure(Repeatable)
+        .may_leave(&["system db: left off on n1"])
+}
+
+/// A volume that is deleted after a complete recovery does not return with the next one.
+fn pool_for_the_second_time() -> Scenario {
+    Given::new(with_machine())
+        .then(|site| {
+            site.back_up("n1", BackupKind::System, "web");
+            add_spare_volume(site, "n1");
+            site.lose_pool("n1");
+        })
+        .after::<RecoverPool>(json!({ "name": "default" }))
+        .then(|site| {
+            site.remove_volume("n1", "spare");
+            site.remove_volume("n1", "web-root");
+        })
+        .run::<RecoverPool>(json!({ "name": "default" }))
+        .changes(&["volume n1/web-root: [from debian, pages]"])
+        .after_failure(Repeatable)
 }
 
 fn site() -> Scenario {
@@ -144,6 +212,24 @@ fn site() -> Scenario {
             "system mail: running on n1",
             "volume n1/mail-root: [from debian, letters]",
             "volume n1/spare: [old files]",
+        ])
+        .after_failure(Repeatable)
+        .may_leave(&["system mail: left off on n1"])
+}
+
+fn site_with_a_stack() -> Scenario {
+    Given::new(with_second_node())
+        .then(|site| {
+            site.change(Kind::Node, "n2", json!({ "notes": { "tags": { LOST_SITE: "n2" } } }));
+            add_stack(site);
+            site.lose_node("n2");
+        })
+        .run::<RecoverSite>(json!({}))
+        .changes(&[
+            "lost host of stack shop: gone",
+            "node n2: gone",
+            "system mail: running on n1",
+            "volume n1/mail-root: [from debian, letters]",
         ])
         .after_failure(Repeatable)
         .may_leave(&["system mail: left off on n1"])
