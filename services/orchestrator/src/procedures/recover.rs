@@ -100,7 +100,8 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
         Some(on) => vec![on],
         None => servers(&acp, found.systems.iter().find_map(|row| row.target.as_ref())).await?,
     };
-    let loss = volumes::Loss { node: &node, former_name: node.as_str(), pool: None, targets: &targets };
+    let loss =
+        volumes::Loss { node: &node, former_name: node.as_str(), pool: None, is_reset: false, targets: &targets };
     if is_whole {
         steps.extend(volumes::plan(&copies, &loss, &mut plan).await?);
     } else if !volumes::plan(&copies, &loss, &mut Plan::default()).await?.is_empty() {

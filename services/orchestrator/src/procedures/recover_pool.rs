@@ -2,6 +2,7 @@
 //!
 //! **Invariants**: only lost data is restored, so the job can be repeated. No system is stopped before the pool works again.
 
+mod marks;
 pub(crate) mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
-    image::ImageSpec,
+    image::{ImageSpec, ImageStatus},
     notes::Notes,
     object::Facet,
     pool::{PoolSpec, PoolState, PoolStatus},
@@ -26,7 +27,10 @@ use acp_wire_model::{
     system::{PowerIntent, SystemSpec, SystemState, SystemStatus},
 };
 
-use self::steps::{PoolStep, PoolUser};
+use self::{
+    marks::{LossMark, is_lost_on},
+    steps::{PoolStep, PoolUser},
+};
 use super::{
     Procedure,
     copies::{Copies, Source},
@@ -59,16 +63,15 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverPoolRequest) -> Res
     check_reported(&name, &statuses, &users)?;
     let nodes = select_nodes(&name, is_shared, statuses, request.on.as_ref())?;
     let mut survey = Survey::new(Copies::new(&acp, None).await?, name.clone(), is_shared).await?;
-    for (node, _has_failed) in nodes.iter().filter(|(_node, has_failed)| **has_failed) {
-        let reset = acp.on(Some(node)).service(STORAGE)?.plan::<ResetPool>(PoolRequest { name: name.clone() }).await?;
-        survey.plan.effects.extend(reset.effects);
-        survey.resets.push(PoolStep::Reset { pool: name.clone(), node: node.clone() });
-        for share in survey.shares.keys().cloned().collect::<Vec<_>>() {
-            survey.add_share(node, &share).await?;
+    for (node, &has_failed) in &nodes {
+        if has_failed {
+            let request = PoolRequest { name: name.clone() };
+            let reset = acp.on(Some(node)).service(STORAGE)?.plan::<ResetPool>(request).await?;
+            survey.plan.effects.extend(reset.effects);
+            survey.resets.push(node.clone());
         }
-        let targets = std::slice::from_ref(node);
-        let loss = volumes::Loss { node, former_name: node.as_str(), pool: Some(&name), targets };
-        survey.volumes.extend(volumes::plan(&survey.copies, &loss, &mut survey.plan).await?);
+        survey.add_lost_shares(node, has_failed).await?;
+        survey.add_volumes(&pool, node, has_failed).await?;
     }
     for system in systems {
         let spec = spec_of(&system)?;
@@ -77,7 +80,7 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverPoolRequest) -> Res
         }
     }
     let on = request.on.map(|node| format!(" --on {node}")).unwrap_or_default();
-    Ok(survey.finish(request.no_start, format!("to continue with the lost disks: acpctl recover pool {name}{on}")))
+    Ok(survey.finish(request.no_start, format!("to continue with what is still lost: acpctl recover pool {name}{on}")))
 }
 
 /// Fails if the state of the pool is unknown on all nodes, or on one with disks in it. Nothing would seem to be lost there.
@@ -139,9 +142,12 @@ struct Survey<'a> {
     shares: BTreeMap<Name, (Object, ShareSpec)>,
     replicas: Vec<ReplicaStatus>,
     plan: Plan,
-    resets: Vec<PoolStep>,
-    /// Shares with which no system may start until their files are back.
-    lost_shares: BTreeSet<Name>,
+    /// Nodes on which the pool begins empty.
+    resets: Vec<Name>,
+    /// Marks of the shares with which no system may start until their files are back, by their names.
+    lost_shares: BTreeMap<Name, LossMark>,
+    /// Marks of the pool for its detached volumes.
+    lost_volumes: Vec<LossMark>,
     /// Restores of detached volumes.
     volumes: Vec<Step>,
     /// Backups of shares and images, by their paths and nodes.
@@ -158,8 +164,73 @@ impl<'a> Survey<'a> {
         });
         let shares = shares.collect();
         let replicas = objects.list(Kind::Replica, Vec::new()).await?.iter().filter_map(Object::status_as).collect();
-        let (plan, resets, lost_shares, volumes, data, systems) = Default::default();
-        Ok(Self { copies, pool, is_shared, shares, replicas, plan, resets, lost_shares, volumes, data, systems })
+        let (plan, resets, lost_shares, lost_volumes, volumes, data, systems) = Default::default();
+        Ok(Self {
+            copies,
+            pool,
+            is_shared,
+            shares,
+            replicas,
+            plan,
+            resets,
+            lost_shares,
+            lost_volumes,
+            volumes,
+            data,
+            systems,
+        })
+    }
+
+    /// Adds all shares of a node where the pool has failed, and elsewhere those that an earlier recovery has not restored.
+    async fn add_lost_shares(&mut self, node: &Name, has_failed: bool) -> Result<(), Failure> {
+        let lost = self.shares.iter().filter(|(_name, (share, _spec))| has_failed || is_lost_on(share, node));
+        let names: Vec<Name> = lost.map(|(name, _share)| name.clone()).collect();
+        for name in names {
+            self.add_share(node, &name).await?;
+            // Its restore can fail.
+            if has_failed && self.share_backup(node, &name).is_some_and(|backup| !backup.is_empty) {
+                self.mark_share(node, &name);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the backup from which the job restores the files that a node has in a share.
+    fn share_backup(&self, node: &Name, share: &Name) -> Option<&Source> {
+        let path = BackupKind::Share.path(share);
+        let found =
+            self.data.iter().find(|((known, there), _source)| *known == path && (self.is_shared || there == node));
+        found.map(|(_place, source)| source)
+    }
+
+    fn mark_share(&mut self, node: &Name, name: &Name) {
+        let mark = LossMark::of_share(&self.shares[name].0, (!self.is_shared).then_some(node));
+        self.lost_shares.insert(name.clone(), mark);
+    }
+
+    /// Adds the detached volumes of a node where the pool has failed, or where an earlier recovery has not restored them all.
+    async fn add_volumes(&mut self, pool: &Object, node: &Name, has_failed: bool) -> Result<(), Failure> {
+        let objects = self.copies.acp.objects();
+        let mark = LossMark::of_volumes(pool, &objects.get(Kind::Node, node.as_str()).await?);
+        if !has_failed && !mark.was_set {
+            return Ok(());
+        }
+        let targets = std::slice::from_ref(node);
+        let loss =
+            volumes::Loss { node, former_name: node.as_str(), pool: Some(&self.pool), is_reset: !has_failed, targets };
+        let restores = volumes::plan(&self.copies, &loss, &mut self.plan).await?;
+        // A repository that is not ready may have further volumes.
+        let is_complete = objects.list(Kind::Repository, Vec::new()).await?.len() == self.copies.repositories.len();
+        if restores.is_empty() && is_complete {
+            if !mark.was_set {
+                return Ok(());
+            }
+            self.plan.effects.push(format!("pool {} is no longer marked as lacking volumes of {node}", self.pool));
+        }
+        self.lost_volumes.extend((!mark.was_set).then(|| mark.clone()));
+        self.volumes.extend(restores);
+        self.volumes.extend(is_complete.then_some(Step::RecoverPool(PoolStep::FinishVolumes(mark))));
+        Ok(())
     }
 
     /// Adds the files of a share on a node. Returns whether they are lost, although the share should have had a backup.
@@ -167,7 +238,7 @@ impl<'a> Survey<'a> {
         let is_here = |spec: &ShareSpec| spec.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
         let found = self.shares.get(name).filter(|(_share, spec)| spec.volume.is_none() && is_here(spec));
         let (Some((share, _spec)), path) = (found, BackupKind::Share.path(name)) else { return Ok(false) };
-        if self.data.keys().any(|(known, there)| *known == path && (self.is_shared || there == node)) {
+        if self.share_backup(node, name).is_some() {
             return Ok(false);
         }
         if let Some(source) = self.copies.of_share(node, share, node).await? {
@@ -179,10 +250,12 @@ impl<'a> Survey<'a> {
         Ok(!Notes::of(&share.spec).tags.0.keys().any(|tag| tag.as_str() == NO_BACKUP))
     }
 
-    async fn add_images(&mut self, spec: &SystemSpec) -> Result<(), Failure> {
+    /// Adds the images that a system needs from the pool: all of them, or only those that its node reports as missing.
+    async fn add_images(&mut self, spec: &SystemSpec, only_missing: bool) -> Result<(), Failure> {
         for name in spec.images_to_start() {
             let image = self.copies.acp.objects().get(Kind::Image, name.as_str()).await?;
             if image.spec_as::<ImageSpec>().is_ok_and(|image| image.pool == self.pool)
+                && (!only_missing || is_missing_on(&image, &spec.node))
                 && let Some(source) = self.copies.of(&spec.node, BackupKind::Image, &name).await?.into_iter().next()
             {
                 self.data.insert((source.path(), spec.node.clone()), source);
@@ -212,10 +285,12 @@ impl<'a> Survey<'a> {
         let disks = self.lost_disks(&spec, has_failed).await?;
         let shares: Vec<Name> =
             spec.shares.0.keys().filter(|share| self.shares.contains_key(*share)).cloned().collect();
-        if has_failed || !disks.is_empty() {
-            self.add_images(&spec).await?;
-        }
-        if disks.is_empty() && (!has_failed || shares.is_empty()) {
+        self.add_images(&spec, !has_failed && disks.is_empty()).await?;
+        // A share is only restored while none of its systems runs.
+        let is_on =
+            status.as_ref().is_some_and(|status| !matches!(status.state, SystemState::Stopped | SystemState::Failed));
+        let is_in_the_way = |share: &Name| has_failed || (is_on && self.share_backup(&spec.node, share).is_some());
+        if disks.is_empty() && !shares.iter().any(is_in_the_way) {
             return Ok(());
         }
         let (backup, mut problem) = match disks.is_empty() {
@@ -227,10 +302,9 @@ impl<'a> Survey<'a> {
             if lacks_backup && problem.is_empty() {
                 problem = lost_shares::without_backup(share.as_str(), true, &name);
             }
-            // Its restore can fail.
-            let had_files =
-                self.data.values().any(|it| it.kind == BackupKind::Share && it.name == *share && !it.is_empty);
-            self.lost_shares.extend((has_failed && (lacks_backup || had_files)).then(|| share.clone()));
+            if has_failed && lacks_backup {
+                self.mark_share(&spec.node, share);
+            }
         }
         // An earlier recovery has stopped it.
         let has_run = !has_failed && backup.as_ref().is_some_and(|backup| backup.was_running);
@@ -274,8 +348,14 @@ impl<'a> Survey<'a> {
     }
 
     fn finish(self, no_start: bool, advice: String) -> Procedure {
-        let Self { pool, mut plan, resets: mut steps, lost_shares, volumes, data, mut systems, .. } = self;
-        steps.extend(lost_shares.into_iter().map(PoolStep::MarkLost));
+        let Self { pool, mut plan, resets, lost_shares, lost_volumes, volumes, data, mut systems, .. } = self;
+        let mut marks: Vec<LossMark> = lost_shares.into_values().chain(lost_volumes).collect();
+        let mut steps: Vec<PoolStep> = marks.iter().cloned().map(PoolStep::Mark).collect();
+        marks.retain(|mark| !mark.was_set);
+        for node in resets {
+            // After the first reset, the marks are right in any case.
+            steps.push(PoolStep::Reset { pool: pool.clone(), node, marks: std::mem::take(&mut marks) });
+        }
         steps.extend(systems.iter().map(|one| PoolStep::Stop(one.user.clone())));
         for ((path, node), source) in data {
             plan.effects.push(format!("{path} gets the data of {} on {node}", WallTime(source.taken_ms)));
@@ -304,6 +384,12 @@ impl<'a> Survey<'a> {
             plan.with_details::<RecoverPool>(&details).without_checking("the new disk, and the data in the backups");
         Procedure { verb: "pool-recover", object: (Kind::Pool, pool.to_string()), objects, steps, undone: None, plan }
     }
+}
+
+/// Returns whether a node reports that it lacks the file of an image.
+fn is_missing_on(image: &Object, node: &Name) -> bool {
+    let own = image.slots.iter().filter(|slot| slot.facet == Facet::Status && slot.node() == Some(node.as_str()));
+    own.filter_map(|slot| serde_json::from_value::<ImageStatus>(slot.data.clone()).ok()).any(|status| !status.present)
 }
 
 /// Lists the systems to start, each after its dependencies.

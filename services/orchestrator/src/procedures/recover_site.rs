@@ -66,7 +66,7 @@ pub(crate) async fn prepare(
     for (node, name) in lost.iter().zip(&names) {
         let former_name = &recover::shares::tag(node, LOST_SITE).unwrap_or_default();
         let targets = &recover::servers(&acp, former_name.parse().ok().as_ref()).await?;
-        let loss = recover::volumes::Loss { node: name, former_name, pool: None, targets };
+        let loss = recover::volumes::Loss { node: name, former_name, pool: None, is_reset: false, targets };
         steps.extend(recover::volumes::plan(&copies, &loss, &mut plan).await?);
     }
     if !lost.is_empty() {

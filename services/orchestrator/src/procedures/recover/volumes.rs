@@ -37,6 +37,8 @@ pub(crate) struct Loss<'a> {
     pub(crate) former_name: &'a str,
     /// The only lost pool; absent: the whole node is lost.
     pub(crate) pool: Option<&'a Name>,
+    /// Whether that pool has begun empty already. Its report then has only volumes that are not lost.
+    pub(crate) is_reset: bool,
     /// The possible new nodes, the best one first.
     pub(crate) targets: &'a [Name],
 }
@@ -70,7 +72,7 @@ impl Survey {
         for volume in objects.list_everywhere(Kind::Volume, Vec::new()).await? {
             let Some(status) = volume.status_as::<VolumeStatus>() else { continue };
             let is_of_node = status.node.as_ref().map_or(loss.pool.is_some(), |node| node == loss.node);
-            if is_of_node && loss.pool.is_none_or(|pool| *pool == status.pool) {
+            if is_of_node && !loss.is_reset && loss.pool.is_none_or(|pool| *pool == status.pool) {
                 has_report = true;
                 lost.extend(status.detached_since_ms().map(|_since| (volume.uid, status.volume)));
             } else {
@@ -120,18 +122,20 @@ impl Survey {
         }
         let mut problem = None;
         for node in loss.targets.iter().take(NODES_MAX) {
+            let is_taken = |name: &Name| {
+                let is_it = |(home, other): &(Option<Name>, Name)| other == name && home.iter().all(|it| it == node);
+                self.disks.contains(name) || self.present.iter().any(is_it)
+            };
+            let has_namesake = names.iter().any(&is_taken);
+            let free_name = names.iter().find(|name| !is_taken(name)).cloned();
             match is_new(node).await {
-                Ok(false) if loss.pool.is_none() => return Ok(None),
+                // The pool may have lost it again since an earlier restore.
+                Ok(false) if loss.pool.is_none() || (loss.is_reset && has_namesake) => return Ok(None),
                 // It was in another pool.
                 Err(failure) if failure.code == Code::NotFound && loss.pool.is_some() => return Ok(None),
                 Err(failure) => problem = problem.or(Some(failure)),
                 Ok(_is_new) => {
-                    let is_taken = |name: &Name| {
-                        let is_it =
-                            |(home, other): &(Option<Name>, Name)| other == name && home.iter().all(|it| it == node);
-                        self.disks.contains(name) || self.present.iter().any(is_it)
-                    };
-                    let Some(name) = names.iter().find(|name| !is_taken(name)).cloned() else { continue };
+                    let Some(name) = free_name else { continue };
                     self.present.push((Some(node.clone()), name.clone()));
                     return Ok(Some((node.clone(), name)));
                 }

@@ -10,6 +10,7 @@ use acp_wire_api::{
 use acp_wire_model::repository::BackupKind;
 use serde::{Deserialize, Serialize};
 
+use super::marks::LossMark;
 use crate::{
     calls::{STORAGE, StepCalls},
     procedures::{
@@ -38,9 +39,16 @@ pub(crate) enum PoolStep {
     Reset {
         pool: Name,
         node: Name,
+        /// The marks that are wrong if the reset is refused.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        marks: Vec<LossMark>,
     },
-    /// Keeps systems from starting with a share that is empty now.
+    /// Only stored jobs have this step; new ones have `Mark`.
     MarkLost(Name),
+    /// Records a loss. No system starts with a share that has a mark.
+    Mark(LossMark),
+    /// Removes the mark of the pool, unless a volume has failed.
+    FinishVolumes(LossMark),
     Stop(PoolUser),
     /// Restores a share or an image.
     RestoreData {
@@ -61,6 +69,8 @@ impl fmt::Display for PoolStep {
         match self {
             Self::Reset { node, .. } => write!(f, "begin empty on {node}"),
             Self::MarkLost(share) => write!(f, "mark share/{share} as lost"),
+            Self::Mark(mark) => write!(f, "mark {}/{} as lost", mark.kind, mark.name),
+            Self::FinishVolumes(_mark) => write!(f, "finish volumes"),
             Self::Stop(user) => write!(f, "stop {}", user.name),
             Self::RestoreData { source, .. } => write!(f, "recover {}", source.path()),
             Self::RestoreDisks { user, .. } => write!(f, "recover {}", user.name),
@@ -73,11 +83,10 @@ impl PoolStep {
     pub(crate) async fn run(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         let has_failed = |name: &str| calls.run.output("failed").get(name).is_some();
         let (name, result) = match self {
-            Self::Reset { pool, node } => {
-                let storage = calls.acp.on(Some(node)).service(STORAGE)?.deadline(RESET_LIMIT);
-                storage.call::<ResetPool>(PoolRequest { name: pool.clone() }).await?;
-                return Ok(());
-            }
+            Self::Reset { pool, node, marks } => return reset(calls, pool, node, marks).await,
+            Self::Mark(mark) => return mark.set(calls).await,
+            Self::FinishVolumes(_mark) if has_failed_volume(calls) => return Ok(()),
+            Self::FinishVolumes(mark) => return mark.remove(calls).await,
             Self::MarkLost(share) => return lost_shares::mark(calls, share).await,
             Self::Stop(user) => match calls.stop(user.system).await {
                 Ok(()) => return Ok(()),
@@ -110,6 +119,23 @@ impl PoolStep {
         }
         Ok(())
     }
+}
+
+async fn reset(calls: &StepCalls<'_>, pool: &Name, node: &Name, marks: &[LossMark]) -> Result<(), Failure> {
+    let storage = calls.acp.on(Some(node)).service(STORAGE)?.deadline(RESET_LIMIT);
+    let result = storage.call::<ResetPool>(PoolRequest { name: pool.clone() }).await.map(drop);
+    // The pool may have its data again. After any other error, it may have begun empty.
+    if result.as_ref().is_err_and(|failure| failure.code == Code::FailedPrecondition) {
+        for mark in marks {
+            mark.remove(calls).await?;
+        }
+    }
+    result
+}
+
+fn has_failed_volume(calls: &StepCalls<'_>) -> bool {
+    let prefix = BackupKind::Volume.path("");
+    calls.run.output("failed").as_object().is_some_and(|rows| rows.keys().any(|name| name.starts_with(&prefix)))
 }
 
 async fn start(calls: &StepCalls<'_>, PoolUser { system, name, .. }: &PoolUser) -> Result<String, Failure> {
