@@ -62,6 +62,7 @@ pub(crate) enum Step {
     Migrate(Migration),
     Recover(Recovery),
     RecoverPool(PoolStep),
+    RecoverStack(recover::stacks::StackRecovery),
     RecoverVolume(recover::volumes::VolumeRecovery),
     /// Gives a recovered system its second copy again.
     RecoverMirror(Name),
@@ -107,6 +108,7 @@ impl fmt::Display for Step {
             Self::FinishUpdate(_) | Self::FinishRecovery(_) | Self::Summarize(_) => "finish",
             Self::Recover(recovery) => return write!(f, "recover {}", recovery.row.name),
             Self::RecoverPool(step) => return step.fmt(f),
+            Self::RecoverStack(stack) => return write!(f, "recover stack/{}", stack.name),
             Self::RecoverVolume(volume) => return write!(f, "recover {}", volume.path),
             Self::RecoverMirror(system) => return write!(f, "mirror {system}"),
             Self::RestoreRest(rest) => return write!(f, "recover {}", rest.source.path()),
@@ -168,6 +170,7 @@ impl Step {
             Self::PromoteMirror(request) => crate::procedures::recover_mirrors::promote(calls, request.as_ref()).await,
             Self::FinishRecovery(next) => recover::finish(calls, next),
             Self::RecoverPool(step) => step.run(calls).await,
+            Self::RecoverStack(stack) => stack.run(calls).await,
             Self::RecoverVolume(volume) => volume.run(calls).await,
             Self::RecoverMirror(system) => recover_site::add_second_copy(calls, system).await,
             Self::RestoreRest(rest) => rest.run(calls).await,
@@ -212,7 +215,9 @@ impl Step {
             Self::TryImage(_) => return trial::may_undo(calls).await,
             Self::RestoreCopy(test) => test.delete_copy(calls).await,
             Self::Recover(recovery) => return recovery.clean_up(calls).await.map(|()| false),
-            Self::RestoreRest(_) => return recover::shares::revoke(calls).await.map(|()| false),
+            Self::RestoreRest(_) | Self::RecoverStack(_) => {
+                return recover::shares::revoke(calls).await.map(|()| false);
+            }
             Self::CreateSystem(_)
             | Self::StartNewSystem(_)
             | Self::DeleteSnapshot(_)

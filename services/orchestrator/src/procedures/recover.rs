@@ -4,7 +4,7 @@
 
 pub(super) mod lost_shares;
 pub(crate) mod shares;
-mod stacks;
+pub(crate) mod stacks;
 mod start;
 pub(crate) mod volumes;
 
@@ -103,6 +103,7 @@ pub(crate) async fn prepare(acp: Connection, request: RecoverNodeRequest) -> Res
     let loss =
         volumes::Loss { node: &node, former_name: node.as_str(), pool: None, is_reset: false, targets: &targets };
     if is_whole {
+        steps.extend(stacks::left_behind(&acp, std::slice::from_ref(&node), &mut plan).await?);
         steps.extend(volumes::plan(&copies, &loss, &mut plan).await?);
     } else if !volumes::plan(&copies, &loss, &mut Plan::default()).await?.is_empty() {
         plan.warnings

@@ -59,6 +59,7 @@ pub(crate) async fn prepare(
         all.iter().filter(|system| names.iter().any(|node| system.spec["node"] == node.as_str())).cloned().collect();
     let mut found = recover::find_copies(&acp, names.clone(), &systems, None).await?;
     let objects = recover::add_steps(&copies, &mut found, (&systems, no_start), &mut plan, &mut steps).await?;
+    steps.extend(recover::stacks::left_behind(&acp, &names, &mut plan).await?);
     for rest in rest(&copies, (&lost, &hosts, &here), &all, no_start).await? {
         plan.effects.push(format!("{} is restored on {}", rest.source.path(), rest.target));
         steps.push(Step::RestoreRest(rest));
