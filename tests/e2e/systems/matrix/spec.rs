@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{Name, lenient};
 use acp_wire_model::{
+    merge,
     notes::{Notes, without_notes},
     system::{DiskSpec, SystemSpec},
 };
 use anyhow::{Context as _, Result};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PlannedSpec {
@@ -20,7 +21,10 @@ pub(super) struct PlannedSpec {
 
 impl PlannedSpec {
     pub(super) fn read(value: &Value) -> Self {
-        let mut spec: SystemSpec = lenient::read(&without_notes(value)).expect("the spec of a system");
+        // The plan of a new system omits a node that is still to be chosen.
+        let mut whole = json!({ "node": "n1" });
+        merge(&mut whole, &without_notes(value));
+        let mut spec: SystemSpec = lenient::read(&whole).expect("the spec of a system");
         // Plans conceal the command of a container.
         spec.container = Default::default();
         Self {

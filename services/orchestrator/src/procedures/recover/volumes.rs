@@ -126,7 +126,7 @@ impl Survey {
                 let is_it = |(home, other): &(Option<Name>, Name)| other == name && home.iter().all(|it| it == node);
                 self.disks.contains(name) || self.present.iter().any(is_it)
             };
-            let has_namesake = names.iter().any(&is_taken);
+            let has_namesake = names.iter().any(is_taken);
             let free_name = names.iter().find(|name| !is_taken(name)).cloned();
             match is_new(node).await {
                 // The pool may have lost it again since an earlier restore.
