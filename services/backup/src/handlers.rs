@@ -153,6 +153,7 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
     let selection = Selection::find(&api, &request).await?;
     let (mut notes, mut order) = (notes(&selection).await, restore::JobDetail::new(&selection, &request, by));
     let mut placed = Vec::new();
+    let mut plan = Plan::default();
     if let Some(new) = &selection.new {
         let (repository, backup) = (&selection.repository, &selection.backup);
         if !is_admin {
@@ -164,13 +165,14 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<PreparedC
         }
         let draft = new_system::draft(&api, repository, new, backup).await?;
         draft.check(&api, new, is_admin).await?;
+        plan.effects.extend(draft.describe_snapshot(&order, new, backup));
         notes.extend(draft.references.notes().chain(draft.left_out));
         placed = draft.disks;
         order.missing = draft.references.missing;
         order.data = draft.references.data;
     }
     notes.extend(crate::shares::check_restore(&api, &selection).await?);
-    let mut plan = Plan { warnings: notes.clone(), ..Plan::default() };
+    plan.warnings.clone_from(&notes);
     if call.context.is_plan {
         plan = plan::describe(&api, (&request, &order), (&selection, &placed), plan).await?;
     }

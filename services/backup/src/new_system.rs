@@ -11,6 +11,7 @@ use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{Connection, without_identity};
 use acp_core_cdb::{Spec, WriterLimits};
 use acp_core_system::lost_settings::lost_settings;
+use acp_core_system::revert::restored_state_names;
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
@@ -51,6 +52,9 @@ use crate::{
 
 /// Time after which the snapshot is deleted. By then, the disks of the system have their own layers above it.
 const SNAPSHOT_MS: u64 = 24 * 3_600_000;
+
+/// Beginning of the name of that snapshot. A later restore in place has a snapshot with the name of the repository.
+const SNAPSHOT_PREFIX: &str = "restored";
 
 /// Time limit for creating the disks above the fetched layers.
 pub(crate) const DISKS_LIMIT: Duration = Duration::from_secs(600);
@@ -112,6 +116,23 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
+    /// Returns whether the system starts before its disks are fetched.
+    fn is_instant(&self, order: &JobDetail) -> bool {
+        order.start && !order.salvage && !self.disks.is_empty() && !self.spec.is_container() && !self.spec.floating
+    }
+
+    /// Names the snapshot from which the disks are created, as a sentence.
+    pub(crate) fn describe_snapshot(
+        &self,
+        order: &JobDetail,
+        new: &NewSystem,
+        backup: &StoredBackup,
+    ) -> Option<String> {
+        let [snapshot, _other] = restored_state_names(SNAPSHOT_PREFIX, backup.state.taken_ms, &backup.id);
+        (!self.disks.is_empty() && !self.is_instant(order))
+            .then(|| format!("snapshot {}/{snapshot} keeps the restored state for a day", new.name))
+    }
+
     /// Checks that the cluster would accept the system and the objects that it needs, and that the caller may create these.
     pub(crate) async fn check(&self, api: &Api, new: &NewSystem, is_admin: bool) -> Result<(), Failure> {
         let mut steps = self
@@ -219,14 +240,15 @@ async fn declare(
         };
         data_restore::perform(api, repository, &data).await?;
     }
-    let Draft { mut spec, notes, disks, .. } = draft(api, repository, new, backup).await?;
-    if order.start && !order.salvage && !disks.is_empty() && !spec.is_container() && !spec.floating {
+    let drafted = draft(api, repository, new, backup).await?;
+    let is_instant = drafted.is_instant(order);
+    let Draft { mut spec, notes, disks, .. } = drafted;
+    if is_instant {
         instant::prepare(api, repository, backup, &disks, &mut spec).await?;
     } else if !disks.is_empty() {
         let image = BackedUpImage::find(api, repository, backup).await?.and_then(|image| image.uid);
         fetch_all(api, job, repository, &disks, (new.uid, &new.name, image), (backup, order.salvage), &[]).await?;
-        // The same backup may be restored in place later, with a snapshot that has the name of the repository.
-        let snapshot = name_snapshot(api, "restored", new.uid, backup, SNAPSHOT_MS).await?;
+        let snapshot = name_snapshot(api, SNAPSHOT_PREFIX, new.uid, backup, SNAPSHOT_MS).await?;
         for disk in &disks {
             if let Some(spec) = spec.disks.0.get_mut(&disk.name) {
                 spec.snapshot = Some(FrozenVolume { volume: disk.volume.clone(), snapshot: snapshot.clone() });

@@ -43,7 +43,7 @@ pub(crate) async fn describe(
     mut plan: Plan,
 ) -> Result<Plan, Failure> {
     let Selection { repository, backup, new, failed_node, .. } = selection;
-    let mut side_effects = Vec::new();
+    let mut side_effects = std::mem::take(&mut plan.effects);
     let (disks, demand) = match (new, failed_node) {
         (Some(new), _) => describe_created(api, repository, (new.uid, placed), (backup, request.salvage)).await?,
         (None, Some(_node)) => {

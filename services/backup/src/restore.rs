@@ -11,7 +11,8 @@ use acp_wire_api::backup::RestoreBackupRequest;
 use acp_wire_model::volume::Extent;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use acp_base::{ByteSize, Code, Failure, Name, Uid, WallTime};
+use acp_base::{ByteSize, Code, Failure, Name, Uid};
+use acp_core_system::revert::restored_state_names;
 use acp_io_daemon::wall_now;
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
@@ -63,9 +64,6 @@ const SILENCE: Duration = Duration::from_secs(300);
 
 /// Time limit for writing the last data to disk.
 const END_LIMIT: Duration = Duration::from_secs(600);
-
-/// Number of digits of a date with a time in the name of a snapshot.
-const DIGITS: usize = 14;
 
 /// Stored detail of the job. It starts again after a restart of the daemon, and finds the disks that are already there.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -269,8 +267,7 @@ pub(crate) async fn name_snapshot(
     backup: &StoredBackup,
     keep_ms: u64,
 ) -> Result<Name, Failure> {
-    let digits: String =
-        WallTime(backup.state.taken_ms).to_string().chars().filter(char::is_ascii_digit).take(DIGITS).collect();
+    let [usual, other] = restored_state_names(prefix, backup.state.taken_ms, &backup.id);
     let name_as = async |snapshot: String| {
         let snapshot =
             snapshot.parse().map_err(|error| Failure::invalid(format!("the name of the snapshot: {error}")))?;
@@ -278,9 +275,9 @@ pub(crate) async fn name_snapshot(
         let request = NameSnapshotRequest { system, restore_point: backup.state.restore_point, snapshot, until_ms };
         api.service("storage").call::<NameSnapshot>(request).await.map(|reply| reply.snapshot)
     };
-    match name_as(format!("{prefix}-{digits}")).await {
+    match name_as(usual).await {
         // Another backup was taken in the same second, or a user has chosen that name.
-        Err(failure) if failure.code == Code::AlreadyExists => name_as(format!("{prefix}-{:.8}", backup.id)).await,
+        Err(failure) if failure.code == Code::AlreadyExists => name_as(other).await,
         named => named,
     }
 }

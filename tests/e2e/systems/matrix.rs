@@ -131,6 +131,6 @@ impl Run<'_> {
             None => self.model.note_export(),
         }
         ensure!((called.status == 0) == is_accepted, "its row does not expect {called:?}");
-        self.observer.wait_for(&self.model.facts, operation.unnamed_snapshots).with_context(|| format!("{planned:?}"))
+        self.observer.wait_for(&self.model.facts).with_context(|| format!("{planned:?}"))
     }
 }

@@ -10,7 +10,7 @@ use std::{
 
 use acp_base::{ByteSize, Failure, Name, Uid};
 use acp_core_system::{
-    revert::kept_state_names,
+    revert::{describe_kept_state, describe_restored_state, kept_state_names, restored_state_names},
     series::restore::{DiskEffect, DiskSelection, ImageEffect, StoredContent, describe_conflict, image_effect},
 };
 use acp_io_jobs::JobHandle;
@@ -70,14 +70,36 @@ pub(crate) struct InPlace<'a> {
 }
 
 impl<'a> InPlace<'a> {
-    /// Returns the name of the snapshot that keeps the present state, if a disk is reverted.
-    async fn kept_snapshot(&self) -> Result<Option<Name>, Failure> {
-        if !self.present.iter().any(|disk| matches!(disk.effect, DiskEffect::Revert)) {
-            return Ok(None);
+    /// Names the snapshots that the restore leaves, as sentences.
+    async fn describe_snapshots(&self) -> Result<Vec<String>, Failure> {
+        let disks = self.to_fetch();
+        if disks.is_empty() {
+            return Ok(Vec::new());
         }
         let request = ListLayersRequest { system: self.order.system };
         let layers = self.api.service("storage").call::<ListLayers>(request).await?.layers;
-        Ok(kept_state_names().find(|name| layers.iter().all(|layer| layer.label.snapshot.as_ref() != Some(name))))
+        let is_free = |name: &str| {
+            layers.iter().filter_map(|layer| layer.label.snapshot.as_ref()).all(|taken| taken.as_str() != name)
+        };
+        let mut effects = Vec::new();
+        if self.changes_present() {
+            let kept = kept_state_names().find(|name| is_free(name.as_str()));
+            effects.extend(kept.map(|name| describe_kept_state(&self.name, name.as_str())));
+        }
+        let image = match &self.image {
+            Some((image, ImageEffect::Revert)) => image.uid,
+            Some(_kept) => None,
+            None => self.spec.container_image(),
+        };
+        let fetched = exact_restore_point(self.backup.state.restore_point, &layers, &disks, image);
+        // A restore point that is a snapshot already keeps its name and its lifetime.
+        if !layers.iter().any(|layer| layer.label.restore_point == fetched && layer.label.snapshot.is_some()) {
+            let names =
+                restored_state_names(self.repository.name.as_str(), self.backup.state.taken_ms, &self.backup.id);
+            let restored = names.iter().find(|name| is_free(name.as_str()));
+            effects.extend(restored.map(|name| describe_restored_state(&self.name, name)));
+        }
+        Ok(effects)
     }
 
     /// Decides about each disk and the image. Changes nothing.
@@ -202,13 +224,7 @@ impl<'a> InPlace<'a> {
 
     /// Describes the effects on the snapshots and the power of the system.
     pub(crate) async fn describe_side_effects(&self) -> Result<Vec<String>, Failure> {
-        let mut effects = Vec::new();
-        if let Some(snapshot) = self.kept_snapshot().await? {
-            effects.push(format!("the snapshot {snapshot} keeps the present state"));
-        }
-        if !self.to_fetch().is_empty() {
-            effects.push("the restored state is kept for 7 days as a snapshot".to_owned());
-        }
+        let mut effects = self.describe_snapshots().await?;
         if self.is_on() && self.changes_present() {
             effects.push(format!("system {} is powered off, and started again", self.name));
         } else if !self.is_on() && self.order.start {

@@ -53,6 +53,23 @@ async fn a_disk_without_backups_keeps_its_data() {
 }
 
 #[tokio::test]
+async fn the_plan_names_the_snapshots_that_a_restore_leaves() {
+    let world = World::with_data_disk(json!({})).await;
+    world.fakes.with_restores(|restores| restores.lost.push("web-data"));
+    let in_place = ["snapshot web/before-revert keeps", "snapshot web/nas-2"];
+    for (request, beginnings) in [
+        (newest(), &in_place[..]),
+        (RestoreBackupRequest { if_empty: true, ..newest() }, &in_place[..]),
+        (RestoreBackupRequest { r#as: Some(name("copy")), ..newest() }, &["snapshot copy/restored-2"][..]),
+    ] {
+        let effects = world.client().plan::<RestoreBackup>(request).await.expect("a plan").effects;
+        for beginning in beginnings {
+            assert!(effects.iter().any(|effect| effect.starts_with(beginning)), "{beginning}: {effects:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn the_recovery_of_a_pool_restores_only_lost_disks() {
     let world = World::with_data_disk(json!({})).await;
     let lost_only = RestoreBackupRequest { if_empty: true, ..newest() };

@@ -14,7 +14,7 @@ use acp_wire_api::{
 use acp_wire_model::Kind;
 use serde::{Deserialize, Serialize};
 
-use super::Procedure;
+use super::{Procedure, update::snapshots::PlannedSnapshots};
 use crate::{
     calls::{StepCalls, System, optional},
     steps::Step,
@@ -65,7 +65,14 @@ async fn prepare(
     let conflicts = details.conflicts.iter().map(|conflict| format!("not undone: {conflict}"));
     let warnings = conflicts.chain(details.irreversible.iter().map(|change| format!("stays: {change}"))).collect();
     let plan = Plan { changes: details.changes.clone(), effects: details.effects.clone(), warnings, ..Plan::default() };
-    let plan = plan.with_details::<UndoChanges>(&details);
+    let mut plan = plan.with_details::<UndoChanges>(&details);
+    let mut snapshots = PlannedSnapshots::default();
+    for revert in &details.revert {
+        // It can still be in the recycle bin.
+        if let Some(system) = optional(System::read(&acp, &revert.system).await)? {
+            plan.effects.extend(snapshots.add_revert(&system).await?);
+        }
+    }
     let (request, mut steps) = (BatchRequest { until: Some(details.index), ..request }, Vec::new());
     if details.has_entry || !details.effects.is_empty() {
         steps.extend(details.stop.iter().copied().map(BatchStep::Stop));

@@ -35,9 +35,10 @@ use super::{
     Procedure,
     copies::{Copies, Source},
     recover::{lost_shares, volumes},
+    update::snapshots::PlannedSnapshots,
 };
 use crate::{
-    calls::{STORAGE, optional, spec_of, to_name},
+    calls::{STORAGE, System, optional, spec_of, to_name},
     steps::Step,
 };
 
@@ -131,6 +132,8 @@ struct AffectedSystem {
     /// Its lost disks.
     disks: Vec<Name>,
     backup: Option<Source>,
+    /// Sentences about the snapshots that its restore leaves.
+    snapshots: Vec<String>,
 }
 
 /// Collects what the pool has lost, and the backups of it.
@@ -317,7 +320,12 @@ impl<'a> Survey<'a> {
         let target = (disks.is_empty() || backup.is_some()).then(|| spec.node.clone());
         let row = RecoveredSystem { name: name.clone(), source, target, start, problem };
         let user = PoolUser { system: system.uid, name, node: spec.node.clone(), shares };
-        self.systems.push(AffectedSystem { user, spec, row, disks, backup });
+        let mut snapshots = Vec::new();
+        if let Some(Source { repository, taken_ms, id, .. }) = &backup {
+            let restored = System::read(self.copies.acp, &system.uid).await?;
+            snapshots = PlannedSnapshots::default().add_restore(&restored, repository, *taken_ms, id).await?;
+        }
+        self.systems.push(AffectedSystem { user, spec, row, disks, backup, snapshots });
         Ok(())
     }
 
@@ -361,13 +369,14 @@ impl<'a> Survey<'a> {
             plan.effects.push(format!("{path} gets the data of {} on {node}", WallTime(source.taken_ms)));
             steps.push(PoolStep::RestoreData { node, source });
         }
-        for AffectedSystem { user, row, disks, backup, .. } in &mut systems {
+        for AffectedSystem { user, row, disks, backup, snapshots, .. } in &mut systems {
             row.start &= !no_start;
             let restored = backup.as_ref().map(|backup| {
                 format!(", and gets the data of {} for disk {}", WallTime(backup.taken_ms), listed(disks, NAMES_MAX))
             });
             let start = if row.start { "; then it is started" } else { "" };
             plan.effects.push(format!("system {} is shut down{}{start}", row.name, restored.unwrap_or_default()));
+            plan.effects.append(snapshots);
             plan.warnings.extend((!row.problem.is_empty()).then(|| format!("system {}: {}", row.name, row.problem)));
             steps.push(PoolStep::RestoreDisks {
                 user: user.clone(),

@@ -7,7 +7,7 @@ pub(crate) mod trial;
 use acp_base::{Failure, Name, Uid};
 use acp_client::Connection;
 use acp_core_storage::{Reference, image_pool};
-use acp_core_system::update::Target;
+use acp_core_system::{revert::describe_kept_state, update::Target};
 use acp_wire_api::{cluster, orchestrator::UpdateSystemRequest, plan::Plan};
 use acp_wire_model::{Kind, notes::NOTES, share::mounts_disk_of, stack::STACK_TAG};
 
@@ -55,6 +55,9 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateSystemRequest) -> Re
     if update.is_rollback() || update.image.as_ref() != Some(&update.old) {
         check_reverts(system).await?;
         check_other_users(&acp, system).await?;
+        if spec.has_volumes() && !update.is_rollback() {
+            plan.effects.push(describe_kept_state(name, snapshot.as_str()));
+        }
         plan.effects.extend(update.starts().then(|| format!("container {name} is restarted")));
         plan.effects.extend(trial.describe());
         plan.unchecked.extend(update.starts().then(|| "whether its program works with the image".to_owned()));

@@ -4,6 +4,7 @@
 
 mod injection;
 mod outcomes;
+mod planned;
 mod rig;
 mod scenario;
 mod scenarios;

@@ -21,6 +21,7 @@ use acp_orchestrator::{Config, Orchestrator};
 use acp_wire_api::{
     Scope,
     daemon::{ActFor, ActForRequest},
+    plan::Plan,
     principal::{Principal, PrincipalKind},
 };
 use acp_wire_model::job::{Job, JobState};
@@ -135,6 +136,21 @@ impl Rig {
         context.drain.cancel();
         assert!(context.tasks.join(LIMIT).await, "the daemon stops");
         begun.map(|checkpoint| checkpoint.map(rewind))
+    }
+
+    /// Returns the plan of a request.
+    pub(crate) async fn plan(&self, from: &Checkpoint, request: &Request) -> Result<Plan, Failure> {
+        self.disk.restore(&Checkpoint { jobs: Files::new(), ..from.clone() });
+        self.server.serve(from.site.clone(), |site, call| site.answer(call));
+        let context = context(self.folder.path());
+        let plan = tokio::select! {
+            biased;
+            ended = Orchestrator::run(Config {}, context.clone()) => panic!("the daemon has ended: {ended:?}"),
+            plan = async { request.plan(connect_as_root(&context).await?).await } => plan,
+        };
+        context.drain.cancel();
+        assert!(context.tasks.join(LIMIT).await, "the daemon stops");
+        plan
     }
 
     /// Continues the job of a checkpoint to its end, as after a restart. The fault hits the open step.

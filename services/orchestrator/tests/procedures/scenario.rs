@@ -6,33 +6,41 @@ use acp_base::Failure;
 use acp_dev_fakes::site::Site;
 use acp_io_rpc::Conversation;
 use acp_io_varlink::CallContext;
-use acp_wire_api::{Method, jobs::StartedJob};
+use acp_wire_api::{Method, jobs::StartedJob, plan::Plan};
 use serde_json::Value;
+
+use crate::planned::PlanOf;
 
 /// Time limit of a request. The paused clock runs on while another test holds a lock of the process.
 const DEADLINE_MS: u64 = 3_600_000;
 
-type Answer = Pin<Box<dyn Future<Output = Result<StartedJob, Failure>>>>;
+type Answer<R> = Pin<Box<dyn Future<Output = Result<R, Failure>>>>;
+
+fn call<M: Method>(mut conversation: Conversation, text: &str) -> Answer<M::Reply> {
+    let request = M::read_request(text).expect("a valid request");
+    let context = CallContext { deadline_ms: Some(DEADLINE_MS), ..CallContext::default() };
+    Box::pin(async move { conversation.call::<M>(&request, context).await })
+}
 
 /// A call that starts a procedure.
 pub(crate) struct Request {
     pub(crate) method: &'static str,
     parameters: Value,
-    send: fn(Conversation, String) -> Answer,
+    send: fn(Conversation, &str) -> Answer<StartedJob>,
+    plan: fn(Conversation, &str) -> Answer<Plan>,
 }
 
 impl Request {
     fn new<M: Method<Reply = StartedJob>>(parameters: Value) -> Self {
-        let send = |mut conversation: Conversation, text: String| -> Answer {
-            let request = M::read_request(&text).expect("a valid request");
-            let context = CallContext { deadline_ms: Some(DEADLINE_MS), ..CallContext::default() };
-            Box::pin(async move { conversation.call::<M>(&request, context).await })
-        };
-        Self { method: M::NAME, parameters, send }
+        Self { method: M::NAME, parameters, send: call::<M>, plan: call::<PlanOf<M>> }
     }
 
     pub(crate) async fn send(&self, conversation: Conversation) -> Result<StartedJob, Failure> {
-        (self.send)(conversation, self.parameters.to_string()).await
+        (self.send)(conversation, &self.parameters.to_string()).await
+    }
+
+    pub(crate) async fn plan(&self, conversation: Conversation) -> Result<Plan, Failure> {
+        (self.plan)(conversation, &self.parameters.to_string()).await
     }
 }
 

@@ -46,6 +46,7 @@ async fn sweep(scenario: &Scenario) -> (usize, Problems) {
     let judge = Judge { scenario, before: View::of(&before), whole: clean.view.clone() };
     let mut sweep = Sweep { rig, judge, outcomes, runs: 0, repeated: BTreeSet::new(), problems: Problems::new() };
     sweep.check_clean_run(&clean);
+    sweep.check_planned_snapshots(&before, &clean).await;
 
     let final_step = match scenario.after_failure {
         AfterFailure::UndoneBefore(name) => steps.iter().position(|step| step.name == name).expect("such a step"),
@@ -105,6 +106,20 @@ impl Sweep<'_> {
         let listed: BTreeSet<String> = scenario.changes.iter().map(|fact| (*fact).to_owned()).collect();
         let missing = listed.difference(&found).map(|fact| format!("missing: {fact}"));
         self.report("without a fault", clean, missing.chain(&found - &listed).collect());
+    }
+
+    /// Checks that the plan names each snapshot that a successful job leaves.
+    async fn check_planned_snapshots(&mut self, before: &Checkpoint, clean: &Outcome) {
+        let left = &clean.checkpoint.site.snapshot_names() - &before.site.snapshot_names();
+        if left.is_empty() || clean.job.state != JobState::Succeeded {
+            return;
+        }
+        let plan = self.rig.plan(before, &self.judge.scenario.request).await.expect("a plan");
+        let sentences = plan.effects.iter().chain(&plan.warnings);
+        let words: BTreeSet<&str> = sentences.flat_map(|sentence| sentence.split([' ', '/', ',', ';'])).collect();
+        let unnamed = left.iter().filter(|(_system, snapshot)| !words.contains(snapshot.as_str()));
+        let problems = unnamed.map(|(_system, snapshot)| format!("the plan does not name snapshot {snapshot}"));
+        self.report("without a fault", clean, problems.collect());
     }
 
     /// Tries all faults in a step or an undo of the run `base`. Each run begins with a restart, so each fault also follows a

@@ -113,22 +113,13 @@ impl<'a> Observer<'a> {
         Ok(copy_marks(facts, earlier))
     }
 
-    /// Waits until the node has these facts. It may have more snapshots whose names begin like one of `unnamed`.
-    pub(super) fn wait_for(&mut self, expected: &Facts, unnamed: &[&str]) -> Result<()> {
-        wait_for("the effects of the plan", LIMIT, || {
-            self.compare(expected, unnamed).map_err(|error| format!("{error:#}"))
-        })
+    /// Waits until the node has these facts.
+    pub(super) fn wait_for(&mut self, expected: &Facts) -> Result<()> {
+        wait_for("the effects of the plan", LIMIT, || self.compare(expected).map_err(|error| format!("{error:#}")))
     }
 
-    fn compare(&mut self, expected: &Facts, unnamed: &[&str]) -> Result<()> {
-        let mut found = copy_marks(self.read_names()?, expected);
-        for (name, system) in &mut found.systems {
-            let is_named =
-                |snapshot| expected.systems.get(name).is_some_and(|it| it.snapshots.contains::<String>(snapshot));
-            let is_excused = |snapshot: &String| unnamed.iter().any(|start| snapshot.starts_with(start));
-            let kept = system.snapshots.iter().filter(|snapshot| is_named(snapshot) || !is_excused(snapshot));
-            system.snapshots = kept.cloned().collect();
-        }
+    fn compare(&mut self, expected: &Facts) -> Result<()> {
+        let found = copy_marks(self.read_names()?, expected);
         ensure!(found == *expected, "{}", difference(&found, expected));
         let found = self.with_marks(found)?;
         ensure!(found.volumes == expected.volumes, "marks {:?} instead of {:?}", found.volumes, expected.volumes);
@@ -250,7 +241,7 @@ fn copy_marks(mut facts: Facts, from: &Facts) -> Facts {
 }
 
 /// Turns a name like `nas-20270109132409` into `nas`.
-fn without_time(snapshot: &str) -> String {
+pub(super) fn without_time(snapshot: &str) -> String {
     let is_time = |end: &str| end.len() >= 8 && end.chars().all(|digit| digit.is_ascii_hexdigit());
     snapshot.rsplit_once('-').filter(|(_name, end)| is_time(end)).map_or(snapshot, |(name, _end)| name).to_owned()
 }

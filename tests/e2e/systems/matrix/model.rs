@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 
 use super::{
-    facts::{COPY, Facts, Mark, System, comparable, volumes_of},
+    facts::{COPY, Facts, Mark, System, comparable, volumes_of, without_time},
     plans::AcceptedPlan,
     spec::PlannedSpec,
 };
@@ -177,12 +177,13 @@ impl Model {
                 self.restore(&self.content_of(snapshot), |disk, _volume| disk == only);
                 self.add_snapshot(name, kept, before)?;
             }
-            ["the", "snapshot", kept, "keeps", "the", "present", "state"]
-            | ["the", "present", "data", "is", "kept", .., "snapshot", kept] => {
+            ["the", "present", "data", "is", "kept", .., "snapshot", kept] => {
                 self.add_snapshot(self.subject, kept, before)?;
             }
-            ["the", "restored", "state", "is", "kept", .., "snapshot"] => {
-                self.add_snapshot(self.subject, "nas", &self.last_backup.clone())?;
+            ["snapshot", path, "keeps", "the", state @ ("present" | "restored"), "state", ..] => {
+                let (name, snapshot) = path.split_once('/').context("a snapshot has a system")?;
+                let content = if state == "present" { before.clone() } else { self.last_backup.clone() };
+                self.add_snapshot(name, &without_time(snapshot), &content)?;
             }
 
             ["backup", series, "is", "created"] => self.add_backup(series),

@@ -30,24 +30,14 @@ pub(super) struct Operation {
     pub(super) is_accepted: fn(State) -> bool,
     /// Whether the command has `--plan`. One without it must change no system.
     pub(super) has_plan: bool,
-    /// Beginnings of the names of snapshots that the command leaves for some days, although its plan does not name them.
-    pub(super) unnamed_snapshots: &'static [&'static str],
 }
 
 const fn run(line: &'static str, is_accepted: fn(State) -> bool) -> Step {
-    run_leaving(line, is_accepted, &[])
-}
-
-const fn run_leaving(
-    line: &'static str,
-    is_accepted: fn(State) -> bool,
-    unnamed_snapshots: &'static [&'static str],
-) -> Step {
-    Step::Run(Operation { line, is_accepted, has_plan: true, unnamed_snapshots })
+    Step::Run(Operation { line, is_accepted, has_plan: true })
 }
 
 const fn run_without_plan(line: &'static str, is_accepted: fn(State) -> bool) -> Step {
-    Step::Run(Operation { line, is_accepted, has_plan: false, unnamed_snapshots: &[] })
+    Step::Run(Operation { line, is_accepted, has_plan: false })
 }
 
 fn always(_state: State) -> bool {
@@ -155,8 +145,8 @@ const IMAGES: Row = &[
     run("system rebuild SYSTEM", |state| is_machine(state) && is_off(state)),
     run("system rebuild SYSTEM", |state| is_machine(state) && is_off(state)),
     run("system update SYSTEM --rollback", never),
-    run_leaving("system update SYSTEM --image newer", can_update, &["before-update"]),
-    run_leaving("system update SYSTEM --rollback", can_update, &["before-update", "before-revert"]),
+    run("system update SYSTEM --image newer", can_update),
+    run("system update SYSTEM --rollback", can_update),
 ];
 
 /// The last row of its test: it may leave no system.
@@ -183,8 +173,8 @@ const SNAPSHOTS: Row = &[
     run("snapshot create SYSTEM live --memory", can_save_memory),
     run("snapshot restore SYSTEM none", never),
     run("snapshot restore SYSTEM old --disk DISK", has_disks_alone),
-    run_leaving("snapshot restore SYSTEM old", always, &["before-revert"]),
-    run_leaving("snapshot restore SYSTEM new", always, &["before-revert"]),
+    run("snapshot restore SYSTEM old", always),
+    run("snapshot restore SYSTEM new", always),
     run("snapshot restore SYSTEM before-revert-2", is_alone),
     run("snapshot delete SYSTEM/new", always),
     run("snapshot delete SYSTEM/new", never),
@@ -204,9 +194,9 @@ pub(super) const BACKUPS: Row = &[
     run("backup create nas/SYSTEM", always),
     run("backup create nas/SYSTEM", always),
     Step::Write,
-    run_leaving("backup restore nas/SYSTEM", is_off, &["before-revert", "nas"]),
-    run_leaving("backup restore nas/SYSTEM --restart", always, &["before-revert", "nas"]),
-    run_leaving("backup restore nas/SYSTEM --as copy", always, &["restored"]),
+    run("backup restore nas/SYSTEM", is_off),
+    run("backup restore nas/SYSTEM --restart", always),
+    run("backup restore nas/SYSTEM --as copy", always),
     run("backup restore nas/SYSTEM --as copy", never),
     run("backup delete nas/SYSTEM all", always),
     run("backup restore nas/SYSTEM --restart", never),

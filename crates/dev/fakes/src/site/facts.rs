@@ -1,8 +1,8 @@
 //! Describes a site in short sentences, without IDs and times.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use acp_base::Name;
+use acp_base::{Name, Uid};
 use acp_core_cdb::{Record, Spec};
 use acp_wire_api::hypervisor::BEFORE_REVERT;
 use acp_wire_model::{Kind, notes::Notes, system::SystemState};
@@ -58,6 +58,11 @@ impl Site {
         facts.extend(self.delegations.iter().map(|_job| ("delegation".to_owned(), "exists".to_owned())));
         facts.extend(self.rejected.iter().map(|reason| (format!("call {reason}"), "rejected".to_owned())));
         facts
+    }
+
+    /// Lists the names of all snapshots, each with the ID of its system.
+    pub fn snapshot_names(&self) -> BTreeSet<(Uid, Name)> {
+        self.snapshots.keys().cloned().collect()
     }
 
     /// Returns the whole specs of all objects, for a comparison of two sites with the same IDs.

@@ -29,7 +29,10 @@ use super::{
 };
 use crate::{
     calls::{StepCalls, System, result_of, spec_of, to_name},
-    procedures::{Procedure, update::snapshots::check_room_for_reverts},
+    procedures::{
+        Procedure,
+        update::snapshots::{PlannedSnapshots, check_room_for_reverts},
+    },
     steps::Step,
 };
 
@@ -213,6 +216,7 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
         let is_its = |(one, _backup): &&(Transfer, _)| one.of.kind.is_none() && one.of.system.as_str() == member.name;
         check_room_for_reverts(&System::read(&acp, &member.uid).await?, all.iter().filter(is_its).count()).await?;
     }
+    let mut snapshots = PlannedSnapshots::default();
     for (transfer, found) in &mut all {
         let (path, is_container) = (transfer.path(), transfer.of.kind.is_none() && transfer.disk.is_none());
         let kept = granted(transfer).map(|granted| {
@@ -238,6 +242,12 @@ pub(crate) async fn prepare_restore(acp: Connection, request: RestoreStackReques
                 );
             }
             Ok(_) | Err(_) => {}
+        }
+        if transfer.of.kind.is_none() {
+            let system = System::read(&acp, &transfer.of.system).await?;
+            if system.spec.has_volumes() {
+                effects.extend(snapshots.add_restore(&system, &repository, found.state.taken_ms, &found.id).await?);
+            }
         }
     }
     let mut plan = Plan { effects, warnings, ..Plan::default() };

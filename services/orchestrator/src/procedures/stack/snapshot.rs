@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::{Containers, Stack, StackStep};
 use crate::{
     calls::{HYPERVISOR, StepCalls, System, optional, to_name},
-    procedures::Procedure,
+    procedures::{Procedure, update::snapshots::PlannedSnapshots},
     steps::Step,
 };
 
@@ -236,6 +236,7 @@ pub(crate) async fn prepare_revert(acp: Connection, request: RevertStackRequest)
     }
     let before = to_name(BEFORE_RESTORE[usize::from(snapshot.as_str() == BEFORE_RESTORE[0])])?;
     let (mut plan, mut steps) = (chosen.plan()?, Vec::new());
+    let mut snapshots = PlannedSnapshots::default();
     for (member, disk) in &chosen.parts {
         let (mut system, path) = (System::read(&acp, &member.uid).await?, format!("{}/{snapshot}", member.name));
         let found = optional(system.home.objects().get(Kind::Snapshot, &path).await)?
@@ -251,6 +252,7 @@ pub(crate) async fn prepare_revert(acp: Connection, request: RevertStackRequest)
         if !contained.is_empty() {
             crate::procedures::update::check_reverts(&system).await?;
             plan.effects.push(format!("{} gets the data of {path}", contained.join(", ")));
+            plan.effects.extend(snapshots.add_revert(&system).await?);
             // The image returns only with all disks.
             let image = if disk.is_some() && volumes.len() > 1 { None } else { system.use_image_of(&snapshot).await? };
             plan.effects.extend(image.map(|image| format!("container {} gets image {image} again", member.name)));

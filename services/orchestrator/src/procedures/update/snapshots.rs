@@ -1,8 +1,13 @@
 //! Chooses the snapshot that an update or a rollback takes, and the one that a rollback returns to.
 
+use std::collections::BTreeSet;
+
 use acp_base::{Failure, Name, WallTime};
 use acp_client::Connection;
-use acp_core_system::update::{FAILED_UPDATE, Target, free_snapshot, last_update};
+use acp_core_system::{
+    revert::{describe_kept_state, describe_restored_state, kept_state_names, restored_state_names},
+    update::{FAILED_UPDATE, Target, free_snapshot, last_update},
+};
 use acp_wire_api::{
     hypervisor::{BEFORE_REVERT, REVERTS_MAX},
     plan::Plan,
@@ -18,6 +23,47 @@ pub(super) const BEFORE_ROLLBACK: &str = "before-rollback";
 async fn snapshots_of(system: &System) -> Result<Vec<String>, Failure> {
     let (prefix, all) = (format!("{}/", system.name), system.home.objects().list(Kind::Snapshot, Vec::new()).await?);
     Ok(all.iter().filter_map(|snapshot| snapshot.name.strip_prefix(&prefix)).map(str::to_owned).collect())
+}
+
+/// The snapshots that the reverts and restores of one job will leave.
+#[derive(Debug, Default)]
+pub(crate) struct PlannedSnapshots {
+    /// Their systems and names.
+    planned: BTreeSet<(Name, String)>,
+}
+
+impl PlannedSnapshots {
+    /// Adds a revert. Returns the sentence that names its snapshot.
+    pub(crate) async fn add_revert(&mut self, system: &System) -> Result<Option<String>, Failure> {
+        let names = Vec::from_iter(kept_state_names().map(|name| name.to_string()));
+        Ok(self.add_first_free(system, &names).await?.map(|name| describe_kept_state(&system.name, &name)))
+    }
+
+    /// Adds a restore in place from the backup with this time and ID. Returns the sentences that name its snapshots.
+    pub(crate) async fn add_restore(
+        &mut self,
+        system: &System,
+        repository: &Name,
+        taken_ms: u64,
+        backup: &str,
+    ) -> Result<Vec<String>, Failure> {
+        let mut effects = Vec::from_iter(self.add_revert(system).await?);
+        // A backup that was restored before is still that snapshot.
+        let [usual, _other] = restored_state_names(repository.as_str(), taken_ms, backup);
+        let restored = self.add_first_free(system, &[usual]).await?;
+        effects.extend(restored.map(|name| describe_restored_state(&system.name, &name)));
+        Ok(effects)
+    }
+
+    async fn add_first_free(&mut self, system: &System, names: &[String]) -> Result<Option<String>, Failure> {
+        let taken = snapshots_of(system).await?;
+        for name in names.iter().filter(|name| !taken.contains(name)) {
+            if self.planned.insert((system.name.clone(), name.clone())) {
+                return Ok(Some(name.clone()));
+            }
+        }
+        Ok(None)
+    }
 }
 
 /// Checks that the disks can be reverted twice: by a job, and by its undo.
@@ -69,7 +115,7 @@ pub(crate) async fn plan_rollback(
 ) -> Result<(Vec<(Name, Rollback)>, Plan), Failure> {
     let rollbacks = last_update(target, &Vec::from_iter(systems.iter().map(|system| &system.object)))?;
     let (mut all, mut plan) = (Vec::new(), Plan::default());
-    for (System { name, spec, home, .. }, rollback) in systems.iter().zip(&rollbacks) {
+    for (system @ System { name, spec, home, .. }, rollback) in systems.iter().zip(&rollbacks) {
         let image = optional(acp.objects().get(Kind::Image, &rollback.image.to_string()).await)?.ok_or_else(|| {
             Failure::precondition(format!("cannot roll back {target}: the previous image of {name} was deleted"))
         })?;
@@ -84,6 +130,9 @@ pub(crate) async fn plan_rollback(
             Some(current) => format!("container {name} returns from image {current} to image {image}"),
             None => format!("container {name} keeps image {image}"),
         });
+        if spec.has_volumes() {
+            plan.effects.extend(PlannedSnapshots::default().add_revert(system).await?);
+        }
         all.push((image, (*rollback).clone()));
     }
     let since = WallTime(rollbacks.iter().map(|rollback| rollback.taken_ms).min().unwrap_or_default());
