@@ -11,7 +11,7 @@ use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{Connection, without_identity};
 use acp_core_cdb::{Spec, WriterLimits};
 use acp_core_system::lost_settings::lost_settings;
-use acp_core_system::revert::restored_state_names;
+use acp_core_system::{coverage::include_container_disks, revert::restored_state_names};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
@@ -165,6 +165,9 @@ pub(crate) async fn draft(
         spec = without_identity(&spec);
     } else {
         give_up_taken(api, &mut spec).await?;
+    }
+    for disk in include_container_disks(&mut spec) {
+        left_out.push(format!("disk {disk} loses backup=no, because backups contain all disks of a container"));
     }
     (spec.node, spec.identity) = (api.context.node(), new.identity);
     spec.disks.0.values_mut().for_each(|disk| disk.reserve &= !new.is_isolated);

@@ -22,6 +22,18 @@ pub fn omissions(spec: &SystemSpec) -> Vec<String> {
     disks.chain(own_files).collect()
 }
 
+/// Removes `backup=no` from the disks of a container, and returns their names. A stored container can have this option, but the
+/// cluster neither creates nor moves one with it.
+pub fn include_container_disks(spec: &mut SystemSpec) -> Vec<Name> {
+    let is_container = spec.is_container();
+    let mut included = Vec::new();
+    for (name, disk) in spec.disks.0.iter_mut().filter(|(_name, disk)| is_container && disk.backup == Some(false)) {
+        disk.backup = None;
+        included.push(name.clone());
+    }
+    included
+}
+
 /// The data in the shares of a system, for a backup that a person requests.
 #[derive(Debug, Default, PartialEq)]
 pub struct ShareCoverage<'a> {

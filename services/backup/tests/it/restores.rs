@@ -109,6 +109,26 @@ async fn a_container_gets_the_image_of_its_backup_under_its_present_name() {
 }
 
 #[tokio::test]
+async fn a_container_whose_backup_omits_a_disk_comes_back_without_that_option() {
+    let world = World::start().await;
+    let image = json!({
+        "pool": "default", "format": "oci", "size_bytes": 1000, "virtual_size_bytes": 1000, "sha256": "1".repeat(64),
+        "notes": {"tags": {"no-backup": ""}},
+    });
+    world.cluster.declare(Kind::Image, "app", image);
+    let cache = json!({"size_bytes": 16 << 20, "mount": "/cache", "backup": false});
+    let disks = json!({"root": {"image": "app"}, "own": {"size_bytes": 16 << 20, "mount": "/"}, "cache": cache});
+    world.cluster.delete(Kind::System, "web");
+    world.cluster.declare(Kind::System, "web", json!({"node": "test", "disks": disks}));
+    world.back_up().await.expect("a backup");
+    world.cluster.delete(Kind::System, "web");
+    let notes = world.plan_restore(&newest()).await.expect("a plan").notes;
+    for beginning in ["disk cache has backup=no, so its data is not in the backup", "disk cache loses backup=no"] {
+        assert!(notes.iter().any(|note| note.starts_with(beginning)), "{notes:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_deleted_system_comes_back_beside_a_volume_that_has_survived_it() {
     let world = World::with_data_disk(json!({})).await;
     world.cluster.delete(Kind::System, "web");

@@ -67,6 +67,7 @@ impl Batch {
 /// Makes the checks of a change that all callers get before the log.
 pub(super) fn check_for_all(state: &State, action: &Action) -> Result<(), Refusal> {
     keeps_nodes(action).map_err(|failure| Refusal::new(failure.code, failure.message))?;
+    state.check_new_disks(action)?;
     state.check_volume_users(action, false).and_then(|()| state.shares_no_subnet(action))
 }
 

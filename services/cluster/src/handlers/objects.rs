@@ -282,7 +282,11 @@ impl App {
         self.check_writer(caller, action).await?;
         if kind == Kind::System {
             let (asked, is_job) = (action.clone(), caller.is_delegated());
-            self.database.look(move |state| state.check_volume_users(&asked, is_job)).await??;
+            self.database
+                .look(move |state| {
+                    state.check_new_disks(&asked).and_then(|()| state.check_volume_users(&asked, is_job))
+                })
+                .await??;
         }
         self.check_shares(caller, action).await?;
         self.check_mapping(action).await?;

@@ -145,6 +145,7 @@ impl App {
         can_place: bool,
     ) -> Result<ObjectPlan, Failure> {
         keeps_nodes(&preview.action)?;
+        preview.check_new_disks()?;
         if is_writer(caller) {
             let asked = preview.clone();
             self.database.look(move |state| state.check_writer_preview(&asked)).await??;

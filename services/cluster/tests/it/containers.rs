@@ -62,6 +62,26 @@ async fn a_new_container_needs_a_disk_for_its_files() {
 }
 
 #[tokio::test]
+async fn a_new_container_cannot_leave_a_disk_out_of_its_backups() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    add_images(&node).await;
+    let mut admin = acting(&node, Scope::Admin).await;
+    let own = json!({ "size_bytes": 1 << 30, "mount": "/", "backup": false });
+    let spec = json!({ "node": "test", "disks": { "root": { "image": "one" }, "own": own } });
+    let request = plan(api::PlanAction::Create, spec.clone());
+    for refused in [
+        admin.call::<api::Plan>(&request, CallContext::default()).await.expect_err("planned"),
+        node.create(Kind::System, "db", spec).await.expect_err("created"),
+    ] {
+        assert!(
+            refused.code == Code::InvalidArgument && refused.message.contains("all disks of a container"),
+            "{refused}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn the_plan_of_another_image_names_the_files_that_it_hides() {
     let directory = directory();
     let node = Node::start(directory.path());

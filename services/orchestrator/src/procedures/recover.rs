@@ -23,6 +23,7 @@ use std::{collections::BTreeMap, time::Duration};
 use acp_base::{Code, Failure, Name, Retry, Uid};
 use acp_client::{Connection, conditions};
 use acp_core_compose::recovery::{awaited, follow_dependencies};
+use acp_core_system::coverage::include_container_disks;
 use acp_io_daemon::wall_now;
 use acp_io_rpc::Backoff;
 use acp_wire_api::{
@@ -391,6 +392,7 @@ impl Recovery {
             if !self.backups.is_empty() && !calls.acp.nodes().offline().await.contains(&self.lost) {
                 return Err(Failure::unavailable(format!("node {} is not known to be offline", self.lost)));
             }
+            self.include_disks(calls, &system).await?;
             self.restore_data(calls, target).await?;
             self.take_over(calls, to_name(&system.name)?, target, spec_of(&system)?.has_volumes()).await?;
             system = read().await?;
@@ -409,6 +411,21 @@ impl Recovery {
             ),
             ..failure
         })
+    }
+
+    /// Removes `backup=no` from the disks of a container, which could not get another node otherwise.
+    async fn include_disks(&self, calls: &StepCalls<'_>, system: &Object) -> Result<(), Failure> {
+        let included = include_container_disks(&mut spec_of(system)?);
+        if included.is_empty() {
+            return Ok(());
+        }
+        let changes = included.iter().map(|disk| (disk.to_string(), serde_json::json!({ "backup": null })));
+        let patch = serde_json::json!({ "disks": changes.collect::<serde_json::Map<_, _>>() });
+        calls.acp.objects().change(Kind::System, self.system, patch, None).await?;
+        for disk in included {
+            self.remark(calls, &format!("disk {disk} had backup=no, and is in its backups from now on"));
+        }
+        Ok(())
     }
 
     async fn leave_shares(&self, calls: &StepCalls<'_>, system: &Object) -> Result<(), Failure> {

@@ -51,6 +51,23 @@ fn a_container_image_creates_a_container_and_its_spec_is_validated() {
 }
 
 #[test]
+fn a_stored_container_whose_backups_omit_disks_names_the_change_that_it_accepts() {
+    let mut world = World::furnished();
+    world.create(Kind::Image, "nginx", with(image("default"), "format", json!("oci"))).expect("an image");
+    let disk = |mount: &str| json!({"size_bytes": 1_u64 << 30, "mount": mount, "backup": false});
+    let spec =
+        json!({"node": "n1", "disks": {"root": {"image": "nginx"}, "cache": disk("/cache"), "logs": disk("/logs")}});
+    world.create(Kind::System, "web", spec).expect("the rules of format 2 accept it");
+    let web = world.uid_of(Kind::System, "web");
+    let refused = world.update(Kind::System, web, json!({"cpus": 2})).expect_err("the rules of format 2 refuse it");
+    let remedy = "acpctl system set web --disk cache,backup=yes --disk logs,backup=yes";
+    assert!(refused.message.ends_with(remedy), "{refused}");
+    let patch = json!({"disks": {"cache": {"backup": true}, "logs": {"backup": true}}});
+    world.update(Kind::System, web, patch).expect("the remedy");
+    world.update(Kind::System, web, json!({"cpus": 2})).expect("a change");
+}
+
+#[test]
 fn a_change_after_an_update_outdates_its_rollback() {
     let rollback = json!({"job": uid(1), "image": uid(2), "snapshot": "before-update", "taken_ms": 5, "containers": 1});
     for (patch, is_outdated) in [

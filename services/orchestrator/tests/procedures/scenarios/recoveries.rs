@@ -9,13 +9,14 @@ use acp_wire_model::{
 };
 use serde_json::json;
 
-use super::{add_machine, with_container, with_machine};
+use super::{BOX, add_machine, with_container, with_machine};
 use crate::scenario::{AfterFailure::Repeatable, Given, Scenario};
 
 scenarios!(
     node,
     node_with_a_directory,
     node_with_a_stack,
+    node_with_a_container_that_omits_a_disk,
     pool,
     pool_with_a_waiting_start,
     pool_with_other_data,
@@ -86,6 +87,21 @@ fn node_with_a_directory() -> Scenario {
             "share docs: exists, n2, n1, restored",
             "system mail: left off on n1",
         ])
+}
+
+/// The log accepts such a container, but not its move.
+fn node_with_a_container_that_omits_a_disk() -> Scenario {
+    let mut site = Site::new();
+    site.add_container_image("box-1", BOX);
+    site.declare(Kind::Node, "n2", json!({}));
+    let own = json!({ "mount": "/", "size_bytes": 64 << 20, "backup": false });
+    site.declare(Kind::System, "db", json!({ "node": "n2", "disks": { "root": { "image": "box-1" }, "own": own } }));
+    site.back_up("n2", BackupKind::System, "db");
+    site.lose_node("n2");
+    Given::new(site)
+        .run::<RecoverNode>(json!({ "name": "n2" }))
+        .changes(&["system db: stopped on n1", "volume n1/db-own: []"])
+        .after_failure(Repeatable)
 }
 
 fn add_stack(site: &mut Site) {
