@@ -21,7 +21,6 @@ use acp_orchestrator::{Config, Orchestrator};
 use acp_wire_api::{
     Scope,
     daemon::{ActFor, ActForRequest},
-    plan::Plan,
     principal::{Principal, PrincipalKind},
 };
 use acp_wire_model::job::{Job, JobState};
@@ -138,8 +137,8 @@ impl Rig {
         begun.map(|checkpoint| checkpoint.map(rewind))
     }
 
-    /// Returns the plan of a request.
-    pub(crate) async fn plan(&self, from: &Checkpoint, request: &Request) -> Result<Plan, Failure> {
+    /// Returns the sentences in the plan of a request.
+    pub(crate) async fn plan(&self, from: &Checkpoint, request: &Request) -> Result<Vec<String>, Failure> {
         self.disk.restore(&Checkpoint { jobs: Files::new(), ..from.clone() });
         self.server.serve(from.site.clone(), |site, call| site.answer(call));
         let context = context(self.folder.path());

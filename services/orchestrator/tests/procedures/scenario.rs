@@ -6,7 +6,7 @@ use acp_base::Failure;
 use acp_dev_fakes::site::Site;
 use acp_io_rpc::Conversation;
 use acp_io_varlink::CallContext;
-use acp_wire_api::{Method, jobs::StartedJob, plan::Plan};
+use acp_wire_api::{Method, jobs::StartedJob};
 use serde_json::Value;
 
 use crate::planned::PlanOf;
@@ -14,9 +14,9 @@ use crate::planned::PlanOf;
 /// Time limit of a request. The paused clock runs on while another test holds a lock of the process.
 const DEADLINE_MS: u64 = 3_600_000;
 
-type Answer<R> = Pin<Box<dyn Future<Output = Result<R, Failure>>>>;
+type Answer = Pin<Box<dyn Future<Output = Result<StartedJob, Failure>>>>;
 
-fn call<M: Method>(mut conversation: Conversation, text: &str) -> Answer<M::Reply> {
+fn call<M: Method<Reply = StartedJob>>(mut conversation: Conversation, text: &str) -> Answer {
     let request = M::read_request(text).expect("a valid request");
     let context = CallContext { deadline_ms: Some(DEADLINE_MS), ..CallContext::default() };
     Box::pin(async move { conversation.call::<M>(&request, context).await })
@@ -26,8 +26,8 @@ fn call<M: Method>(mut conversation: Conversation, text: &str) -> Answer<M::Repl
 pub(crate) struct Request {
     pub(crate) method: &'static str,
     parameters: Value,
-    send: fn(Conversation, &str) -> Answer<StartedJob>,
-    plan: fn(Conversation, &str) -> Answer<Plan>,
+    send: fn(Conversation, &str) -> Answer,
+    plan: fn(Conversation, &str) -> Answer,
 }
 
 impl Request {
@@ -39,8 +39,9 @@ impl Request {
         (self.send)(conversation, &self.parameters.to_string()).await
     }
 
-    pub(crate) async fn plan(&self, conversation: Conversation) -> Result<Plan, Failure> {
-        (self.plan)(conversation, &self.parameters.to_string()).await
+    /// Returns the sentences of the plan.
+    pub(crate) async fn plan(&self, conversation: Conversation) -> Result<Vec<String>, Failure> {
+        (self.plan)(conversation, &self.parameters.to_string()).await.map(|reply| reply.notes)
     }
 }
 

@@ -115,8 +115,7 @@ impl Sweep<'_> {
             return;
         }
         let plan = self.rig.plan(before, &self.judge.scenario.request).await.expect("a plan");
-        let sentences = plan.effects.iter().chain(&plan.warnings);
-        let words: BTreeSet<&str> = sentences.flat_map(|sentence| sentence.split([' ', '/', ',', ';'])).collect();
+        let words: BTreeSet<&str> = plan.iter().flat_map(|sentence| sentence.split([' ', '/', ',', ';'])).collect();
         let unnamed = left.iter().filter(|(_system, snapshot)| !words.contains(snapshot.as_str()));
         let problems = unnamed.map(|(_system, snapshot)| format!("the plan does not name snapshot {snapshot}"));
         self.report("without a fault", clean, problems.collect());
