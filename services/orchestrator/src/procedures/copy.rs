@@ -5,6 +5,7 @@
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{Connection, without_identity};
+use acp_core_system::coverage::include_container_disks;
 use acp_io_daemon::new_uid;
 use acp_wire_api::{
     hypervisor::{TakeSnapshot, TakeSnapshotRequest},
@@ -171,7 +172,9 @@ fn copy_of(spec: &SystemSpec, frozen: &DiskSnapshot) -> SystemSpec {
         let snapshot = if disk.volume.is_some() { Some(frozen.of(disk)?) } else { None };
         Some((name.clone(), DiskSpec { volume: None, snapshot, ..disk.clone() }))
     };
-    SystemSpec { disks: spec.disks.0.iter().filter_map(disk).collect(), ..without_identity(spec) }
+    let mut copy = SystemSpec { disks: spec.disks.0.iter().filter_map(disk).collect(), ..without_identity(spec) };
+    include_container_disks(&mut copy);
+    copy
 }
 
 /// A snapshot that only this job uses. The disks of a clone keep the data that they need.

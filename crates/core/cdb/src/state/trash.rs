@@ -9,6 +9,7 @@ use acp_base::{Code, Name, Uid};
 use acp_wire_model::{
     Kind,
     deletion::{Deletion, DeletionChange, KEEP_DEFAULT_MS, KEEP_MAX_MS, reserved_name},
+    format::Format,
     system::PowerIntent,
 };
 use serde_json::Value;
@@ -166,6 +167,13 @@ impl State {
         let resolved = old.changed(old.version, |spec| {
             if let Spec::System(spec) = spec {
                 conflicts = admit::conflicts::resolve(self, (old.uid, name), spec);
+                // Admission refuses a container with `backup=no`, and nobody can change one in the bin. A node of format 2
+                // would still refuse the entry.
+                if spec.is_container() && Format::of_level(self.feature_level()) > Format::Two {
+                    for disk in spec.disks.0.values_mut() {
+                        disk.backup.take_if(|is_included| !*is_included);
+                    }
+                }
             }
         });
         conflicts.retain(|_| !reassign);

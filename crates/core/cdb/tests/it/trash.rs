@@ -13,7 +13,10 @@ use acp_wire_model::{
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::world::{World, decided, name, uid};
+use crate::{
+    rules::with,
+    world::{World, decided, image, name, uid},
+};
 
 const UNTRASH: DeletionChange = DeletionChange::Untrash { name: None, reassign: false };
 const PURGE: DeletionChange = DeletionChange::Purge { full_pool: None, is_from_bin: true };
@@ -35,6 +38,20 @@ impl World {
 fn assert_says<T: std::fmt::Debug>(result: Result<T, Refusal>, part: &str) {
     let text = result.expect_err(part).to_string();
     assert!(text.contains(part), "{text}");
+}
+
+#[test]
+fn a_stored_container_whose_backups_omit_a_disk_returns_without_that_option() {
+    let mut world = World::furnished();
+    world.create(Kind::Image, "nginx", with(image("default"), "format", json!("oci"))).expect("an image");
+    let cache = json!({"size_bytes": 1_u64 << 30, "mount": "/cache", "backup": false});
+    let spec = json!({"node": "n1", "disks": {"root": {"image": "nginx"}, "cache": cache}});
+    let web = world.create(Kind::System, "web", spec).expect("the rules of format 2 accept it").record.uid;
+    world.change(web, DeletionChange::Trash).expect("it is not protected");
+    assert_says(world.change(web, UNTRASH), "backups omit a disk");
+    decided(world.order(Action::FeatureLevel { level: 3 })).expect("it is higher");
+    world.change(web, UNTRASH).expect("no node has the rules of format 2");
+    assert_eq!(world.spec_of(Kind::System, "web").pointer("/disks/cache/backup"), None);
 }
 
 #[test]
