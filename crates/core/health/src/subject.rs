@@ -412,20 +412,3 @@ fn ties_of<K: Resource>(object: &Object) -> SpecReferences {
     });
     SpecReferences { home, nodes, needs, volumes: volumes.collect() }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lasting_failure_of_the_disks_is_a_complaint_of_a_stopped_system() {
-        let complaint_with = |field: &str| {
-            let status = serde_json::json!({
-                "state": "stopped", "intent": "off", "reason": "why", "problem_field": field, "node": "n1", "since_ms": 1,
-            });
-            of_system(&serde_json::from_value(status).expect("a status")).map(|(text, _remedy)| text)
-        };
-        assert_eq!(complaint_with("disks").as_deref(), Some("why"));
-        assert_eq!(complaint_with("memory_bytes"), None);
-    }
-}

@@ -218,6 +218,20 @@ fn undoing_the_cause_is_the_first_remedy() {
 }
 
 #[test]
+fn a_lasting_failure_of_the_disks_is_a_problem_of_a_stopped_system_without_an_undo() {
+    for (field, is_shown) in [("disks", true), ("memory_bytes", false)] {
+        let mut world = World::new(1);
+        let status = json!({
+            "state": "stopped", "intent": "off", "reason": "cannot grow", "problem_field": field, "node": "n1", "since_ms": START,
+        });
+        world.put(Kind::System, 10, "mail", json!({"node": "n1"}), "hypervisor@n1", status);
+        world.after(120);
+        assert_eq!(world.says(1).contains("cannot grow"), is_shown, "{field}");
+        assert_eq!(world.health.questions(), []);
+    }
+}
+
+#[test]
 fn each_kind_has_its_own_score_and_states() {
     let mut world = World::new(2);
     world.system(10, "web", "n1", "running", "");

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use super::{
     RESULT_FILES, Test, budget, journeys,
     nextest::{Nextest, Results},
-    plan::{self, Runner, Sharing},
+    plan::{self, Concurrency, Runner},
     record::{Outcome, RECORD, Record, Run},
     select, tasks,
     tier::LongTests,
@@ -55,10 +55,10 @@ pub(super) fn run(options: &Test) -> Result<()> {
     plan::sort(&mut queue, &record);
     let limit = options.minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(60) * minutes);
     let (selected, mut results, mut sandbox) = (queue.len(), Results::new(), Sandbox::default());
-    let sharing = Sharing { tier: options.tier(), jobs: options.jobs };
+    let concurrency = Concurrency { tier: options.tier(), jobs: options.jobs };
     let mut was_idle = idle::is_idle()?;
     loop {
-        let batch = plan::next_batch(&mut queue, &record, limit.saturating_sub(started.elapsed()), sharing);
+        let batch = plan::next_batch(&mut queue, &record, limit.saturating_sub(started.elapsed()), concurrency);
         let Some(first) = batch.first() else { break };
         let others = if batch.len() == 1 { String::new() } else { format!(" and {} more", batch.len() - 1) };
         out::line(format_args!("\n── {} of {selected}: {first}{others}", results.len() + 1));

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, time::Duration};
 use anyhow::{Result, ensure};
 
 use super::{
-    plan::{Runner, Sharing},
+    plan::{Concurrency, Runner},
     record::Record,
     tier::{LongTests, Tier},
 };
@@ -44,13 +44,13 @@ struct Account<'a> {
 impl<'a> Account<'a> {
     fn of(tier: Tier, record: &'a Record, long: &LongTests) -> Self {
         let mut account = Self::default();
-        let sharing = Sharing { tier, jobs: None };
+        let concurrency = Concurrency { tier, jobs: None };
         for (name, entry) in record.iter().filter(|(name, _)| tier.includes(long.tier(name))) {
             if entry.was_busy {
                 account.untimed += 1;
                 continue;
             }
-            account.total += entry.duration / sharing.at_once(name);
+            account.total += entry.duration / concurrency.at_once(name);
             if tier == Tier::All && entry.duration > limit(name) {
                 account.too_long.push((name, entry.duration));
             }

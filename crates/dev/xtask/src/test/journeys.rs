@@ -21,7 +21,7 @@ use crate::{command::workspace, journey, out};
 const SHOWN_LINES: usize = 150;
 
 /// A journey whose programs and fixtures exist.
-struct Prepared<'a> {
+struct ReadyJourney<'a> {
     /// Name in the record
     test: &'a str,
     name: &'a str,
@@ -35,14 +35,14 @@ pub(super) fn run(batch: &[String]) -> Results {
     for test in batch {
         let Runner::Journey(name) = Runner::of(test) else { continue };
         match journey::prepare(&journey::script(name)) {
-            Ok(command) => prepared.push(Prepared { test, name, command }),
+            Ok(command) => prepared.push(ReadyJourney { test, name, command }),
             Err(error) => results.extend([(test.clone(), (outcome(test, Err(error)), Duration::ZERO))]),
         }
     }
     let queue = Mutex::new(prepared.into_iter());
     let work = || -> Results {
         let next = || queue.lock().ok()?.next();
-        let finish = |mut journey: Prepared<'_>| {
+        let finish = |mut journey: ReadyJourney<'_>| {
             let started = Instant::now();
             let outcome = outcome(journey.test, journey.run());
             out::line(format_args!("{:<8} {} ({})", outcome.word(), journey.test, out::seconds(started.elapsed())));
@@ -59,7 +59,7 @@ pub(super) fn run(batch: &[String]) -> Results {
     results
 }
 
-impl Prepared<'_> {
+impl ReadyJourney<'_> {
     /// Writes the transcript to a file, and prints its end if the journey fails.
     fn run(&mut self) -> Result<()> {
         let directory = workspace().join("target/journeys");

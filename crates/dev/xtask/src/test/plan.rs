@@ -52,13 +52,13 @@ pub(super) fn sort(names: &mut [String], record: &Record) {
 
 /// The rules by which tests share the machine.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sharing {
+pub(super) struct Concurrency {
     pub(super) tier: Tier,
     /// The option `--jobs`
     pub(super) jobs: Option<u16>,
 }
 
-impl Sharing {
+impl Concurrency {
     /// Returns the number of tests that share two cores while this one runs.
     pub(super) fn at_once(self, name: &str) -> u32 {
         match (Runner::of(name), self.jobs) {
@@ -87,16 +87,21 @@ impl Sharing {
 
 /// Takes the first test from the queue, and the next ones that can run beside it, with the longest first. Drops those that
 /// took longer than the time that is left. Returns no test if the run is over.
-pub(super) fn next_batch(queue: &mut Vec<String>, record: &Record, left: Duration, sharing: Sharing) -> Vec<String> {
+pub(super) fn next_batch(
+    queue: &mut Vec<String>,
+    record: &Record,
+    left: Duration,
+    concurrency: Concurrency,
+) -> Vec<String> {
     queue.retain(|name| !left.is_zero() && record.get(name).is_none_or(|entry| entry.duration <= left));
     if queue.is_empty() {
         return Vec::new();
     }
     let first = queue.remove(0);
-    let share = |name: &str| expected_duration(name, record) / sharing.at_once(name);
+    let share = |name: &str| expected_duration(name, record) / concurrency.at_once(name);
     let mut sum = share(&first);
     let companions = queue.extract_if(.., |name| {
-        sharing.allows_together(&first, name) && {
+        concurrency.allows_together(&first, name) && {
             sum += share(name);
             sum <= left.min(BATCH_DURATION_MAX)
         }
@@ -117,7 +122,7 @@ fn expected_duration(name: &str, record: &Record) -> Duration {
 mod tests {
     use super::{super::record::Run, *};
 
-    const ALL: Sharing = Sharing { tier: Tier::All, jobs: None };
+    const ALL: Concurrency = Concurrency { tier: Tier::All, jobs: None };
 
     fn batches(names: &[&str], record: &Record, left: Duration) -> Vec<String> {
         let mut queue: Vec<String> = names.iter().copied().map(String::from).collect();
@@ -151,15 +156,15 @@ mod tests {
     #[test]
     fn long_journeys_run_alone() {
         let mut queue = ["journey a", "journey b"].map(String::from).to_vec();
-        let sharing = Sharing { tier: Tier::Long, jobs: None };
-        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, sharing), ["journey a"]);
+        let concurrency = Concurrency { tier: Tier::Long, jobs: None };
+        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, concurrency), ["journey a"]);
     }
 
     #[test]
     fn with_jobs_no_test_runs_alone() {
         let mut queue = ["a x", "b alone::y", "b alone::z", "bench a"].map(String::from).to_vec();
-        let sharing = Sharing { jobs: Some(2), ..ALL };
-        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, sharing).len(), 3);
+        let concurrency = Concurrency { jobs: Some(2), ..ALL };
+        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, concurrency).len(), 3);
     }
 
     #[test]
