@@ -137,7 +137,7 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
     let own = Arc::clone(state);
     router.once_fds::<OpenLayer, _, _>(move |call| {
         let request = call.request;
-        let label = Label { restore_point: request.restore_point, ..Label::for_test("base") };
+        let label = Label { restore_point: request.restore_point, snapshot: None, ..Label::for_test("base") };
         let pool = request.pool.as_str().parse().expect("specs refer to pools by their ids");
         let layer = FrozenLayer { depth: Some(1), pool, volume: request.volume, size_bytes: ByteSize(1 << 20), label };
         let mut state = own.lock();

@@ -19,10 +19,11 @@ pub(super) fn admit(system: &Name, old: Option<&SystemSpec>, spec: &SystemSpec) 
     let is_stored =
         |name: &Name| old.and_then(|old| old.disks.0.get(name)).is_some_and(|disk| disk.backup == Some(false));
     if let Some(name) = omitted.iter().find(|name| is_stored(name)) {
-        let options: Vec<String> = omitted.iter().map(|name| format!("--disk {name},backup=yes")).collect();
+        let others = omitted.iter().filter(|other| *other != name);
+        let words = others.map(|other| format!(" --disk {other},backup=yes")).collect::<Vec<_>>().concat();
         let text = format!(
-            "backup: a container cannot be changed while its backups omit a disk; to include it, first: acpctl system set {system} {}",
-            options.join(" ")
+            "backup: a container cannot be changed while its backups omit a disk; to include it, first: \
+             acpctl system set {system} --disk {name},backup=yes{words}"
         );
         return Err(Refusal::invalid(text).at(format!("disks.{name}")));
     }
