@@ -73,6 +73,12 @@ fn create(five: &Five, name: &str) -> Result<()> {
     five.run(HOST, &["system", "create", name, "--on", "n5", "--image", "demo", "--memory", "64MiB"]).map(drop)
 }
 
+/// Starts a system, or cuts its power. The guests of these tests have too little memory to boot, and cannot shut down.
+fn switch(five: &Five, host: usize, name: &str, verb: &str) -> Result<()> {
+    let options: &[&str] = if verb == "stop" { &["--force"] } else { &[] };
+    five.run(host, &[&["--yes", "system", verb, name], options].concat()).map(drop)
+}
+
 fn delete(five: &Five, name: &str) -> Result<()> {
     five.run(HOST, &["--yes", "system", "delete", "--purge", name])?;
     for node in NODES {
@@ -189,7 +195,7 @@ fn bursts(five: &Five, length: Duration) -> Result<()> {
             Some("running") => ("stop", "stopped"),
             _ => ("start", "running"),
         };
-        five.run(HOST, &["--yes", "system", verb, "burst"])?;
+        switch(five, HOST, "burst", verb)?;
         wait_state(five, &NODES, "burst", state, IN_STEP_MAX + GRACE)?;
         thread::park_timeout(BURST_EVERY.saturating_sub(silent.elapsed()));
     }

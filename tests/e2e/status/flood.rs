@@ -111,7 +111,7 @@ fn flood(five: &Five) -> Result<()> {
 fn beside(five: &Five, other: &mut Reporter<'_>) -> Result<()> {
     let limit = IN_STEP_MAX + GRACE;
     for (round, (verb, state)) in (1..).zip([("start", "running"), ("stop", "stopped")]) {
-        five.run(HOST, &["--yes", "system", verb, "flooded"])?;
+        super::switch(five, HOST, "flooded", verb)?;
         wait_state(five, &NODES, "flooded", state, limit)?;
         let said = Instant::now();
         other.say(&[job(OTHER, round, "")], false)?;

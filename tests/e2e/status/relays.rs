@@ -63,7 +63,7 @@ impl RoutedLab {
     }
 
     fn switch(&self, host: usize, system: &str, verb: &str) -> Result<()> {
-        self.five.run(host, &["--yes", "system", verb, system]).map(drop)
+        super::switch(&self.five, host, system, verb)
     }
 
     fn delete(&self, host: usize, system: &str) -> Result<()> {
