@@ -35,7 +35,7 @@ mod work;
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Failure, Name, Uid};
-use acp_core_system::{Input, Step, Task, migration_source::End, work::Work};
+use acp_core_system::{Guest, Input, Step, Task, migration_source::End, work::Work};
 use acp_io_daemon::{Context, boot_now};
 use acp_io_jobs::Jobs;
 use acp_io_rpc::{Client, Mirror, Reporter};
@@ -364,6 +364,8 @@ impl Owner {
                 if let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.watches == watch) {
                     (entry.guest.said, entry.guest.is_stuck, entry.guest.is_looping) = (said, is_stuck, is_looping);
                     (entry.guest.is_healthy, entry.guest.phase, entry.guest.restarts) = (is_healthy, phase, restarts);
+                    // After a reset, QEMU reports a paused guest as not yet started. It must stay paused.
+                    let guest = if guest == Guest::Prelaunch && entry.still.is_some() { Guest::Paused } else { guest };
                     self.drive(uid, Input::Machine(guest));
                 }
             }

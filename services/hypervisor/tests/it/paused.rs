@@ -1,4 +1,4 @@
-//! Tests of the clean end of a paused container.
+//! Tests of paused guests.
 
 use acp_base::Uid;
 use acp_wire_api::{
@@ -54,4 +54,18 @@ async fn a_paused_container_does_not_prevent_a_planned_shutdown() {
     let reply = node.call::<ShutdownGuests>(ShutdownGuestsRequest { force: false }).await.expect("it answers");
     assert_eq!(reply.obstacles, [""; 0]);
     assert_eq!(state_at_end(&node, uid).await, Some(MachineState::Running));
+}
+
+#[tokio::test]
+async fn a_paused_machine_stays_paused_after_a_reset() {
+    let node = Node::start().await;
+    let uid = node.create().await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.begin::<PauseSystem>().await.expect("it runs");
+    node.wait_for_state(uid, SystemState::Paused).await;
+    node.world.lock().machines[&uid.simple()].send_modify(|machine| {
+        machine.state = MachineState::Prelaunch;
+        machine.restarts = 1;
+    });
+    assert_eq!(node.wait_for_status(uid, |status| status.restarts == 1).await.state, SystemState::Paused);
 }
