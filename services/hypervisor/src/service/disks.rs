@@ -54,10 +54,8 @@ impl Disks {
 impl Entry {
     /// Notes which failures a new version of the spec only inherits. They do not make that change fail.
     pub(super) fn inherit_problems(&mut self, new: &SystemSpec) {
-        let has_same_disks = new.disks == self.spec.disks;
-        let has_same_limits = new.cpus == self.spec.cpus && new.memory_bytes == self.spec.memory_bytes;
-        self.disks.is_inherited = has_same_disks && self.disks.have_problem();
-        self.plugging.inherit_problem(if new.is_container() { has_same_limits } else { has_same_disks });
+        self.disks.is_inherited = new.disks == self.spec.disks && self.disks.have_problem();
+        self.plugging.inherit_problem(&self.spec, new);
     }
 
     /// Returns whether the disks are being created, or could not be created.

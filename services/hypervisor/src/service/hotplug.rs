@@ -42,20 +42,43 @@ pub(crate) struct HotplugState {
     problem: String,
     /// Whether that reason concerns something that the last change did not ask for, such as a missing USB device.
     is_unrelated: bool,
-    /// Origin of a change of the disks, or of a container's limits, that has failed.
-    failed_change: FailedChange,
+    /// The parts that the last attempt could not change.
+    failed: Vec<Part>,
+    /// The parts that had failed before the current version of the spec, which leaves them alone.
+    inherited: Vec<Part>,
     /// Last version of the spec that changed the USB devices of the running guest.
     usb_version: u64,
     /// Receives the result of a test of the virtio driver, with which the next hot-plug begins.
     probe: Option<ProbeReply>,
 }
 
-/// Version of the spec that has asked for a failed change.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum FailedChange {
-    #[default]
-    Current,
-    Earlier,
+/// A part of the spec whose change can fail on its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Part {
+    Disks,
+    Nics,
+    Discs,
+    /// Processors and memory.
+    Limits,
+}
+
+impl Part {
+    const fn of(change: &Change) -> Self {
+        match change {
+            Change::PlugDisk(_) | Change::GrowDisk(_) | Change::TakeDisk(_) => Self::Disks,
+            Change::PlugNic(_) | Change::TakeNic(_) => Self::Nics,
+            Change::ChangeDisc(_) => Self::Discs,
+        }
+    }
+
+    fn is_same(self, old: &SystemSpec, new: &SystemSpec) -> bool {
+        match self {
+            Self::Disks => old.disks == new.disks,
+            Self::Nics => old.nics == new.nics,
+            Self::Discs => old.vm.cd == new.vm.cd,
+            Self::Limits => old.cpus == new.cpus && old.memory_bytes == new.memory_bytes,
+        }
+    }
 }
 
 /// Receives whether a guest has a virtio driver.
@@ -73,18 +96,22 @@ impl HotplugState {
         (self.problem, self.retry_at) = (String::new(), None);
     }
 
-    /// Records why a change has failed. It is repeated later.
+    /// Records why a change of a container's limits has failed. It is repeated later.
     pub(super) fn fail(&mut self, problem: String) {
         (self.problem, self.retry_at) = (problem, Some(Instant::now() + RETRY_PAUSE));
-        self.is_unrelated = self.failed_change == FailedChange::Earlier;
+        self.failed = vec![Part::Limits];
+        self.is_unrelated = self.has_only_inherited_failures();
     }
 
-    /// Notes a new version of the spec. `is_untouched`: it changes neither the disks of a virtual machine nor the limits
-    /// of a container.
-    pub(super) fn inherit_problem(&mut self, is_untouched: bool) {
-        let is_inherited = is_untouched && !self.problem.is_empty();
-        self.failed_change = if is_inherited { FailedChange::Earlier } else { FailedChange::Current };
-        self.is_unrelated |= is_inherited;
+    /// Notes which failures a new version of the spec only inherits.
+    pub(super) fn inherit_problem(&mut self, old: &SystemSpec, new: &SystemSpec) {
+        let has_problem = !self.problem.is_empty();
+        self.inherited = self.failed.iter().copied().filter(|part| has_problem && part.is_same(old, new)).collect();
+        self.is_unrelated |= has_problem && self.has_only_inherited_failures();
+    }
+
+    fn has_only_inherited_failures(&self) -> bool {
+        self.failed.iter().all(|part| self.inherited.contains(part))
     }
 
     /// Explains why a change failed; empty if there is no problem.
@@ -201,6 +228,7 @@ impl Owner {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         entry.end_work(Work::Plug);
         (entry.plugging.problem, entry.plugging.is_unrelated) = (String::new(), false);
+        entry.plugging.failed.clear();
         let is_current = entry.version == version;
         let failure = match result {
             // The result concerns an earlier QEMU.
@@ -210,9 +238,10 @@ impl Owner {
                 if entry.run().devices_of(DeviceClass::Usb) != entry.spec.devices_of(DeviceClass::Usb) {
                     entry.plugging.usb_version = version;
                 }
-                entry.plugging.is_unrelated = plugged.failure.is_none() && entry.plugging.usb_version != version;
                 entry.record_additions(&plugged.additions);
-                entry.plugging.is_unrelated |= entry.lacks_only_earlier_disks(&plugged);
+                entry.plugging.failed = entry.failed_parts(&plugged);
+                let lacks_new_usb = plugged.missing_usb.is_some() && entry.plugging.usb_version == version;
+                entry.plugging.is_unrelated = !lacks_new_usb && entry.plugging.has_only_inherited_failures();
                 if is_current {
                     entry.record_changes(&plugged);
                     self.save_now(uid);
@@ -286,14 +315,14 @@ impl Entry {
         }
     }
 
-    /// Returns whether a hot-plug has made all changes, except for those of disks that had failed before.
-    fn lacks_only_earlier_disks(&self, plugged: &HotplugResult) -> bool {
-        let is_of_disk =
-            |change: &Change| matches!(change, Change::PlugDisk(_) | Change::GrowDisk(_) | Change::TakeDisk(_));
-        self.plugging.failed_change == FailedChange::Earlier
-            && !plugged.left.is_empty()
-            && plugged.left.iter().all(is_of_disk)
-            && self.pending_growth().is_empty()
+    /// Lists the parts that a failed hot-plug has not changed. Its additions must have been recorded.
+    fn failed_parts(&self, plugged: &HotplugResult) -> Vec<Part> {
+        if plugged.failure.is_none() {
+            return Vec::new();
+        }
+        // If no device is left, the guest has not enabled its new memory.
+        let has_failed_growth = plugged.left.is_empty() || !self.pending_growth().is_empty();
+        plugged.left.iter().map(Part::of).chain(has_failed_growth.then_some(Part::Limits)).collect()
     }
 
     /// Returns the memory limit that QEMU needs for its present and its new disks together.
@@ -367,5 +396,23 @@ fn take_parts<V: Clone>(
     has.0.retain(|name, part| asked.0.contains_key(name) || !is_gone(part));
     for (name, part) in asked.0.iter().filter(|(name, _part)| is_there(name)) {
         has.0.insert(name.clone(), part.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_growth_fails_only_changes_of_the_limits() {
+        let old = SystemSpec::on("n1".parse().expect("a name"));
+        let larger = SystemSpec { memory_bytes: ByteSize(old.memory_bytes.0 + (1 << 30)), ..old.clone() };
+        let mut state = HotplugState::default();
+        for (new, expected) in [(&old, ""), (&larger, "no room")] {
+            state.fail("no room".to_owned());
+            state.inherit_problem(&old, new);
+            state.fail("no room".to_owned());
+            assert_eq!((state.problem(), state.reason()), (expected, "no room"));
+        }
     }
 }

@@ -103,6 +103,23 @@ async fn a_failed_growth_fails_only_changes_of_the_disks() {
 }
 
 #[tokio::test]
+async fn a_failed_hot_plug_of_an_interface_fails_only_changes_of_the_interfaces() {
+    let node = Node::start().await;
+    let uid = node.create().await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.world.fail("Apply device_add", Failure::precondition("it has no room"));
+    for (order, mac) in [(1, "52:54:00:00:00:02"), (2, "52:54:00:00:00:03")] {
+        node.change(uid, |spec| spec["nics"]["lan"] = json!({"slot": 2, "network": "default", "mac": mac}));
+        let status = node.wait_for_spec_and(uid, |status| !status.problem.is_empty()).await;
+        assert!(status.problem.contains("it has no room"), "{status:?}");
+
+        node.change(uid, |spec| spec["start_order"] = json!(order));
+        let status = node.wait_for_spec(uid).await;
+        assert!(status.problem.is_empty() && status.reason.contains("it has no room"), "{status:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_paused_machine_needs_no_restart_for_a_new_disk() {
     let node = Node::start().await;
     let uid = node.create().await;
