@@ -130,7 +130,16 @@ pub fn free_snapshot(stem: &str, taken: &[&str]) -> String {
 /// Splits the rollbacks of a container after an update into those to delete and those to keep. The earlier ones stay until a
 /// new image has worked.
 pub fn split_obsolete(rollbacks: &[Rollback], has_worked: bool) -> (&[Rollback], &[Rollback]) {
-    rollbacks.split_at(rollbacks.len().saturating_sub(if has_worked { 1 } else { ROLLBACKS_MAX }))
+    rollbacks.split_at(count_obsolete(rollbacks.len(), has_worked))
+}
+
+/// Returns the rollbacks of a container that its next update deletes if it succeeds.
+pub fn obsolete_after_next(rollbacks: &[Rollback], is_tried: bool) -> &[Rollback] {
+    &rollbacks[..count_obsolete(rollbacks.len() + 1, is_tried)]
+}
+
+const fn count_obsolete(rollbacks: usize, has_worked: bool) -> usize {
+    rollbacks.saturating_sub(if has_worked { 1 } else { ROLLBACKS_MAX })
 }
 
 /// Returns for each container of the target the rollback of their last update.
@@ -212,6 +221,18 @@ mod tests {
         let mut object = container(name, json!({}));
         object.runtime.rollbacks.extend(rollback);
         object
+    }
+
+    #[test]
+    fn the_rollbacks_that_an_update_deletes_are_known_before_it() {
+        let all = [1, 2, 3, 4].map(|job| rollback(job, 1));
+        for is_tried in [false, true] {
+            for count in 0..all.len() {
+                let (deleted, _kept) = split_obsolete(&all[..=count], is_tried);
+                assert_eq!(obsolete_after_next(&all[..count], is_tried), deleted, "{count} {is_tried}");
+            }
+        }
+        assert_eq!(obsolete_after_next(&all[..1], true), &all[..1]);
     }
 
     #[test]

@@ -57,6 +57,7 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateSystemRequest) -> Re
         check_other_users(&acp, system).await?;
         if spec.has_volumes() && !update.is_rollback() {
             plan.effects.push(describe_kept_state(name, snapshot.as_str()));
+            plan.effects.extend(snapshots::describe_deleted(system, update.starts()).await?);
         }
         plan.effects.extend(update.starts().then(|| format!("container {name} is restarted")));
         plan.effects.extend(trial.describe());

@@ -78,8 +78,14 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateStackRequest) -> Res
     };
     stack.check_outsiders(&acp, &Vec::from_iter(&stack.members)).await?;
     let containers = stack.active(&acp, timeout_ms).await?;
-    let trial = Trial::new(&acp, target, (&systems, &updates), !containers.groups.is_empty()).await?;
+    let starts = !containers.groups.is_empty();
+    let trial = Trial::new(&acp, target, (&systems, &updates), starts).await?;
     plan.effects.extend(trial.describe());
+    if !rollback {
+        for system in &systems {
+            plan.effects.extend(snapshots::describe_deleted(system, starts).await?);
+        }
+    }
     steps.extend((!rollback).then(|| Step::Stack(StackStep::CheckUpdate(name.clone(), updates.clone()))));
     steps.extend([Step::Stack(StackStep::StopForUpdate(containers.clone())), Step::BeginTrial(trial.clone())]);
     steps.extend([Step::SnapshotForUpdate, Step::SetImage].iter().flat_map(|step| updates.iter().cloned().map(step)));

@@ -6,7 +6,7 @@ use acp_base::{Failure, Name, WallTime};
 use acp_client::Connection;
 use acp_core_system::{
     revert::{describe_kept_state, describe_restored_state, kept_state_names, restored_state_names},
-    update::{FAILED_UPDATE, Target, free_snapshot, last_update},
+    update::{FAILED_UPDATE, Target, free_snapshot, last_update, obsolete_after_next},
 };
 use acp_wire_api::{
     hypervisor::{BEFORE_REVERT, REVERTS_MAX},
@@ -97,6 +97,17 @@ pub(crate) async fn new_snapshot(systems: &[System], is_rollback: bool) -> Resul
     }
     let taken: Vec<&str> = taken.iter().map(String::as_str).collect();
     to_name(&free_snapshot(if is_rollback { BEFORE_ROLLBACK } else { BEFORE_UPDATE }, &taken))
+}
+
+/// Names the snapshots of earlier updates that an update deletes, as sentences. `starts`: it tries the new image.
+pub(crate) async fn describe_deleted(system: &System, starts: bool) -> Result<Vec<String>, Failure> {
+    let obsolete = obsolete_after_next(&system.object.runtime.rollbacks, starts);
+    let mut snapshots = snapshots_of(system).await?;
+    snapshots.retain(|snapshot| obsolete.iter().any(|rollback| rollback.snapshot.as_str() == snapshot));
+    let name = &system.name;
+    let describe =
+        |snapshot| format!("after a successful update, snapshot {name}/{snapshot} of an earlier update is deleted");
+    Ok(snapshots.into_iter().map(describe).collect())
 }
 
 /// Returns a free name for the snapshot with the writes of a failed trial.
