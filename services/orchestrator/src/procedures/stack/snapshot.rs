@@ -1,9 +1,11 @@
 //! Snapshots of a stack: one of each container, all with the same name.
 //!
-//! **Invariant**: all containers are paused from the first snapshot to the last. So no volume is ahead of another.
+//! **Invariant**: all containers are paused from the first snapshot to the last. So no volume is ahead of another. If
+//! somebody ends a pause, the step fails and is repeated.
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::Connection;
+use acp_core_system::one_moment::Period;
 use acp_wire_api::{
     hypervisor::{
         BEFORE_REVERT, PauseSystem, ResumeSystem, RevertSystem, RevertSystemRequest, SystemRequest, TakeSnapshot,
@@ -116,6 +118,10 @@ impl Snapshots {
         self.delete(calls).await?;
         let taken = async {
             self.change_all::<PauseSystem>(calls, SystemState::Running).await?;
+            let mut periods = Vec::new();
+            for uid in &self.systems {
+                periods.extend(calls.system(*uid).await?.status.map(|status| (*uid, Period::of(&status))));
+            }
             let take = async |uid: &Uid| {
                 let system = calls.system(*uid).await?;
                 let request = TakeSnapshotRequest {
@@ -132,7 +138,8 @@ impl Snapshots {
                     .await
                     .map(drop)
             };
-            join_all(self.systems.iter().map(take)).await.into_iter().collect::<Result<(), Failure>>()
+            join_all(self.systems.iter().map(take)).await.into_iter().collect::<Result<(), Failure>>()?;
+            check_one_moment(calls, periods).await
         };
         let taken = taken.await;
         taken.and(self.change_all::<ResumeSystem>(calls, SystemState::Paused).await)
@@ -175,6 +182,19 @@ impl Snapshots {
         self.change_all::<ResumeSystem>(calls, SystemState::Paused).await?;
         self.delete(calls).await
     }
+}
+
+/// Fails if a container has run since its pause. `periods` are from before the first snapshot.
+async fn check_one_moment(calls: &StepCalls<'_>, periods: Vec<(Uid, Period)>) -> Result<(), Failure> {
+    for (uid, period) in periods {
+        let System { name, status, .. } = calls.system(uid).await?;
+        if status.is_some_and(|status| period.was_interrupted(Period::of(&status))) {
+            return Err(Failure::unavailable(format!(
+                "container {name} was stopped, started or resumed meanwhile, so the snapshots are not of one moment: try again"
+            )));
+        }
+    }
+    Ok(())
 }
 
 pub(crate) async fn prepare(acp: Connection, request: SnapshotStackRequest) -> Result<Procedure, Failure> {
