@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use acp_base::{Code, Failure, Name, Uid, listed, to_hex};
+use acp_core_access::user_name;
 use acp_io_daemon::{Call, new_uid, wall_now};
 use acp_wire_api::{
     Empty,
@@ -37,8 +38,6 @@ const GROUPS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 200;
 /// Maximum number of groups in a message.
 const GROUPS_SHOWN: usize = 10;
-/// Maximum length of a name that is derived from the provider's, leaving room for a number.
-const NAME_CHARS_MAX: usize = 40;
 
 pub(crate) async fn options(app: Arc<App>, _call: Call<GetSignInOptions>) -> Result<SignInOptions, Failure> {
     let all = app.declared::<ProviderSpec>().await?;
@@ -240,12 +239,7 @@ fn no_grant(provider: &Name, claims: &Claims, groups: &[String]) -> Failure {
 
 /// Creates a user with a free name. A user who has the name already is somebody else.
 async fn create_user(app: &App, provider: &Name, claims: &Claims) -> Result<UserAccount, Failure> {
-    let wanted = called(claims);
-    let wanted = wanted.split('@').next().unwrap_or_default().chars();
-    let wanted: String =
-        wanted.filter(|one| one.is_ascii_alphanumeric() || ".-_".contains(*one)).take(NAME_CHARS_MAX).collect();
-    let wanted =
-        if wanted.parse::<Name>().is_ok() && wanted.parse::<Uid>().is_err() { wanted } else { "user".to_owned() };
+    let wanted = user_name::from_login(&called(claims));
     let users = app.users().await?;
     let names = [wanted.clone()].into_iter().chain((2..).map(|number| format!("{wanted}-{number}")));
     let mut free =

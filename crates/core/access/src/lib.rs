@@ -7,6 +7,7 @@
 mod rights;
 mod roles;
 mod sessions;
+pub mod user_name;
 
 pub use rights::{Decision, decide, key_rights, user_rights};
 pub use roles::{check_own_scope, describe_permissions};
