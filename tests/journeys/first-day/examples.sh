@@ -2,6 +2,7 @@
 #
 # - Commands run on n1. The line `<!-- on HOST -->` before a block selects another host. With `<!-- on HOST, pasting -->`, the
 #   commands also get the last output of the previous block as their input.
+# - After the line `<!-- after a moment -->`, the commands of a block are repeated until they have the document's output.
 # - A command must fail if, and only if, the document shows a line that begins with `error:`.
 # - `...` in the document stands for any text, also of several lines. See `normalise` for the values that are not compared.
 
@@ -38,20 +39,21 @@ example() {
 
 # run_examples DOCUMENT: runs all blocks, and calls `is_healthy` after each.
 run_examples() {
-    local line lines host=n1 input='' command='' output='' is_in_block=false count=0
+    local line lines host=n1 input='' command='' output='' is_in_block=false count=0 repeat=()
     mapfile -t lines <"$checkout/$1"
     for line in "${lines[@]}"; do
         if ! $is_in_block; then
             case $line in
                 '```console') is_in_block=true ;;
+                '<!-- after a moment -->') repeat=(eventually) ;;
                 '<!-- on '*', pasting -->') host=${line:8:-13} input=$(<example.out) ;;
                 '<!-- on '*' -->') host=${line:8:-4} ;;
             esac
         elif [[ $line == '$ '* || $line == '```' ]]; then
-            [ -z "$command" ] || example "$host" "$input" "$command" "${output%$'\n'}"
+            [ -z "$command" ] || "${repeat[@]}" example "$host" "$input" "$command" "${output%$'\n'}"
             command=${line:2} output=''
             if [ "$line" = '```' ]; then
-                is_in_block=false host=n1 input='' command='' count=$((count + 1))
+                is_in_block=false host=n1 input='' command='' count=$((count + 1)) repeat=()
                 is_healthy
             fi
         else
