@@ -100,11 +100,11 @@ task 'run box web' 'launch box web'
 eventually prints '^first$' on n1 curl --silent --max-time 10 "http://$(field web .spec.nics.default.address)/"
 
 task list list
-run said acp '^web +running'
+run said acp '^web +(running|ready)'
 run said incus 'web +\| RUNNING'
 
 task 'show web' 'info web'
-run said acp '^web: running'
+run said acp '^web: (running|ready)'
 run said incus '^Status: RUNNING'
 
 task 'exec web -- hostname' 'exec web -- hostname'
