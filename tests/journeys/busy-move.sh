@@ -1,6 +1,7 @@
 #!/bin/bash
 # A busy PostgreSQL server is migrated over a link that is slower than its writes. The pause is predicted, and no commit is lost.
 # packages: jq openssh-client e2fsprogs umoci iputils-ping genisoimage socat
+# runs: alone
 # fixtures: cloud-disk postgres-17
 . "$(dirname "$0")/lib.sh"
 

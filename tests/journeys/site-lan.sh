@@ -1,6 +1,7 @@
 #!/bin/bash
 # Debian servers on the site's LAN: by DHCP, with static addresses, with only IPv6, behind a router guest, with rate limits, and by network boot.
 # packages: jq openssh-client ipxe-qemu
+# runs: alone
 # fixtures: cloud-disk
 . "$(dirname "$0")/lib.sh"
 

@@ -3,6 +3,7 @@
 //! The first comment of a script describes it. Its lines `# packages:` and `# fixtures:` name what it needs.
 //! With a line `# programs: terraform-provider-acp`, the provider is built too. With `# programs: release`, ACP is optimised.
 //! With `# programs: playwright`, `target/venv` has the driver of the browser.
+//! With `# runs: alone`, no other journey runs beside it.
 
 use std::{
     fs,
@@ -41,6 +42,11 @@ pub(crate) fn names() -> Result<Vec<String>> {
     }
     names.sort();
     Ok(names)
+}
+
+/// Returns whether a journey needs the machine for itself, because it checks a rate or a duration.
+pub(crate) fn runs_alone(name: &str) -> bool {
+    fs::read_to_string(script(name)).is_ok_and(|text| text.lines().any(|line| line == "# runs: alone"))
 }
 
 /// Installs and builds everything that a journey needs, and runs it.

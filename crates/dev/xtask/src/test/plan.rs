@@ -7,6 +7,7 @@ use super::{
     record::{Outcome, Record},
     tier::Tier,
 };
+use crate::journey;
 
 /// Limit for the expected duration of a batch. An interrupted run loses the results of one batch, and each batch leaves a
 /// processor idle at its end.
@@ -73,8 +74,8 @@ impl Concurrency {
     fn is_alone(self, name: &str) -> bool {
         match Runner::of(name) {
             Runner::Nextest => self.jobs.is_none() && is_in_module(name, "alone"),
-            // The nodes of a long journey are emulated, or it measures time.
-            Runner::Journey(_) => self.tier == Tier::Long,
+            // The nodes of most long journeys are emulated.
+            Runner::Journey(name) => self.tier == Tier::Long || journey::runs_alone(name),
             Runner::Bench(_) | Runner::Mutant(_) | Runner::Task(_) => true,
         }
     }
@@ -158,6 +159,15 @@ mod tests {
         let mut queue = ["journey a", "journey b"].map(String::from).to_vec();
         let concurrency = Concurrency { tier: Tier::Long, jobs: None };
         assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, concurrency), ["journey a"]);
+    }
+
+    #[test]
+    fn a_journey_that_checks_a_rate_runs_alone() {
+        let names = ["journey shop", "journey site-lan", "journey undo"];
+        assert_eq!(
+            batches(&names, &Record::default(), Duration::MAX),
+            ["journey shop, journey undo", "journey site-lan"]
+        );
     }
 
     #[test]
