@@ -177,8 +177,7 @@ master=$(pgrep --full '^nginx: master' | while read -r pid; do
     ! grep --quiet --no-messages "$mark" "/proc/$pid/root/var/www/html/index.html" || echo "$pid"
 done)
 run laptop acpctl set nginx --memory 128M
-# The limit includes 64 MiB for the processes of ACP next to the container.
-run prints "^$(((128 + 64) << 20))\$" memory_limit "$master"
+run prints "^$((128 << 20))\$" memory_limit "$master"
 run prints "^$mark from bash [0-9]" "${page[@]}"
 
 next_step "Tab completes systems, images, networks and the recycle bin"
