@@ -60,7 +60,7 @@ impl State {
     /// Makes the check of [`Preview::check_new_disks`] before a proposal.
     ///
     /// # Errors
-    /// Those of that check. The log refuses what is otherwise invalid.
+    /// If a disk has an option that only virtual machines support. The log refuses an action that is otherwise invalid.
     pub fn check_new_disks(&self, action: &Action) -> Result<(), Refusal> {
         if !matches!(action, Action::Create { kind: Kind::System, .. }) {
             return Ok(());
