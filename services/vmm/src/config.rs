@@ -16,7 +16,8 @@ pub struct Config {
     /// space, because the previous part is kept.
     pub console_log_bytes_max: u64,
     /// Time limit for QEMU to answer a command, in milliseconds, at least 100. It normally answers within microseconds,
-    /// unless its main loop hangs, mostly because of a slow disk.
+    /// unless its main loop hangs, mostly because of a slow disk. Changes of disks and devices have the time limit of their
+    /// operation instead.
     pub qmp_timeout_ms: u64,
 }
 

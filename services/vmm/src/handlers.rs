@@ -62,8 +62,8 @@ pub(crate) fn router(handlers: &Handlers) -> Router {
     routes.once::<Reset, _>(|own, _call| press(own.machine, "system_reset"));
     routes.once::<Inspect, _>(|own, _call| hardware::inspect(own.machine));
     routes.once::<MeasureDirtyRate, _>(|own, _call| hardware::dirty_rate(own.machine));
-    routes.once::<GetProgress, _>(|own, _call| hardware::progress(own.machine));
-    routes.once::<Apply, _>(|own, call| hardware::apply(own.machine, call.request, call.fds));
+    routes.once::<GetProgress, _>(|own, _call| hardware::progress(own.machine.patient()));
+    routes.once::<Apply, _>(|own, call| hardware::apply(own.machine.patient(), call.request, call.fds));
     routes.once_fds::<Migrate, _>(|own, call| crate::migration::begin(own.machine, own.migration_socket, call.request));
     routes.once::<Quit, _>(|own, _call| quit(own.machine));
     routes.upgrade::<AttachConsole, _, _, _>(|own, call| attach(own.machine, own.console, call.request));

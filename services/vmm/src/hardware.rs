@@ -118,7 +118,7 @@ async fn guest_memory(machine: &Machine) -> Result<Option<u64>, Failure> {
 
 /// Returns the progress of block jobs and of the migration.
 pub(crate) async fn progress(machine: Machine) -> Result<Progress, Failure> {
-    let jobs = ask_patiently(&machine, "query-jobs").await?;
+    let jobs = machine.run("query-jobs", Value::Null, None).await?;
     let bytes = |value: &Value| value.as_u64().unwrap_or_default();
     let job = |job: &Value| BlockJob {
         id: text(&job["id"]),
@@ -127,7 +127,7 @@ pub(crate) async fn progress(machine: Machine) -> Result<Progress, Failure> {
         total_bytes: bytes(&job["total-progress"]),
         error: text(&job["error"]),
     };
-    let migration = ask_patiently(&machine, "query-migrate").await?;
+    let migration = machine.run("query-migrate", Value::Null, None).await?;
     Ok(Progress {
         jobs: list(&jobs).iter().map(job).collect(),
         migration: text(&migration["status"]),
@@ -149,17 +149,6 @@ pub(crate) async fn dirty_rate(machine: Machine) -> Result<DirtyRate, Failure> {
         let measured = machine.run("query-dirty-rate", Value::Null, None).await?;
         if measured["status"] == "measured" {
             return Ok(DirtyRate { changed_bytes: measured["dirty-rate"].as_u64().unwrap_or_default() << 20 });
-        }
-    }
-}
-
-/// Repeats a query that QEMU does not answer in time. It answers nothing while it sends the rest of a guest's data, and the
-/// caller ends the call when no data arrives.
-async fn ask_patiently(machine: &Machine, query: &str) -> Result<Value, Failure> {
-    loop {
-        match machine.run(query, Value::Null, None).await {
-            Err(ExecuteOrGone::Execute(ExecuteError::TimedOut { .. })) => info!(query, "QEMU is busy"),
-            answer => return Ok(answer?),
         }
     }
 }
@@ -232,7 +221,7 @@ async fn carry_out(machine: &Machine, step: Step, fds: &mut vec::IntoIter<OwnedF
 async fn migrated(machine: &Machine) -> Result<(), Failure> {
     let mut steps = machine.steps();
     loop {
-        let migration = ask_patiently(machine, "query-migrate").await?;
+        let migration = machine.run("query-migrate", Value::Null, None).await?;
         match text(&migration["status"]).as_str() {
             "completed" => return Ok(()),
             status @ ("failed" | "cancelled") => {

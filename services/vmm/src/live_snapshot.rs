@@ -38,7 +38,7 @@ use crate::{
 /// Interval of polling while the memory is written.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Time without progress after which writing the memory of a guest fails.
+/// Time without progress after which writing the memory of a guest, or a flush of its disks, fails.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
 /// Number of passes over memory that the guest has changed meanwhile. Then the guest is paused for the rest, so the
@@ -70,7 +70,7 @@ impl DiskSwitcher {
     pub(crate) fn new(context: &Context, instance: &str, machine: &Machine, lease: &Lease, agent: &Agent) -> Self {
         let note = |name: &str| OperationMarker::new(&context.paths.state.join(name), &context.paths.run, instance);
         Self {
-            machine: machine.clone(),
+            machine: machine.clone().waiting(STALL_MAX),
             lease: lease.clone(),
             agent: agent.clone(),
             tasks: context.tasks.clone(),

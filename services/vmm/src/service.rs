@@ -56,9 +56,22 @@ pub(crate) struct Machine {
     questions: mpsc::Sender<StatusQuery>,
     /// Number of events that reported progress of jobs or of the migration.
     steps: watch::Sender<u64>,
+    /// Time limit of a command in place of the configured one.
+    limit: Option<Duration>,
 }
 
 impl Machine {
+    /// Returns a handle that waits this long for each answer. QEMU answers nothing while it flushes a disk or sends the rest
+    /// of a guest.
+    pub(crate) fn waiting(self, limit: Duration) -> Self {
+        Self { limit: Some(limit), ..self }
+    }
+
+    /// Returns a handle that waits until the deadline of the call, because only the caller knows how much data is on its way.
+    pub(crate) fn patient(self) -> Self {
+        self.waiting(Duration::MAX)
+    }
+
     /// Subscribes to the state. A slow subscriber only sees the latest.
     pub(crate) fn watch(&self) -> watch::Receiver<MachineStatus> {
         self.status.subscribe()
@@ -83,6 +96,10 @@ impl Machine {
         fd: Option<OwnedFd>,
     ) -> Result<Value, ExecuteOrGone> {
         let client = self.connected().await?;
+        let client = match self.limit {
+            Some(limit) => client.timeout(limit),
+            None => client,
+        };
         client.execute_with(command, arguments, fd).await.map_err(ExecuteOrGone::Execute)
     }
 
@@ -218,8 +235,13 @@ impl Monitor {
         };
         let (status, client) = (watch::Sender::new(first), watch::Sender::new(None));
         let (sender, questions) = mpsc::channel(QUESTIONS_MAX);
-        let machine =
-            Machine { status: status.clone(), client: client.clone(), questions: sender, steps: watch::Sender::new(0) };
+        let machine = Machine {
+            status: status.clone(),
+            client: client.clone(),
+            questions: sender,
+            steps: watch::Sender::new(0),
+            limit: None,
+        };
         let (restarts, steps) = (Restarts::default(), machine.steps.clone());
         (Self { socket, timeout, degradations, status, client, questions, gone_at: None, restarts, steps }, machine)
     }

@@ -35,9 +35,17 @@ pub const STALL_MAX: Duration = Duration::from_secs(60);
 /// Rate at which slow storage writes or reads, in bytes per second.
 const SLOW_STORAGE_BYTES_PER_S: u64 = 50 << 20;
 
+/// Most data that the target can have in its page cache when a copy of a disk is flushed.
+const UNFLUSHED_MAX: ByteSize = ByteSize::gib(64);
+
 /// Returns the time limit for work on this much data that reports no progress, like a flush.
 pub const fn silent_work_max(data: ByteSize) -> Duration {
     Duration::from_secs(STALL_MAX.as_secs() + data.0 / SLOW_STORAGE_BYTES_PER_S)
+}
+
+/// Returns the time limit for the target to flush a copy of this size.
+pub fn flush_max(copied: ByteSize) -> Duration {
+    silent_work_max(copied.min(UNFLUSHED_MAX))
 }
 
 /// Returns the time limit for loading the memory of a snapshot. The file contains changed pages several times.

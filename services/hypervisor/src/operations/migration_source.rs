@@ -14,7 +14,7 @@ use std::{sync::OnceLock, time::Duration};
 use acp_base::{ByteSize, Code, Failure, Mutex, Name, Uid};
 use acp_core_system::{
     Step,
-    convergence::in_words,
+    convergence::{flush_max, in_words},
     migrate,
     migration_source::{self, Action, Input},
     write_limit::{WriteLimit, WriteWatch},
@@ -355,10 +355,12 @@ impl OutgoingMigration {
         self.apply(acp_core_system::change::limit_disks(&self.journey.system.spec, &has, limit)).await
     }
 
-    /// Removes finished copy jobs and their connections from QEMU.
+    /// Removes finished copy jobs and their connections from QEMU. It answers only when the target has flushed their data.
     async fn forget_copies(&self) -> Result<(), Failure> {
         let (jobs, has) = (self.progress().await?.jobs, self.vmm().call::<Inspect>(Empty {}).await?);
-        self.apply(migrate::forget_copies(&jobs, &has)).await
+        let copied = ByteSize(migrate::copies(&jobs).map(|job| job.total_bytes).sum());
+        let request = ApplyRequest { steps: migrate::forget_copies(&jobs, &has) };
+        self.vmm().deadline(flush_max(copied)).call::<Apply>(request).await.map(drop)
     }
 
     /// Returns whether the system's QEMU runs. The system's state machine handles a QEMU that has ended.

@@ -3,13 +3,15 @@
 use std::{fs::OpenOptions, io::Write, path::Path};
 
 use acp_base::Code;
+use acp_vmm::config::Config;
 use acp_wire_api::{
     Empty,
     vmm::{
-        AttachConsoleRequest, MachineState, Powerdown, Quit, ReadConsole, ReadConsoleRequest, Resume, ScreenRequest,
+        Apply, ApplyRequest, AttachConsoleRequest, MachineState, Powerdown, Quit, ReadConsole, ReadConsoleRequest,
+        Resume, ScreenRequest,
     },
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{UnixListener, UnixStream},
@@ -138,6 +140,28 @@ async fn machine_state_follows_qemu_from_connect_to_exit() {
     let failure = service.call::<Powerdown>(Empty {}).await.expect_err("nobody is there");
     assert_eq!(failure.code, Code::FailedPrecondition, "{failure}");
     service.call::<Quit>(Empty {}).await.expect("what is gone has quit");
+    vmm.stop().await;
+}
+
+#[tokio::test]
+async fn a_step_outlasts_a_flush_that_takes_longer_than_other_commands_may() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let qemu = Qemu::new(folder.path());
+    let vmm = TestVmm::start_with(folder.path(), Config { qmp_timeout_ms: 1_000, ..Config::default() });
+    let mut monitor = qemu.accept_qmp().await;
+    monitor.stands(true, "running").await;
+    let service = vmm.service();
+    let dismiss = json!({ "command": { "execute": "job-dismiss", "arguments": { "id": "copy0" } } });
+    let request = ApplyRequest { steps: vec![serde_json::from_value(dismiss).expect("a step")] };
+    let flush = async {
+        let id = monitor.hear("job-dismiss").await;
+        // This command is sent later, so its time is over later.
+        let late = service.call::<Powerdown>(Empty {}).await.expect_err("QEMU is busy");
+        assert!(late.message.contains("did not answer system_powerdown"), "{late}");
+        monitor.say(&format!("{{\"return\": {{}}, \"id\": {id}}}")).await;
+    };
+    let (applied, ()) = tokio::join!(service.call::<Apply>(request), flush);
+    applied.expect("the step has waited");
     vmm.stop().await;
 }
 

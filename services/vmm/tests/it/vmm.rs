@@ -23,6 +23,10 @@ pub(crate) struct TestVmm {
 
 impl TestVmm {
     pub(crate) fn start(folder: &Path) -> Self {
+        Self::start_with(folder, Config::default())
+    }
+
+    pub(crate) fn start_with(folder: &Path, config: Config) -> Self {
         let mut context = Context::for_test(Vmm::NOUN, folder, Vmm::INTERFACES());
         context.instance = Some(INSTANCE.into());
         context.paths.state.push(INSTANCE);
@@ -30,7 +34,7 @@ impl TestVmm {
         std::fs::create_dir_all(folder.join("vmm").join(INSTANCE)).expect("a run folder");
         let (running, ended) = oneshot::channel::<()>();
         let own = context.clone();
-        let config = Config { console_ring_bytes: 8192, console_log_bytes_max: 64 << 10, ..Config::default() };
+        let config = Config { console_ring_bytes: 8192, console_log_bytes_max: 64 << 10, ..config };
         context.tasks.spawn("vmm", async move {
             Vmm::run(config, own).await.expect("the vmm runs");
             drop(running);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, os::fd::OwnedFd, pin::pin, time::Duration};
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_core_system::{
     additions::Additions,
-    convergence::{Convergence, STALL_MAX, silent_work_max},
+    convergence::{Convergence, STALL_MAX, flush_max},
     freeze, migrate,
     passthrough::take_all_usb,
 };
@@ -56,9 +56,6 @@ const LOOK_AT_MEMORY: Duration = Duration::from_millis(250);
 
 /// Time limit for sending the rest of a paused guest. Long before that, a lack of progress ends the call.
 const SWITCH_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
-
-/// Most data that the target can have in its page cache when a copy of a disk is flushed.
-const UNFLUSHED_MAX: ByteSize = ByteSize::gib(64);
 
 /// Time limit for an answer of the control plane before the handover: longer than the election of a leader takes.
 const CONTROL_PLANE_MAX: Duration = Duration::from_secs(5);
@@ -326,11 +323,7 @@ impl OutgoingMigration {
             if done_before.replace(done) != Some(done) {
                 self.traffic.note();
             }
-            self.traffic.check(if done < total {
-                STALL_MAX
-            } else {
-                silent_work_max(UNFLUSHED_MAX.min(ByteSize(total)))
-            })?;
+            self.traffic.check(if done < total { STALL_MAX } else { flush_max(ByteSize(total)) })?;
             sleep(LOOK_AT_DISKS).await;
         }
     }
