@@ -39,6 +39,8 @@ pub enum Input {
     Declared(PowerIntent),
     /// The systems that start before this one are running, or have exceeded their time limit.
     Turn,
+    /// [`Step::Powerdown`] has not sent the stop signal of a container, because a snapshot copies its files.
+    SignalDelayed,
     /// The node is shutting down, so the system must stop. It starts again with the node.
     NodeEnds {
         /// End of the guest's stop time.

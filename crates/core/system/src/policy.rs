@@ -33,6 +33,9 @@ pub const POWERED_OFF_MAX: Duration = Duration::from_secs(10);
 /// Interval at which the power button is pressed again, because a guest that is still booting ignores it.
 pub const POWER_BUTTON_EVERY: Duration = Duration::from_secs(10);
 
+/// Interval at which a stop signal that a snapshot delays is tried again.
+pub const SIGNAL_EVERY: Duration = Duration::from_secs(1);
+
 /// Time that a container has to end after the stop time of its program, which its own monitor enforces.
 pub const CONTAINER_END_MAX: Duration = Duration::from_secs(60);
 

@@ -316,6 +316,7 @@ impl System {
             Input::Turn if self.phase == Phase::Queued => self.rest(out),
             Input::Turn => {}
             Input::NodeEnds { until, force, can_resume } => self.node_ends(now, until, force, can_resume, out),
+            Input::SignalDelayed => self.delay_signal(now),
             Input::NodeStays => self.node_stays(now),
             Input::Preempt { can_resume } => self.preempt(now, can_resume, out),
             Input::Tick => {

@@ -92,6 +92,8 @@ pub(crate) enum Outcome {
     Spawned(Unit),
     /// A paused container runs again. It does not have its stop signal yet.
     Resumed,
+    /// A snapshot delays the stop signal of a container.
+    SignalDelayed,
 }
 
 /// Purpose for which QEMU is started.

@@ -182,8 +182,7 @@ impl Owner {
             let mut result = match shutdown {
                 Some(Action::Signal) | None => act.perform(step).await,
                 Some(Action::Resume) => act.resume_for_shutdown().await,
-                // The state machine repeats the step.
-                Some(Action::Wait) => Ok(Outcome::Nothing),
+                Some(Action::Wait) => Ok(Outcome::SignalDelayed),
             };
             let mut turn = None;
             if let Some(queued) = queued.filter(|_| result.is_ok()) {
@@ -214,6 +213,9 @@ impl Owner {
             self.set_pause_reason(uid, None);
             return self.perform_step(uid, step, attempt);
         }
+        if matches!(result, Ok(Outcome::SignalDelayed)) {
+            self.drive(uid, Input::SignalDelayed);
+        }
         if let Ok(Outcome::Accelerator(accelerator)) = result
             && self.preempts_for(uid, attempt, accelerator)
         {
@@ -226,7 +228,7 @@ impl Owner {
         let mut unit = None;
         let result = match result {
             Err(failure) => Err(failure),
-            Ok(Outcome::Nothing | Outcome::Resumed) => Ok(()),
+            Ok(Outcome::Nothing | Outcome::Resumed | Outcome::SignalDelayed) => Ok(()),
             Ok(Outcome::Disks(disks)) => {
                 entry.gathered.disks = Some(disks);
                 Ok(())

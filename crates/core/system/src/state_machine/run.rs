@@ -107,6 +107,17 @@ impl System {
         self.perform(Step::Powerdown, out);
     }
 
+    /// Lets the stop time begin with the next attempt. A node that shuts down waits no longer for that.
+    pub(super) fn delay_signal(&mut self, now: BootInstant) {
+        let ends_with_node = self.ends_with_node();
+        let Phase::ShuttingDown { until, timeout, .. } = &mut self.phase else { return };
+        let again = now + policy::SIGNAL_EVERY;
+        if !ends_with_node {
+            *until = again + *timeout;
+        }
+        self.deadline = Some(again.min(*until));
+    }
+
     pub(super) fn tick_shutting_down(&mut self, now: BootInstant, out: &mut Vec<Effect>) {
         let Phase::ShuttingDown { until, timeout, force } = self.phase else { return };
         if now < until {
