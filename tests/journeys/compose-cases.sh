@@ -98,8 +98,7 @@ run prints '^1000 setting$' inside home web 'touch /data/new; chown 70 /data/new
 run test "$(stat --format %u home/data/new)" = 70
 run not inside home web 'echo x >/conf'
 acpctl key create writer --scope write | install -m 600 /dev/stdin key
-# In the guest of a system with a grant, a writer has only the scope operate.
-run prints 'needs the scope exec, and key writer has operate' acpctl --key-file "$work/key" exec home-web -- id
+run prints 'with rights on its node, only admins' acpctl --key-file "$work/key" exec home-web -- id
 run prints 'needs the scope admin' acpctl --key-file "$work/key" system create joiner --image box --network-of home-web
 run acpctl stack stop home
 rmdir home/data/sub && ln -s /etc home/data/sub

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use acp_base::{Code, Failure, Uid};
 use acp_io_varlink::Peer;
 use acp_wire_api::{
-    Access, Scope,
+    Access, Method as _, Scope,
     principal::{Principal, PrincipalKind},
+    vmm,
 };
 
 use crate::Fatal;
@@ -176,6 +177,10 @@ impl Caller {
             return Ok(());
         }
         let remedy = match &self.principal {
+            // The agent has lowered the caller's scope to the one in this guest, and a `vmm` does not learn why.
+            Some(_) if access.scope == Scope::Exec && method.starts_with(vmm::Watch::INTERFACE) => {
+                "ask an admin; in a system with rights on its node, only admins and grants that name it have this scope"
+            }
             Some(Principal { kind: PrincipalKind::User, .. }) => "ask an admin for this scope",
             Some(_) => "use a key with this scope",
             None => "call it as root",
