@@ -73,7 +73,8 @@ pub(crate) async fn prepare(
     if !lost.is_empty() {
         let next = "repeat the command to continue; to give up what is left on a node: acpctl node remove NODE --force";
         steps.push(Step::RemoveLostNodes(names));
-        for system in systems.iter().filter(|system| recover::shares::tag(system, LOST_COPY).is_some()) {
+        // An earlier attempt may have brought a system back without its second copy.
+        for system in all.iter().filter(|system| recover::shares::tag(system, LOST_COPY).is_some()) {
             plan.effects.push(format!("{} gets its second copy again, if another host can take it", system.name));
             steps.push(Step::RecoverMirror(to_name(&system.name)?));
         }
@@ -218,7 +219,10 @@ impl Rest {
 
 /// Gives a recovered system its second copy. If no host can take it, the system keeps its tag, which `health` reports.
 pub(crate) async fn add_second_copy(calls: &StepCalls<'_>, name: &Name) -> Result<(), Failure> {
-    let Some(result) = calls.run.output("recovered")[name.as_str()].as_str().map(str::to_owned) else { return Ok(()) };
+    if calls.run.output("failed").get(name.as_str()).is_some() {
+        return Ok(());
+    }
+    let result = calls.run.output("recovered")[name.as_str()].as_str().unwrap_or("is back").to_owned();
     let added = async {
         let uid = calls.acp.objects().get_consistent(Kind::System, name.as_str()).await?.uid;
         calls.acp.objects().change(Kind::System, uid, second_copy_patch(), None).await
