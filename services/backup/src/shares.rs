@@ -12,16 +12,15 @@ use acp_io_rpc::{Unit, socket_pair};
 use acp_wire_api::{
     backup::BackedUpState,
     backup::worker::{BackupRequest, RestoreTree, RestoreTreeRequest},
-    cluster::{Update, UpdateRequest},
+    cluster::{Get, GetRequest, Update, UpdateRequest},
     framework::SpawnUnitRequest,
     storage::{OpenShare, ShareRequest},
 };
 use acp_wire_model::{
     Kind, Object,
-    notes::NOTES,
     object::Slot,
-    repository::{BackupKind, MUST_EXIST, share_identity},
-    share::{HostPath, ShareSpec, ShareStatus, check_not_lost},
+    repository::{BackupKind, share_identity},
+    share::{HostPath, ShareLoss, ShareSpec, ShareStatus, check_not_lost, command_to_accept},
     stack::PROJECT_FILES_TAG,
     system::{SystemSpec, SystemState, SystemStatus},
 };
@@ -255,7 +254,7 @@ async fn start_helper<'a>(
 /// Stores the files of the share of a job.
 pub(crate) async fn store(to: &Destination<'_>) -> Result<(), Failure> {
     // The next recovery would take the backup of an empty share for its data.
-    check_not_lost(&find(to.api, &to.order.system.to_string()).await?)?;
+    check_not_lost(&find(to.api, &to.order.system.to_string()).await?, &to.api.context.node())?;
     store_files(to, false).await
 }
 
@@ -344,19 +343,34 @@ pub(crate) async fn restore(
         Err(failure) if failure.code == Code::AlreadyExists && has_it => {}
         result => result?,
     }
-    if check_not_lost(&share).is_ok() {
+    let node = api.context.node();
+    if check_not_lost(&share, &node).is_ok() {
         return Ok(());
     }
-    let patch = serde_json::json!({ NOTES: { "tags": { MUST_EXIST: null } } });
-    let request = UpdateRequest { kind: Kind::Share, uid: share.uid, patch, runtime: None, if_version: None };
-    api.service("cluster").call::<Update>(request).await.map(drop).map_err(|failure| Failure {
+    end_loss(api, name, &node).await.map_err(|failure| Failure {
         message: format!(
-            "the files of share {name} are back, but it still counts as lost: {}; to end that: acpctl share set {name} --unset \
-             tag.{MUST_EXIST}",
-            failure.message
+            "the files of share {name} are back, but it still counts as lost: {}; to end that: {}",
+            failure.message,
+            command_to_accept(&share, &node)
         ),
         ..failure
     })
+}
+
+/// Records that a node has the files of a share again. Other nodes may lose or restore theirs at the same time.
+async fn end_loss(api: &Api, name: &Name, node: &Name) -> Result<(), Failure> {
+    let cluster = api.service("cluster");
+    loop {
+        let request = GetRequest { linearizable: true, ..GetRequest::named(Kind::Share, name) };
+        let share = cluster.call::<Get>(request).await?.object;
+        let patch = ShareLoss::of(&share.spec).without(node).patch();
+        let if_version = Some(share.version);
+        let request = UpdateRequest { kind: Kind::Share, uid: share.uid, patch, runtime: None, if_version };
+        match cluster.call::<Update>(request).await {
+            Err(failure) if failure.code == Code::Conflict => {}
+            result => return result.map(drop),
+        }
+    }
 }
 
 async fn replace(

@@ -111,7 +111,7 @@ pub(crate) async fn open_share(api: Api, call: Call<OpenShare>) -> Result<(Opene
     let found = find_declared(&api.cluster(), request).await?.object;
     // A restore brings the files back.
     if call.caller.daemon() != Some("backup") {
-        check_not_lost(&found)?;
+        check_not_lost(&found, &api.node())?;
     }
     let spec = found.spec_as::<ShareSpec>();
     let spec = spec.map_err(|error| Failure::internal(format!("the spec of share {share} cannot be read: {error}")))?;

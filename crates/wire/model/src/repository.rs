@@ -27,7 +27,7 @@ pub const CONFIGURATION: &str = "config";
 pub const NO_BACKUP: &str = "no-backup";
 
 /// Tag of a share that a recovery could not fill. Its guests do not start while its path is missing, or while a share in a pool
-/// has the tag.
+/// has the tag for their node ([`crate::share::ShareLoss`]).
 pub const MUST_EXIST: &str = "must-exist";
 
 /// Tag of a restored system that had two copies, until it has them again.

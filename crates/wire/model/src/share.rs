@@ -1,18 +1,20 @@
 //! A share: a directory in a pool or on the host that several systems can use at the same time.
 
 mod copy;
+mod loss;
 
 use std::path::Path;
 
-use acp_base::{ByteSize, Failure, Name, Uid};
+use acp_base::{ByteSize, Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-pub use self::copy::{MissingMount, check_export, leave_shares, leave_shares_of_archive};
+pub use self::{
+    copy::{MissingMount, check_export, leave_shares, leave_shares_of_archive},
+    loss::{ShareLoss, check_not_lost, command_to_accept},
+};
 use crate::{
     Kind, Object,
-    notes::Notes,
-    repository::MUST_EXIST,
     resource::{Home, NoStats, Resource},
 };
 
@@ -56,23 +58,6 @@ pub fn disk_with<'a>(system: &'a Object, share: &Object) -> Option<&'a String> {
 pub fn mounts_disk_of(user: &Object, holder: &Object, shares: &[Object]) -> bool {
     let is_link = |share: &Object| !user.spec["shares"][&share.name].is_null() && disk_with(holder, share).is_some();
     user.uid != holder.uid && user.spec["node"] == holder.spec["node"] && shares.iter().any(is_link)
-}
-
-/// Refuses a share in a pool whose files were lost, until it is restored or an operator accepts its content.
-///
-/// # Errors
-/// `FailedPrecondition` with the remedies.
-pub fn check_not_lost(share: &Object) -> Result<(), Failure> {
-    let has_tag = Notes::of(&share.spec).tags.0.keys().any(|tag| tag.as_str() == MUST_EXIST);
-    if !has_tag || share.spec_as::<ShareSpec>().is_ok_and(|spec| spec.path.is_some()) {
-        return Ok(());
-    }
-    Err(Failure::precondition(format!(
-        "share {0} has lost its files, and no recovery has brought them back; if it has a backup: acpctl backup restore \
-         REPOSITORY/share/{0}; if you have copied the files there, or it may be empty: acpctl share set {0} --unset \
-         tag.{MUST_EXIST}",
-        share.name
-    )))
 }
 
 /// Files of a node that every container may read.

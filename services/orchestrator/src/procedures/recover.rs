@@ -352,7 +352,7 @@ impl Recovery {
     /// Restores the images and shares of the system. If the target has other files in a share, the system gets a new share.
     async fn restore_data(&self, calls: &StepCalls<'_>, target: &Name) -> Result<(), Failure> {
         for share in &self.lost_shares {
-            lost_shares::mark(calls, share).await?;
+            lost_shares::mark(calls, share.as_str(), Some(target)).await?;
         }
         for source in &self.around {
             match Share::read(&calls.acp, &source.name).await?.restore(calls, source, &self.lost, target).await {

@@ -309,9 +309,7 @@ impl<'a> Survey<'a> {
                 self.mark_share(&spec.node, share);
             }
         }
-        // An earlier recovery has stopped it.
-        let has_run = !has_failed && backup.as_ref().is_some_and(|backup| backup.was_running);
-        let start = problem.is_empty() && (has_run || status.is_some_and(|status| status.intent == PowerIntent::On));
+        let start = problem.is_empty() && status.as_ref().is_some_and(should_run);
         let source = backup.as_ref().map(|backup| RecoverySource {
             repository: Some(backup.repository.clone()),
             taken_ms: backup.taken_ms,
@@ -393,6 +391,12 @@ impl<'a> Survey<'a> {
             plan.with_details::<RecoverPool>(&details).without_checking("the new disk, and the data in the backups");
         Procedure { verb: "pool-recover", object: (Kind::Pool, pool.to_string()), objects, steps, undone: None, plan }
     }
+}
+
+/// Returns whether a system is meant to run, or an earlier recovery has left it off.
+fn should_run(status: &SystemStatus) -> bool {
+    status.intent == PowerIntent::On
+        || status.last_request.as_ref().is_some_and(|request| request.intent == PowerIntent::On)
 }
 
 /// Returns whether a node reports that it lacks the file of an image.

@@ -16,7 +16,8 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind,
     notes::{NOTES, Notes},
-    repository::{BackupKind, MUST_EXIST},
+    repository::BackupKind,
+    share::ShareLoss,
     system::SystemSpec,
 };
 use serde_json::{Value, json};
@@ -271,10 +272,8 @@ impl Site {
             Some(_) | None => {}
         }
         self.directories.insert(directory, backup.files());
-        if !Notes::of(&share.value).tags.0.contains_key(&name(MUST_EXIST)) {
-            return Ok(());
-        }
-        self.patch(&share, json!({ NOTES: { "tags": { MUST_EXIST: null } } }))
+        let loss = ShareLoss::of(&share.value);
+        if loss.includes(node) { self.patch(&share, loss.without(node).patch()) } else { Ok(()) }
     }
 
     fn restore_volume(&mut self, backup: &Backup, (node, volume): (&Name, &Name)) -> Result<(), Failure> {

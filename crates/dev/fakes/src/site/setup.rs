@@ -74,9 +74,14 @@ impl Site {
         self.start_guest(&self.find(Kind::System, &system).expect("it exists")).expect("it has its disks");
     }
 
+    /// Stops a system.
+    pub fn stop(&mut self, system: &str) {
+        self.stop_guest(self.find(Kind::System, &system).expect("it exists").uid);
+    }
+
     /// Restarts a system with its present spec.
     pub fn restart(&mut self, system: &str) {
-        self.stop_guest(self.find(Kind::System, &system).expect("it exists").uid);
+        self.stop(system);
         self.start(system);
     }
 

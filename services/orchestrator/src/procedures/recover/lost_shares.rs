@@ -1,8 +1,7 @@
 //! Keeps systems from starting with a share in a pool whose files are lost.
 
-use acp_base::{Failure, Name};
-use acp_wire_model::{Kind, notes::NOTES, repository::MUST_EXIST};
-use serde_json::json;
+use acp_base::{Code, Failure, Name};
+use acp_wire_model::{Kind, repository::MUST_EXIST, share::ShareLoss};
 
 use crate::calls::StepCalls;
 
@@ -16,8 +15,24 @@ pub(crate) fn without_backup(share: &str, is_in_pool: bool, system: &Name) -> St
     format!("it stays off, because share {share} has no backup; when its files are back{accept}: acpctl start {system}")
 }
 
-/// Tags a share as lost. Its restore removes the tag.
-pub(crate) async fn mark(calls: &StepCalls<'_>, share: &Name) -> Result<(), Failure> {
-    let uid = calls.acp.objects().get_consistent(Kind::Share, share.as_str()).await?.uid;
-    calls.acp.objects().change(Kind::Share, uid, json!({ NOTES: { "tags": { MUST_EXIST: "" } } }), None).await.map(drop)
+/// Tags a share as lost on a node, or on all. Its restore ends that.
+pub(crate) async fn mark(calls: &StepCalls<'_>, share: &str, node: Option<&Name>) -> Result<(), Failure> {
+    change(calls, share, |loss| node.map_or(ShareLoss::Everywhere, |node| loss.with(node))).await
+}
+
+/// Changes the loss of a share. Other nodes may lose or restore their files at the same time.
+pub(crate) async fn change(
+    calls: &StepCalls<'_>,
+    share: &str,
+    edit: impl Fn(ShareLoss) -> ShareLoss,
+) -> Result<(), Failure> {
+    let objects = calls.acp.objects();
+    loop {
+        let found = objects.get_consistent(Kind::Share, share).await?;
+        let patch = edit(ShareLoss::of(&found.spec)).patch();
+        match objects.change(Kind::Share, found.uid, patch, Some(found.version)).await {
+            Err(failure) if failure.code == Code::Conflict => {}
+            result => return result.map(drop),
+        }
+    }
 }

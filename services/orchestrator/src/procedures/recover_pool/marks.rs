@@ -8,13 +8,14 @@ use acp_wire_model::{
     Kind, Object,
     notes::{NOTES, Notes},
     repository::MUST_EXIST,
+    share::ShareLoss,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::{
     calls::{StepCalls, optional},
-    procedures::recover::shares::tag,
+    procedures::recover::lost_shares,
 };
 
 /// Beginning of the tag of a pool that lacks detached volumes. The end of the node's ID follows, because its name can be too long.
@@ -30,16 +31,15 @@ pub(crate) struct LossMark {
     tag: String,
     /// The node that lacks the data; empty for all nodes.
     node: String,
-    /// Whether the object had the tag before this job.
+    /// Whether the object had the mark before this job.
     pub(super) was_set: bool,
 }
 
 impl LossMark {
     /// Returns the mark of a share whose files are lost on one node, or on all. The restore of the share removes it.
     pub(super) fn of_share(share: &Object, node: Option<&Name>) -> Self {
-        let earlier = tag(share, MUST_EXIST);
-        let only = node.filter(|node| earlier.as_ref().is_none_or(|earlier| earlier == node.as_str()));
-        Self::new(share, MUST_EXIST.to_owned(), only.map(Name::to_string).unwrap_or_default())
+        let mark = Self::new(share, MUST_EXIST.to_owned(), node.map(Name::to_string).unwrap_or_default());
+        Self { was_set: node.map_or(mark.was_set, |node| is_lost_on(share, node)), ..mark }
     }
 
     /// Returns the mark of a pool that may lack detached volumes of a node.
@@ -53,11 +53,20 @@ impl LossMark {
     }
 
     pub(super) async fn set(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
-        self.write(calls, Some(self.node.as_str())).await
+        match self.node_of_share() {
+            Some(node) => optional(lost_shares::mark(calls, &self.uid.to_string(), Some(&node)).await).map(drop),
+            None => self.write(calls, Some(self.node.as_str())).await,
+        }
     }
 
     pub(super) async fn remove(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
-        self.write(calls, None).await
+        let Some(node) = self.node_of_share() else { return self.write(calls, None).await };
+        optional(lost_shares::change(calls, &self.uid.to_string(), |loss| loss.without(&node)).await).map(drop)
+    }
+
+    /// Returns the node of a mark that shares its tag with the marks of other nodes.
+    fn node_of_share(&self) -> Option<Name> {
+        self.node.parse().ok().filter(|_node| self.kind == Kind::Share)
     }
 
     async fn write(&self, calls: &StepCalls<'_>, value: Option<&str>) -> Result<(), Failure> {
@@ -68,5 +77,5 @@ impl LossMark {
 
 /// Returns whether a share is marked as lost on a node.
 pub(super) fn is_lost_on(share: &Object, node: &Name) -> bool {
-    tag(share, MUST_EXIST).is_some_and(|only| only.is_empty() || only == node.as_str())
+    ShareLoss::of(&share.spec).includes(node)
 }

@@ -87,7 +87,7 @@ impl PoolStep {
             Self::Mark(mark) => return mark.set(calls).await,
             Self::FinishVolumes(_mark) if has_failed_volume(calls) => return Ok(()),
             Self::FinishVolumes(mark) => return mark.remove(calls).await,
-            Self::MarkLost(share) => return lost_shares::mark(calls, share).await,
+            Self::MarkLost(share) => return lost_shares::mark(calls, share.as_str(), None).await,
             Self::Stop(user) => match calls.stop(user.system).await {
                 Ok(()) => return Ok(()),
                 Err(failure) => (user.name.to_string(), Err(failure.context("it was not stopped"))),

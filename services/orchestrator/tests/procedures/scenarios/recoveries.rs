@@ -4,7 +4,7 @@ use acp_dev_fakes::site::Site;
 use acp_wire_api::orchestrator::{RecoverNode, RecoverPool, RecoverSite};
 use acp_wire_model::{
     Kind,
-    repository::{BackupKind, LOST_SITE},
+    repository::{BackupKind, LOST_SITE, MUST_EXIST},
     stack::STACK_TAG,
 };
 use serde_json::json;
@@ -22,6 +22,8 @@ scenarios!(
     pool_with_other_data,
     pool_with_an_image,
     pool_for_the_second_time,
+    pool_with_a_stopped_system,
+    pool_with_a_share_that_another_node_has_lost,
     site,
     site_with_a_stack,
 );
@@ -212,6 +214,34 @@ fn pool_for_the_second_time() -> Scenario {
         })
         .run::<RecoverPool>(json!({ "name": "default" }))
         .changes(&["volume n1/web-root: [from debian, pages]"])
+        .after_failure(Repeatable)
+}
+
+/// The system ran at the time of its backup, and no repetition may start it for that.
+fn pool_with_a_stopped_system() -> Scenario {
+    Given::new(with_machine())
+        .then(|site| {
+            site.start("web");
+            site.back_up("n1", BackupKind::System, "web");
+            site.stop("web");
+            site.lose_pool("n1");
+        })
+        .run::<RecoverPool>(json!({ "name": "default" }))
+        .changes(&["pool n1/default: gone", "volume n1/web-root: [from debian, pages]"])
+        .after_failure(Repeatable)
+}
+
+/// The share keeps its tag for the other node.
+fn pool_with_a_share_that_another_node_has_lost() -> Scenario {
+    let mut site = Site::new();
+    site.declare(Kind::Node, "n2", json!({}));
+    site.declare(Kind::Share, "docs", json!({ "notes": { "tags": { MUST_EXIST: "n2" } } }));
+    site.write_share("n1", "docs", "contracts");
+    site.back_up("n1", BackupKind::Share, "docs");
+    site.lose_pool("n1");
+    Given::new(site)
+        .run::<RecoverPool>(json!({ "name": "default" }))
+        .changes(&["files n1:docs: [contracts]", "pool n1/default: gone"])
         .after_failure(Repeatable)
 }
 
