@@ -240,7 +240,7 @@ fn pool_with_a_share_that_another_node_has_lost() -> Scenario {
     site.back_up("n1", BackupKind::Share, "docs");
     site.lose_pool("n1");
     Given::new(site)
-        .run::<RecoverPool>(json!({ "name": "default" }))
+        .run::<RecoverPool>(json!({ "name": "default", "on": "n1" }))
         .changes(&["files n1:docs: [contracts]", "pool n1/default: gone"])
         .after_failure(Repeatable)
 }
