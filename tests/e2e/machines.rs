@@ -146,7 +146,7 @@ fn cpu_levels(cluster: &Cluster) -> Result<()> {
 }
 
 fn adapts(cluster: &Cluster) -> Result<()> {
-    run(cluster, "system create old --on n2 --image demo --disk data,size=8MiB,bus=sata")?;
+    run(cluster, "system create old --on n2 --image demo --network none --disk data,size=8MiB,bus=sata")?;
     says(cluster, "system adapt old", "is not running")?;
     run(cluster, "system start old")?;
     // A machine that has started without a card needs room on its bridge for one.

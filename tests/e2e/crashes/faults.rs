@@ -10,7 +10,7 @@ use std::{cell::RefCell, collections::BTreeSet, time::Instant};
 use acp_dev_testkit::node;
 use anyhow::{Result, ensure};
 
-use self::grid::Fault;
+use self::{grid::Fault, operations::Operation};
 use crate::fixtures::{
     failpoints::{Failpoints, Mode},
     seed,
@@ -19,8 +19,13 @@ use crate::fixtures::{
 
 cases! {
     slow {
-        a_fault_at_any_step_leaves_nothing_behind: every_point_once;
-        every_combination_of_step_and_fault_leaves_nothing_behind: |world: &World| every_fault(world, &|_fault| true);
+        a_fault_in_a_creation_leaves_nothing_behind: |world: &World| every_point_once(world, operations::CREATION);
+        a_fault_in_a_start_leaves_nothing_behind: |world: &World| every_point_once(world, operations::STARTS);
+        a_fault_in_a_stop_or_deletion_leaves_nothing_behind: |world: &World| every_point_once(world, operations::ENDS);
+        a_fault_in_an_image_leaves_nothing_behind: |world: &World| every_point_once(world, operations::IMAGES);
+        a_fault_in_a_volume_leaves_nothing_behind: |world: &World| every_point_once(world, operations::VOLUMES);
+        a_fault_in_a_network_leaves_nothing_behind: |world: &World| every_point_once(world, operations::NETWORKS);
+        every_combination_of_step_and_fault_leaves_nothing_behind: |world: &World| every_fault(world, &operations::ALL, &|_fault| true);
     }
 }
 
@@ -30,7 +35,7 @@ const REPEATED_EVERY: u64 = 3;
 /// Tests every failpoint with an error or a crash at one of its passes. The next seed selects the other kind of
 /// failure. Failpoints of several operations are tested in the first one, and in a third of the others, depending on
 /// the seed.
-fn every_point_once(world: &World) -> Result<()> {
+fn every_point_once(world: &World, group: &[Operation]) -> Result<()> {
     let seed = seed()?;
     let tried = RefCell::new(BTreeSet::new());
     let is_wanted = |fault: &Fault<'_>| {
@@ -38,7 +43,7 @@ fn every_point_once(world: &World) -> Result<()> {
         let is_due = (seed / 4).wrapping_add(index).is_multiple_of(REPEATED_EVERY);
         is_chosen(fault, seed) && (tried.borrow_mut().insert(fault.point.to_owned()) || is_due)
     };
-    every_fault(world, &is_wanted)
+    every_fault(world, &[group], &is_wanted)
 }
 
 fn is_chosen(fault: &Fault<'_>, seed: u64) -> bool {
@@ -49,16 +54,16 @@ fn is_chosen(fault: &Fault<'_>, seed: u64) -> bool {
     fault.mode == mode && u64::try_from(fault.pass) == Ok(pass)
 }
 
-/// Tests all operations with every selected failure, and reports all problems. The complete grid takes many
+/// Tests these operations with every selected failure, and reports all problems. The complete grid takes many
 /// minutes.
-fn every_fault(world: &World, is_wanted: &dyn Fn(&Fault<'_>) -> bool) -> Result<()> {
+fn every_fault(world: &World, groups: &[&[Operation]], is_wanted: &dyn Fn(&Fault<'_>) -> bool) -> Result<()> {
     let file = operations::file(world)?;
     world.node.run(&["image", "import", operations::IMAGE, &file])?;
     // The first system creates resources that all systems share.
     grid::all(world, operations::FIRST_LIFE, &file)?;
     let points = Failpoints::open(world.node.layout())?;
     let (mut acted, mut wrong) = (0, Vec::new());
-    for operation in operations::ALL {
+    for operation in groups.iter().copied().flatten() {
         let started = Instant::now();
         let (count, found) = grid::run(world, &points, operation, is_wanted)
             .unwrap_or_else(|error| (0, vec![format!("{}: {error:#}", operation.name)]));

@@ -1,6 +1,6 @@
 //! Placement while n2 and n3 have a newer QEMU than n1.
 
-use std::time::Duration;
+use std::fs;
 
 use acp_dev_fixtures::qemu;
 use acp_dev_testkit::{guard, wait_for};
@@ -18,15 +18,17 @@ cases! {
     }
 }
 
-/// The rule `stuck` holds back its problem for five minutes.
-const STUCK_LIMIT: Duration = Duration::from_secs(480);
-
 fn story(cluster: &Cluster) -> Result<()> {
     ensure!(!qemu::is_recent()?, "unmet need: a QEMU before version 10");
     let run = |line: &str| cluster.run(NodeId::N1, &line.split(' ').collect::<Vec<_>>());
     let eventually = |line: &str, wanted: &str| {
         wait_for(wanted, BOOT_LIMIT, || says(cluster, line, wanted).map_err(|error| format!("{error:#}")))
     };
+    // The rule `stuck` holds back its problem for five minutes.
+    for node in [NodeId::N1, NodeId::N2, NodeId::N3] {
+        fs::write(cluster.layout(node).etc().join("monitor.toml"), "haste = 30\n")?;
+    }
+    run("service restart monitor")?;
     for (node, name) in [(NodeId::N2, "n2"), (NodeId::N3, "n3")] {
         guard::use_packages(cluster.layout(node), &qemu::backport()?)?;
         cluster.kill(node)?;
@@ -44,7 +46,7 @@ fn story(cluster: &Cluster) -> Result<()> {
 
     run("network create local --nodes n3")?;
     run("system create alone --on n3 --memory 64MiB --nic local --machine pc-q35-7.2")?;
-    wait_for("the rule stuck", STUCK_LIMIT, || {
+    wait_for("the rule stuck", BOOT_LIMIT, || {
         says(cluster, "health", "no other node could take it: n1 has no network local")
             .map_err(|error| format!("{error:#}"))
     })?;

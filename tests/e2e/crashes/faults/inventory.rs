@@ -13,10 +13,12 @@ use serde_json::{Value, json};
 use crate::fixtures::world::World;
 
 /// Parts of the state and run directories that are not compared.
-const LEFT_OUT: [(&str, &str); 8] = [
+const LEFT_OUT: [(&str, &str); 10] = [
     ("state/cluster", "the log grows with every write; what it says is compared as objects"),
     ("state/vmm/#", "what a guest says on its console grows meanwhile; it goes when its system is deleted"),
     ("state/framework/incarnation", "counts the framework's lives and is made with its second"),
+    ("state/auth/setup.issue", "the setup code ends some time after the first system is created"),
+    ("state/auth/setup.ended", "the same"),
     ("run/failpoints", "the tests' own"),
     ("run/devices.json", "the host's devices, made when the first one is given"),
     ("state/hypervisor/reserve", "room kept back for a full disk, made with the first record"),

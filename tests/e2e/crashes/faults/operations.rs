@@ -44,40 +44,48 @@ const DELETE_NETWORK: &[&str] = &["--yes", "network", "delete", "faulty"];
 pub(super) const FIRST_LIFE: &[&[&str]] = &[CREATE, START, STOP, DELETE];
 
 /// Every operation.
-pub(super) const ALL: &[Operation] = &[
-    Operation {
-        name: "create a system",
-        prepare: &[],
-        run: CREATE,
-        undo: &[DELETE],
-        clean: &[],
-        landmarks: &[
-            "cluster.write.stored",
-            "hypervisor.record.renamed",
-            "storage-worker.put.renamed",
-            "hypervisor.create.volume-made",
-        ],
-    },
-    Operation {
-        name: "start a system",
-        prepare: &[CREATE],
-        run: START,
-        undo: &[STOP],
-        clean: &[DELETE],
-        landmarks: &[
-            "hypervisor.start.volumes-opened",
-            "network.tap.attached",
-            "hypervisor.start.taps-opened",
-            "framework.start.directories-made",
-            "framework.start.sockets-bound",
-            "framework.start.group-made",
-            "framework.start.shim-started",
-            "framework.record.renamed",
-            "hypervisor.start.qemu-spawned",
-            "hypervisor.start.vmm-spawned",
-            "hypervisor.start.resumed",
-        ],
-    },
+pub(super) const ALL: [&[Operation]; 6] = [CREATION, STARTS, ENDS, IMAGES, VOLUMES, NETWORKS];
+
+/// The creation of a system.
+pub(super) const CREATION: &[Operation] = &[Operation {
+    name: "create a system",
+    prepare: &[],
+    run: CREATE,
+    undo: &[DELETE],
+    clean: &[],
+    landmarks: &[
+        "cluster.write.stored",
+        "hypervisor.record.renamed",
+        "storage-worker.put.renamed",
+        "hypervisor.create.volume-made",
+    ],
+}];
+
+/// The start of a system.
+pub(super) const STARTS: &[Operation] = &[Operation {
+    name: "start a system",
+    // The first start records the machine's identity, which stays until the system is deleted.
+    prepare: &[CREATE, START, STOP],
+    run: START,
+    undo: &[STOP],
+    clean: &[DELETE],
+    landmarks: &[
+        "hypervisor.start.volumes-opened",
+        "network.tap.attached",
+        "hypervisor.start.taps-opened",
+        "framework.start.directories-made",
+        "framework.start.sockets-bound",
+        "framework.start.group-made",
+        "framework.start.shim-started",
+        "framework.record.renamed",
+        "hypervisor.start.qemu-spawned",
+        "hypervisor.start.vmm-spawned",
+        "hypervisor.start.resumed",
+    ],
+}];
+
+/// The stop and the deletion of a system.
+pub(super) const ENDS: &[Operation] = &[
     Operation {
         name: "stop a system",
         prepare: &[CREATE, START],
@@ -104,6 +112,10 @@ pub(super) const ALL: &[Operation] = &[
             "hypervisor.delete.record-removed",
         ],
     },
+];
+
+/// Operations on images.
+pub(super) const IMAGES: &[Operation] = &[
     Operation {
         name: "import an image",
         prepare: &[],
@@ -126,6 +138,10 @@ pub(super) const ALL: &[Operation] = &[
         clean: &[DELETE_IMAGE],
         landmarks: &["storage.record.renamed", "storage.image-delete.undeclared", "storage-worker.remove.unlinked"],
     },
+];
+
+/// Operations on volumes.
+pub(super) const VOLUMES: &[Operation] = &[
     Operation {
         name: "clone a volume",
         prepare: &[MAKE_SOURCE],
@@ -158,6 +174,10 @@ pub(super) const ALL: &[Operation] = &[
         clean: &[DELETE_RAW],
         landmarks: &["storage-worker.expand.lengthened"],
     },
+];
+
+/// Operations on networks.
+pub(super) const NETWORKS: &[Operation] = &[
     Operation {
         name: "create a network",
         prepare: &[],

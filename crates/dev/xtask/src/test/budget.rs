@@ -111,7 +111,7 @@ mod tests {
     fn tests_that_run_together_share_their_time_and_busy_runs_do_not_count() {
         let record = record(&[
             ("a x", 8, false),
-            ("acp-e2e::e2e slow::x", 30, false),
+            ("acp-e2e::e2e slow::x", 40, false),
             ("acp-e2e::e2e alone::x", 100, false),
             ("journey a", 400, false),
             ("journey b", 9_000, true),

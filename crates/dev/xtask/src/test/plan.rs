@@ -14,7 +14,7 @@ use crate::journey;
 const BATCH_DURATION_MAX: Duration = Duration::from_mins(15);
 
 /// End-to-end tests, and other test functions, that run at once on two cores (`.config/nextest.toml`).
-const END_TO_END_AT_ONCE: u32 = 3;
+const END_TO_END_AT_ONCE: u32 = 4;
 const OTHERS_AT_ONCE: u32 = 8;
 
 /// Journeys that run at once. An emulated guest needs a processor of its own.
