@@ -328,8 +328,10 @@ impl Line {
         self.option("-uuid", machine.spec.identity(machine.uid).to_string());
     }
 
+    /// QEMU waits for its first client. Otherwise its main thread may accept the client while the thread of the monitor takes
+    /// the socket over. Then one of them blocks in `accept`, or both read, and a later command gets no answer.
     fn monitor(&mut self) {
-        self.option("-chardev", format!("socket,id=qmp,fd={{fd:{FD_QMP}}},server=on,wait=off"));
+        self.option("-chardev", format!("socket,id=qmp,fd={{fd:{FD_QMP}}},server=on,wait=on"));
         self.option("-mon", "chardev=qmp,mode=control");
     }
 

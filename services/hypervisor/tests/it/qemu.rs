@@ -160,5 +160,7 @@ async fn a_real_qemu_takes_the_command_line() {
     assert_eq!((named("disk"), named("firmware"), named("variables")), (9, 1, 1), "{blocks:?}");
     assert_eq!((named(FD_SEED), named("cd.0")), (1, 1), "{blocks:?}");
     assert!(output.status.success(), "{}", output.stderr);
-    assert_eq!(output.stderr, "", "QEMU warns of nothing");
+    let said: Vec<&str> = output.stderr.lines().collect();
+    let has_waited = matches!(said[..], [only] if only.contains("info: QEMU waiting for connection"));
+    assert!(has_waited, "QEMU accepts its monitor's client first, and warns of nothing: {said:?}");
 }

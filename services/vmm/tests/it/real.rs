@@ -87,7 +87,7 @@ fn start_with(folder: &Path, arguments: &str) -> Child {
         .args(["-M", "q35", "-m", "32", "-accel", "tcg", "-nodefaults", "-no-user-config", "-display", "none", "-S"])
         .args([
             "-chardev",
-            &format!("socket,id=qmp,fd={},server=on,wait=off", qmp.as_raw_fd()),
+            &format!("socket,id=qmp,fd={},server=on,wait=on", qmp.as_raw_fd()),
             "-mon",
             "chardev=qmp,mode=control",
         ])
