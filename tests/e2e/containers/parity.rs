@@ -161,8 +161,7 @@ fn dependencies(world: &World) -> Result<()> {
     bench.import("two", "umoci config --image image:1 --config.env VERSION=2")?;
     bench.run("system update app-job app-web --image two", 0, "app-job has completed with image two")?;
     log("job job web web job2 web2\n")?;
-    bench.run("system rename app-job app-migrate", 0, "")?;
-    bench.run("-o json system show app-web", 0, "app-migrate")
+    bench.run("system rename app-job app-migrate", 4, "the compose file of stack app decides its name")
 }
 
 /// Script that gives the image the file `/app/version`, and a volume with a file.

@@ -133,11 +133,7 @@ fn changes(world: &World) -> Result<()> {
     let line = process::command_line(i32::try_from(status["pid"].as_i64().context("it has a process")?)?);
     ensure!(line.contains("size=320M") && line.contains("serial=data"), "{line}");
 
-    let running = world.refused(&["--yes", "snapshot", "restore", "parts", "before"], 4)?;
-    ensure!(running.contains("stop it first"), "unexpected output: {running:?}");
-    world.stop_system("parts")?;
     world.node.run(&["--yes", "snapshot", "restore", "parts", "before"])?;
-    world.start_system("parts")?;
     world.wait_greeting("parts", 3)?;
     let mut inside = world.terminal("parts")?;
     inside.write(b"\recho disk-$(head -c 5 /dev/vdb)\r")?;

@@ -1,12 +1,26 @@
 //! Rules for containers.
 
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, entry::Action};
 use serde_json::json;
 
 use crate::{
     rules::with,
-    world::{World, image, uid},
+    world::{World, image, name, uid},
 };
+
+#[test]
+fn a_dependency_follows_the_new_name_of_its_container() {
+    let mut world = World::furnished();
+    world.create(Kind::Image, "nginx", with(image("default"), "format", json!("oci"))).expect("an image");
+    let spec = json!({"node": "n1", "disks": {"root": {"image": "nginx"}}});
+    world.create(Kind::System, "job", spec.clone()).expect("a container");
+    world.create(Kind::System, "web", with(spec, "container", json!({"depends_on": {"job": {}}}))).expect("another");
+    let uid = world.uid_of(Kind::System, "job");
+    world.order(Action::Rename { kind: Kind::System, uid, name: name("migrate") });
+    let spec = world.spec_of(Kind::System, "web");
+    let dependencies = spec["container"]["depends_on"].as_object().expect("it has one");
+    assert_eq!(Vec::from_iter(dependencies.keys()), ["migrate"]);
+}
 
 #[test]
 fn a_container_image_creates_a_container_and_its_spec_is_validated() {
