@@ -6,7 +6,7 @@
 . "$(dirname "$0")/lib.sh"
 
 program=$(command -v tofu || command -v terraform) || { echo 'Neither tofu nor terraform is in PATH'; exit 1; }
-install -D -t ".terraform.d/plugins/acp.internal/acp/acp/0.1.0/linux_$(dpkg --print-architecture)" "$bin/terraform-provider-acp"
+install -D -t ".terraform.d/plugins/acp.internal/acp/acp/0.1.0/linux_$(dpkg --print-architecture)" "$target/debug/terraform-provider-acp"
 touch empty.tfrc
 
 # tofu DIRECTORY ARGUMENT...

@@ -41,7 +41,7 @@ connect_laptop() {
     fingerprint=$(acpctl -o json web | jq --exit-status --raw-output .fingerprint)
     mkdir -p home/.ssh home/team
     ssh-keygen -q -t ed25519 -N '' -f home/.ssh/id_ed25519
-    install -D -t "$plugins" "$bin/terraform-provider-acp"
+    install -D -t "$plugins" "$target/debug/terraform-provider-acp"
     laptop ansible-galaxy collection install "$journeys/../../tools/ansible" >galaxy.log
     # OpenSSH takes the home directory from the list of users, and would write to that of the machine's root.
     printf '[ssh_connection]\nssh_args = -o ControlMaster=auto -o ControlPersist=20s -o UserKnownHostsFile=%s\n' \

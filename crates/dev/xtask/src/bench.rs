@@ -16,7 +16,7 @@ use self::figures::Report;
 use crate::{
     command::{run, workspace},
     idle, image, journey, needs_root, out, packages, peers,
-    programs::{self, EVERYTHING},
+    programs::{self, Build, EVERYTHING},
     test::UNMET_NEED,
 };
 
@@ -72,7 +72,7 @@ pub(crate) fn prepare(name: &str) -> Result<Command> {
     ensure!(names.iter().any(|known| known == name), "there is no benchmark {name}; choose from {}", names.join(", "));
     needs_root("measuring a node (namespaces, cgroups, users)")?;
     if SCRIPTS.contains(&name) {
-        return journey::prepare(&workspace().join(format!("tests/benchmarks/{name}.sh")));
+        return journey::prepare(&workspace().join(format!("tests/benchmarks/{name}.sh")), Build::Debug);
     }
     packages::install(&[packages::NODE, packages::IMAGE].concat())?;
     out::step("peers", |note| {
@@ -81,7 +81,7 @@ pub(crate) fn prepare(name: &str) -> Result<Command> {
     })?;
     let directory = programs::release()?;
     out::noisy_step("benchmarks", |_note| {
-        run(programs::optimised().args(["--bin", PROGRAM, FEATURE]).args(EVERYTHING))
+        run(Build::Release.command().args(["--bin", PROGRAM, FEATURE]).args(EVERYTHING))
     })?;
     let mut command = Command::new(directory.join(PROGRAM));
     command.arg(name).arg("--bin-dir").arg(directory).arg("--image").arg(image::step()?);

@@ -1,7 +1,7 @@
 //! `journey`: runs a script of `tests/journeys`, which does one whole job of a user with real software.
 //!
 //! The first comment of a script describes it. Its lines `# packages:` and `# fixtures:` name what it needs.
-//! With a line `# programs: terraform-provider-acp`, the provider is built too. With `# programs: release`, ACP is optimised.
+//! With a line `# programs: terraform-provider-acp`, the provider is built too. With `# programs: release`, ACP is built as for users.
 //! With `# programs: playwright`, `target/venv` has the driver of the browser.
 //! With `# runs: alone`, no other journey runs beside it.
 
@@ -53,7 +53,7 @@ pub(crate) fn runs_alone(name: &str) -> bool {
 fn run(name: &str) -> Result<()> {
     ensure!(names()?.iter().any(|known| known == name), "there is no journey {name}; choose one of:\n{}", list()?);
     crate::needs_root("a journey (namespaces, cgroups, users)")?;
-    let mut command = prepare(&script(name))?;
+    let mut command = prepare(&script(name), Build::Debug)?;
     out::noisy_step(&format!("journey {name}"), |_note| verdict(command.status()?))
 }
 
@@ -65,10 +65,10 @@ pub(crate) fn verdict(status: ExitStatus) -> Result<()> {
 }
 
 /// Installs and builds what the first comment of a script names. Returns the command that runs it.
-pub(crate) fn prepare(script: &Path) -> Result<Command> {
+pub(crate) fn prepare(script: &Path, usual: Build) -> Result<Command> {
     let text = fs::read_to_string(script)?;
     packages::install(&[packages::NODE, packages::FEATURES, recipe::declared_packages(&text).as_slice()].concat())?;
-    let build = Build::of(text.lines().any(|line| line == "# programs: release"));
+    let build = if text.lines().any(|line| line == "# programs: release") { Build::Release } else { usual };
     build.run()?;
     if text.lines().any(|line| line == "# programs: terraform-provider-acp") {
         tools::build_provider()?;

@@ -29,6 +29,7 @@ use crate::{
     bench,
     command::{cargo, exists, run, workspace},
     image, journey, mutants, out, packages,
+    programs::Build,
 };
 
 /// Arguments of a test program that select the tests of the gate.
@@ -69,9 +70,12 @@ pub(crate) struct Test {
     /// checkout.
     #[arg(long, value_name = "N", requires = "recorded", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
-    /// Gives the nodes of end-to-end tests optimised programs. Tests that need failpoints are skipped.
+    /// Gives the nodes of tests and journeys the programs of a release. Tests that need failpoints are skipped.
     #[arg(long, requires = "recorded")]
     release: bool,
+    /// Gives them the debug programs of the gate, which saves a build. Their times do not count.
+    #[arg(long, requires = "recorded", conflicts_with = "release")]
+    debug: bool,
     /// Runs the tests in random order.
     #[arg(long, conflicts_with = "recorded")]
     shuffle: bool,
@@ -89,11 +93,20 @@ impl Test {
         }
     }
 
+    /// Returns the build of the programs that nodes run.
+    const fn build(&self) -> Build {
+        match self.tier() {
+            Tier::All | Tier::Long if self.release => Build::Release,
+            Tier::All | Tier::Long if !self.debug => Build::Optimised,
+            _ => Build::Debug,
+        }
+    }
+
     /// Returns the variables that configure tests.
     fn environment(&self) -> Vec<(&'static str, String)> {
         let seed = self.seed.filter(|_seed| !self.shuffle).map(|seed| ("ACP_SEED", seed.to_string()));
         let times = self.times.map(|times| ("ACP_TIMES", times.to_string()));
-        [seed, times, self.release.then(|| ("ACP_RELEASE", "1".to_owned()))].into_iter().flatten().collect()
+        [seed, times, Some(self.build().variable())].into_iter().flatten().collect()
     }
 }
 

@@ -10,9 +10,9 @@ use anyhow::Result;
 
 use super::{VERSION, reproducible};
 use crate::{
-    command::{cargo, command, output, run, workspace},
+    command::{command, output, run, workspace},
     out, packages,
-    programs::{Build, optimised},
+    programs::Build,
 };
 
 /// Platforms of laptops and build servers, as Terraform names them. The first is that of nodes.
@@ -20,7 +20,7 @@ const PLATFORMS: [&str; 4] = ["linux_amd64", "linux_arm64", "windows_amd64", "da
 
 /// Builds the provider beside the programs of a node. Returns a directory like that of [`build_portable`], with one platform.
 pub(super) fn build_for_host(build: Build) -> Result<PathBuf> {
-    let mut cargo = if build == Build::Release { optimised() } else { cargo(&["build"]) };
+    let mut cargo = build.command();
     out::noisy_step("Terraform provider", |_note| run(cargo.arg("--locked").current_dir(provider_directory())))?;
     let platforms = workspace().join("target/dist/host-tools");
     fs::create_dir_all(platforms.join(PLATFORMS[0]))?;

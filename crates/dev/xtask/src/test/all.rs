@@ -19,9 +19,10 @@ use super::{
 use crate::{
     bench, check,
     command::{command, lock, output, workspace},
-    idle,
+    idle, image,
     mutants::Sandbox,
-    needs_root, out, programs,
+    needs_root, out,
+    programs::Build,
 };
 
 /// Number of passes that `--list` shows.
@@ -41,9 +42,6 @@ pub(super) fn run(options: &Test) -> Result<()> {
     let _lock = options.jobs.is_none().then(|| lock("test-all")).transpose()?;
     let commit = commit()?;
     while_preparing(&mut check::build)?;
-    if options.release {
-        programs::release()?;
-    }
     let nextest = Nextest::ensure(options)?;
     let names = with_other_kinds(nextest.names()?)?;
     let record = load_existing(&names)?;
@@ -51,6 +49,10 @@ pub(super) fn run(options: &Test) -> Result<()> {
     if queue.is_empty() {
         out::line("no test is due");
         return Ok(());
+    }
+    if queue.iter().any(|name| plan::is_end_to_end(name)) {
+        options.build().run()?;
+        image::install(&options.build().dir())?;
     }
     plan::sort(&mut queue, &record);
     let limit = options.minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(60) * minutes);
@@ -62,10 +64,11 @@ pub(super) fn run(options: &Test) -> Result<()> {
         let Some(first) = batch.first() else { break };
         let others = if batch.len() == 1 { String::new() } else { format!(" and {} more", batch.len() - 1) };
         out::line(format_args!("\n── {} of {selected}: {first}{others}", results.len() + 1));
-        let mut found = run_batch(&batch, &nextest, &mut sandbox, &commit)?;
+        let mut found = run_batch(&batch, &nextest, &mut sandbox, options.build(), &commit)?;
         super::leftovers::remove()?;
         let is_idle = idle::is_idle()?;
-        let run = Run { commit: &commit, date: &now()?, was_busy: !was_idle || !is_idle || options.jobs.is_some() };
+        let was_busy = !was_idle || !is_idle || options.jobs.is_some() || options.debug;
+        let run = Run { commit: &commit, date: &now()?, was_busy };
         was_idle = is_idle;
         let _lock = lock("results")?;
         let mut record = Record::load()?;
@@ -102,11 +105,17 @@ fn is_due(name: &str, record: &Record, long: &LongTests) -> bool {
 }
 
 /// Runs a batch, which is not empty. An error means that no result is known.
-fn run_batch(batch: &[String], nextest: &Nextest, sandbox: &mut Sandbox, commit: &str) -> Result<Results> {
+fn run_batch(
+    batch: &[String],
+    nextest: &Nextest,
+    sandbox: &mut Sandbox,
+    build: Build,
+    commit: &str,
+) -> Result<Results> {
     let mut started = Instant::now();
     let result = match Runner::of(&batch[0]) {
         Runner::Nextest => return nextest.results(batch),
-        Runner::Journey(_) => return Ok(journeys::run(batch)),
+        Runner::Journey(_) => return Ok(journeys::run(batch, build)),
         Runner::Bench(name) => bench::prepare(name).and_then(|mut command| {
             // The first benchmark of a run would otherwise be recorded with the duration of the release build.
             started = Instant::now();

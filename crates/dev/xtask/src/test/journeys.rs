@@ -15,7 +15,7 @@ use super::{
     nextest::Results,
     plan::{JOURNEYS_AT_ONCE, Runner},
 };
-use crate::{command::workspace, journey, out};
+use crate::{command::workspace, journey, out, programs::Build};
 
 /// Lines at the end of a failed journey's transcript that are printed.
 const SHOWN_LINES: usize = 150;
@@ -29,12 +29,12 @@ struct ReadyJourney<'a> {
 }
 
 /// Runs the journeys of a batch in its order.
-pub(super) fn run(batch: &[String]) -> Results {
+pub(super) fn run(batch: &[String], build: Build) -> Results {
     let mut results = Results::new();
     let mut prepared = Vec::new();
     for test in batch {
         let Runner::Journey(name) = Runner::of(test) else { continue };
-        match journey::prepare(&journey::script(name)) {
+        match journey::prepare(&journey::script(name), build) {
             Ok(command) => prepared.push(ReadyJourney { test, name, command }),
             Err(error) => results.extend([(test.clone(), (outcome(test, Err(error)), Duration::ZERO))]),
         }

@@ -45,6 +45,11 @@ impl<'a> Runner<'a> {
     }
 }
 
+/// Returns whether a test function runs nodes.
+pub(super) fn is_end_to_end(name: &str) -> bool {
+    name.starts_with("acp-e2e")
+}
+
 /// Sorts tests: first those that have never run, then those that have not passed, then the oldest passes.
 pub(super) fn sort(names: &mut [String], record: &Record) {
     let urgency = |name: &str| record.get(name).map(|entry| (entry.outcome == Outcome::Pass, entry.date.as_str()));
@@ -65,7 +70,7 @@ impl Concurrency {
         match (Runner::of(name), self.jobs) {
             _ if self.is_alone(name) => 1,
             (Runner::Nextest, Some(jobs)) => jobs.into(),
-            (Runner::Nextest, None) if name.starts_with("acp-e2e") => END_TO_END_AT_ONCE,
+            (Runner::Nextest, None) if is_end_to_end(name) => END_TO_END_AT_ONCE,
             (Runner::Nextest, None) => OTHERS_AT_ONCE,
             _ => JOURNEYS_AT_ONCE,
         }
@@ -115,7 +120,7 @@ pub(super) fn next_batch(
 
 /// Returns the last duration of a test, or a typical one if it has never run.
 fn expected_duration(name: &str, record: &Record) -> Duration {
-    let is_short = is_in_gate(name) && !name.starts_with("acp-e2e");
+    let is_short = is_in_gate(name) && !is_end_to_end(name);
     record.get(name).map_or(Duration::from_secs(if is_short { 1 } else { 60 }), |entry| entry.duration)
 }
 
