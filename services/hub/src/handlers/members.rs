@@ -21,6 +21,7 @@ pub(super) async fn rename(app: Arc<App>, call: Call<api::Rename>) -> Result<Pre
         Some(_) => app.named(&call.request.name)?,
         None => app.alone(&call.request.name)?,
     };
+    app.replica.read(|state| state.check_node_rename(node))?;
     let command = Command::Rename { node, to: call.request.to };
     app.prepare(command, effect, call.caller, call.context).await
 }

@@ -18,13 +18,14 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind, Object,
     image::{ImageSpec, ImageStatus},
+    job::{PowerRequest, procedure_of},
     notes::Notes,
     object::Facet,
     pool::{PoolSpec, PoolState, PoolStatus},
     replica::ReplicaStatus,
     repository::{BackupKind, NO_BACKUP},
     share::ShareSpec,
-    system::{PowerIntent, SystemSpec, SystemState, SystemStatus},
+    system::{Phase, PowerIntent, SystemSpec, SystemState, SystemStatus},
 };
 
 use self::{
@@ -395,8 +396,10 @@ impl<'a> Survey<'a> {
 
 /// Returns whether a system is meant to run, or an earlier recovery has left it off.
 fn should_run(status: &SystemStatus) -> bool {
-    status.intent == PowerIntent::On
-        || status.last_request.as_ref().is_some_and(|request| request.intent == PowerIntent::On)
+    let is_of_a_job =
+        |request: &PowerRequest| request.intent == PowerIntent::On && procedure_of(&request.request_id).is_some();
+    let is_left_off = status.phase != Some(Phase::Completed) && status.last_request.as_ref().is_some_and(is_of_a_job);
+    status.intent == PowerIntent::On || is_left_off
 }
 
 /// Returns whether a node reports that it lacks the file of an image.

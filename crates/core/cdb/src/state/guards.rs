@@ -8,6 +8,8 @@ use acp_wire_model::{
     entry::{Action, NodeVerdict},
     merge,
     notes::NOTES,
+    repository::MUST_EXIST,
+    share::ShareLoss,
     stack::{STACK_TAG, StackSpec},
     system::SystemSpec,
 };
@@ -45,6 +47,21 @@ impl State {
                 listed(&names, USERS_NAMED_MAX)
             )
         })
+    }
+
+    /// Checks the rename of a node.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if a share counts as lost under the node's present name. Its systems would start without their files.
+    pub fn check_node_rename(&self, node: Uid) -> Result<(), Refusal> {
+        let Some(node) = self.get(node) else { return Ok(()) };
+        let is_lost = |share: &&Record| matches!(ShareLoss::of(&share.value), ShareLoss::Nodes(nodes) if nodes.contains(&node.name));
+        let Some(share) = self.objects(Kind::Share).map(AsRef::as_ref).find(is_lost) else { return Ok(()) };
+        Err(Refusal::precondition(format!(
+            "cannot rename node {0}: it has lost the files of share {1}; first restore them: acpctl backup restore \
+             REPOSITORY/share/{1} --on {0}; or take {0} out of the share's tag {MUST_EXIST}",
+            node.name, share.name
+        )))
     }
 
     /// Refuses to give a system a share in a local pool whose systems are all on other nodes. A recovery does so for the system of

@@ -35,6 +35,15 @@ fn rename(kind: Kind, uid: Uid, to: &str) -> Action {
 }
 
 #[test]
+fn a_node_keeps_its_name_while_a_share_is_lost_on_it() {
+    let mut world = World::of_two();
+    world.create(Kind::Share, "docs", json!({ "notes": { "tags": { "must-exist": "n2" } } })).expect("a share");
+    let check = |node| world.state().check_node_rename(world.uid_of(Kind::Node, node));
+    assert!(check("n2").is_err_and(|refusal| refusal.message.contains("lost the files of share docs")));
+    assert_eq!(check("n1"), Ok(()));
+}
+
+#[test]
 fn a_stack_and_its_parts_keep_their_names() {
     let (world, [stack, web, network]) = with_stack();
     for (kind, uid) in [(Kind::Stack, stack), (Kind::System, web), (Kind::Network, network)] {

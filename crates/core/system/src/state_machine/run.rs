@@ -107,12 +107,13 @@ impl System {
         self.perform(Step::Powerdown, out);
     }
 
-    /// Lets the stop time begin with the next attempt. A node that shuts down waits no longer for that.
+    /// Lets the stop time begin with the next attempt. A node that shuts down, or a system of higher priority, waits no
+    /// longer for that.
     pub(super) fn delay_signal(&mut self, now: BootInstant) {
-        let ends_with_node = self.ends_with_node();
+        let is_urgent = self.is_node_ending || self.is_preempted();
         let Phase::ShuttingDown { until, timeout, .. } = &mut self.phase else { return };
         let again = now + policy::SIGNAL_EVERY;
-        if !ends_with_node {
+        if !is_urgent {
             *until = again + *timeout;
         }
         self.deadline = Some(again.min(*until));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::{BootInstant, Uid};
-use acp_core_system::{Durable, Effect, Guest, Input, Origin, Step, System, Task, UnitObservation};
+use acp_core_system::{Durable, Effect, Guest, Input, Origin, Step, System, Task, UnitObservation, policy};
 use acp_wire_model::system::PowerIntent;
 
 fn paused_system() -> System {
@@ -47,11 +47,12 @@ fn second_of_the_kill(begin: Input) -> Option<u64> {
 }
 
 #[test]
-fn the_stop_time_begins_with_the_signal_unless_the_node_ends() {
+fn the_stop_time_begins_with_the_signal_unless_others_wait() {
     let shutdown = Task::Shutdown { timeout: Duration::from_secs(10), force: true, again: false };
     assert_eq!(second_of_the_kill(Input::Begin(shutdown)), Some(70));
     let until = BootInstant::from_millis(10_001);
     assert_eq!(second_of_the_kill(Input::NodeEnds { until, force: true, can_resume: true }), Some(10));
+    assert_eq!(second_of_the_kill(Input::Preempt { can_resume: true }), Some(policy::PREEMPT_MAX.as_secs()));
 }
 
 #[test]

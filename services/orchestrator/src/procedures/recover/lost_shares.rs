@@ -1,17 +1,14 @@
 //! Keeps systems from starting with a share in a pool whose files are lost.
 
 use acp_base::{Code, Failure, Name};
-use acp_wire_model::{Kind, repository::MUST_EXIST, share::ShareLoss};
+use acp_wire_model::{Kind, share::ShareLoss};
 
 use crate::calls::StepCalls;
 
 /// Says why a system stays off, and how to start it.
 pub(crate) fn without_backup(share: &str, is_in_pool: bool, system: &Name) -> String {
-    let accept = if is_in_pool {
-        format!(", or if it may be empty: acpctl share set {share} --unset tag.{MUST_EXIST}, and then")
-    } else {
-        String::new()
-    };
+    // The refusal of the start names the commands for the system's node.
+    let accept = if is_in_pool { ", or to see how it can start without them" } else { "" };
     format!("it stays off, because share {share} has no backup; when its files are back{accept}: acpctl start {system}")
 }
 
