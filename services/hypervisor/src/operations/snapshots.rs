@@ -104,6 +104,9 @@ pub(crate) struct DiskChains {
 
 impl DiskChains {
     pub(crate) async fn perform(&self, deed: LayerOperation) -> Result<LayerOutcome, Failure> {
+        if self.disks.is_empty() && matches!(deed, LayerOperation::Merge) {
+            return Ok(LayerOutcome::default());
+        }
         self.check_disks()?;
         match deed {
             LayerOperation::Take { snapshot, keep, memory, schedule } => {

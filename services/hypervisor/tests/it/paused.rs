@@ -3,7 +3,8 @@
 use acp_base::Uid;
 use acp_wire_api::{
     hypervisor::{
-        PauseSystem, ShutdownGuests, ShutdownGuestsRequest, ShutdownSystem, ShutdownSystemRequest, StartSystem,
+        PauseSystem, ResumeSystem, ShutdownGuests, ShutdownGuestsRequest, ShutdownSystem, ShutdownSystemRequest,
+        StartSystem,
     },
     vmm::MachineState,
 };
@@ -28,6 +29,21 @@ async fn state_at_end(node: &Node, uid: Uid) -> Option<MachineState> {
     node.wait("a request to end", |node| node.world.was_called("Powerdown") || node.world.was_called("Quit")).await;
     let machine = node.world.lock().machines.get(&uid.simple()).map(|machine| machine.borrow().clone());
     machine.map(|machine| machine.state)
+}
+
+/// Each resume begins a merge of layers, and the third failure in a row is reported.
+#[tokio::test]
+async fn a_system_without_disks_has_no_problem_after_pauses() {
+    let node = Node::start().await;
+    let uid = node.declare(name(), json!({"node": "test", "cpus": 1, "memory_bytes": 64 << 20}));
+    node.wait_for_spec(uid).await;
+    node.act::<StartSystem>().await.expect("it starts");
+    for _round in 0..5 {
+        node.begin::<PauseSystem>().await.expect("it runs");
+        node.wait_for_state(uid, SystemState::Paused).await;
+        node.begin::<ResumeSystem>().await.expect("it is paused");
+        assert_eq!(node.wait_for_state(uid, SystemState::Running).await.reason, "");
+    }
 }
 
 #[tokio::test]
