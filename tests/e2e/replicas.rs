@@ -2,7 +2,13 @@
 
 mod two_nodes;
 
-use std::{collections::BTreeSet, fs, path::PathBuf, process::Command};
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use acp_dev_testkit::{objects, wait_for};
 use anyhow::{Context as _, Result, ensure};
@@ -301,11 +307,29 @@ fn newest(cluster: &Cluster, at: NodeId) -> Result<Vec<Vec<u8>>> {
     wait_for("the replica to be readable", LIMIT, || read().map_err(|error| format!("{error:#}")))
 }
 
-/// Reads disks. A merge may rename their layers meanwhile.
+/// Reads disks. A read takes no locks, so it counts only if no merge has changed a layer meanwhile.
 pub(crate) fn contents(cluster: &Cluster, files: impl IntoIterator<Item = PathBuf>) -> Result<Vec<Vec<u8>>> {
     let raw = cluster.scratch("replicas")?.join("disk.raw");
-    let read = |file: PathBuf| crate::backups::convert(&file, &raw).and_then(|()| Ok(fs::read(&raw)?));
+    let read = |file: PathBuf| {
+        let data = wait_for("a read without a merge", LIMIT, || {
+            let before = layer_changes(&file);
+            let converted = crate::backups::convert(&file, &raw);
+            if layer_changes(&file) == before { Ok(converted) } else { Err("a layer has changed") }
+        });
+        data?.and_then(|()| Ok(fs::read(&raw)?))
+    };
     files.into_iter().map(read).collect()
+}
+
+/// Returns the files of the volume that a layer belongs to, with the times of their last changes.
+fn layer_changes(layer: &Path) -> BTreeSet<(PathBuf, i64, i64)> {
+    let volume = |path: &Path| Some(path.file_name()?.to_str()?.split(['.', '@']).next()?.to_owned());
+    let paths = fs::read_dir(layer.with_file_name("")).into_iter().flatten().flatten().map(|entry| entry.path());
+    let change = |path: PathBuf| {
+        let found = path.metadata().ok()?;
+        Some((path, found.ctime(), found.ctime_nsec()))
+    };
+    paths.filter(|path| volume(path) == volume(layer)).filter_map(change).collect()
 }
 
 fn output(command: &mut Command) -> Result<String> {
