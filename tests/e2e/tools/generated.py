@@ -5,6 +5,7 @@ import http.server
 import importlib
 import json
 import os
+import re
 import sys
 import threading
 import typing
@@ -28,7 +29,7 @@ SPECS = {
     "primary": {"node": "n1"},
     "rule": {"object_kind": "system", "condition": "state=paused"},
     "repository": {"location": "/var/missing/generated"},
-    "template-list": {"url": "https://example.org/a"},
+    "template_list": {"url": "https://example.org/a"},
     "schedule": {"systems": "none-*"},
     "element": {"type": "ups"},
     "window": {"at": "02:00", "tasks": ["balance"], "paused": True},
@@ -93,5 +94,6 @@ acpctl("system create behind")
 with key("generated", "admin") as key_file:
     client = importlib.import_module("acp_client").AuthenticatedClient(URL, Path(key_file).read_text().strip())
     for path, operation in replaced.items():
-        whole_life(client, operation["operationId"].removeprefix("replace").lower(), path.split("/")[2])
+        kind = "_".join(re.findall("[A-Z][a-z]*", operation["operationId"])).lower()
+        whole_life(client, kind, path.split("/")[2].replace("-", "_"))
 acpctl("system delete --purge behind")
