@@ -191,8 +191,12 @@ export function Parts({ system, open, edit }: PartsProps) {
         )}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
-        const ungrown = statusOf(system).ungrown_disks?.find((one) => one.name === disk.name);
-        const bytes = ungrown?.size_bytes ?? written?.size_bytes ?? disk.size_bytes;
+        const { ungrown_disks, state, observed, pending, problem, reason } = statusOf(system);
+        const ungrown = ungrown_disks?.find((one) => one.name === disk.name);
+        // A running guest enlarges its volume itself, which its pool only sees with the next scan.
+        const isApplied = state === "running" && (observed ?? 0) >= system.version && !problem && !reason;
+        const atLeast = isApplied && !pending?.includes(`disk ${disk.name}`) ? (disk.size_bytes ?? 0) : 0;
+        const bytes = ungrown?.size_bytes ?? (written ? Math.max(written.size_bytes ?? 0, atLeast) : disk.size_bytes);
         const room = [size(bytes), disk.pool && `in ${disk.pool}`].filter(Boolean).join(" ");
         const about = [
           room,
