@@ -12,6 +12,8 @@ pub struct Container {
     pub has_room: bool,
     /// Whether a snapshot copies files that must not change meanwhile.
     pub is_being_copied: bool,
+    /// Whether its stop time cannot be extended, because its node shuts down or another system needs its memory.
+    pub is_urgent: bool,
 }
 
 /// Next action of a shutdown.
@@ -23,13 +25,17 @@ pub enum Action {
     Resume,
     /// Decide again later, so that the pause does not use up the stop time.
     Wait,
+    /// Cancel the snapshot, and decide again later. Otherwise the program would be killed without its signal.
+    CancelCopy,
 }
 
 impl Container {
     /// Returns the next action. In a full pool, the container ends without running, because that may be the only way to
     /// free space.
     pub const fn next_action(self) -> Action {
-        if self.is_being_copied {
+        if self.is_being_copied && self.is_urgent {
+            Action::CancelCopy
+        } else if self.is_being_copied {
             Action::Wait
         } else if self.is_paused && self.has_room {
             Action::Resume
@@ -45,7 +51,7 @@ mod tests {
 
     #[test]
     fn a_container_is_resumed_only_if_it_may_write() {
-        let paused = Container { is_paused: true, has_room: true, is_being_copied: false };
+        let paused = Container { is_paused: true, has_room: true, is_being_copied: false, is_urgent: false };
         let running = Container { is_paused: false, ..paused };
         assert_eq!(paused.next_action(), Action::Resume);
         assert_eq!(running.next_action(), Action::Signal);
@@ -53,5 +59,12 @@ mod tests {
         for container in [paused, running] {
             assert_eq!(Container { is_being_copied: true, ..container }.next_action(), Action::Wait);
         }
+    }
+
+    #[test]
+    fn an_urgent_stop_cancels_a_snapshot_before_the_container_runs() {
+        let copied = Container { is_paused: true, has_room: true, is_being_copied: true, is_urgent: true };
+        assert_eq!(copied.next_action(), Action::CancelCopy);
+        assert_eq!(Container { is_being_copied: false, ..copied }.next_action(), Action::Resume);
     }
 }

@@ -48,13 +48,14 @@ impl Owner {
             .extend(shares.filter_map(|share| Some((share.name, (share.spec.pool, share.spec.volume?)))));
     }
 
-    /// Returns whether a container writes through a share to a disk that a snapshot is copying.
-    pub(super) fn writes_to_copied_disk(&self, entry: &Entry) -> bool {
+    /// Returns the systems whose snapshots are copying a disk to which a container writes through a share.
+    pub(super) fn copying_for<'a>(&'a self, entry: &'a Entry) -> impl Iterator<Item = &'a Entry> {
         let written = entry.written_shares().filter_map(|share| self.shared_volumes.get(share));
         let written: BTreeSet<(&Name, &Name)> = written.map(|(pool, volume)| (pool, volume)).collect();
         let copied = self.entries.values().filter(|other| other.is_active(Work::Snapshot));
-        let disks = copied.flat_map(|other| other.spec.disks.0.values());
-        disks.filter_map(DiskSpec::place).any(|place| written.contains(&place))
+        copied.filter(move |other| {
+            other.spec.disks.0.values().filter_map(DiskSpec::place).any(|place| written.contains(&place))
+        })
     }
 
     /// Publishes the systems that have begun or ceased to change.

@@ -139,6 +139,9 @@ impl Owner {
             self.note_power_cut(uid);
         }
         let shutdown = (step == Step::Powerdown).then(|| self.shutdown_action(uid));
+        if shutdown == Some(Action::CancelCopy) {
+            self.cancel_copies(uid);
+        }
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let parts = (step == Step::SpawnQemu).then(|| entry.gathered.take()).flatten();
         let system = Subject {
@@ -182,7 +185,7 @@ impl Owner {
             let mut result = match shutdown {
                 Some(Action::Signal) | None => act.perform(step).await,
                 Some(Action::Resume) => act.resume_for_shutdown().await,
-                Some(Action::Wait) => Ok(Outcome::SignalDelayed),
+                Some(Action::Wait | Action::CancelCopy) => Ok(Outcome::SignalDelayed),
             };
             let mut turn = None;
             if let Some(queued) = queued.filter(|_| result.is_ok()) {

@@ -37,7 +37,11 @@ impl Owner {
         };
         let (work, inbox) = (deed.work(), self.inbox.clone());
         if let Some(entry) = self.entries.get_mut(&uid) {
-            let cancel = if work == Work::Merge { Cancel::Token(cancel) } else { Cancel::Never };
+            let cancel = match work {
+                Work::Merge => Cancel::Token(cancel),
+                Work::Snapshot if stacks.system.spec.copies_disks() => Cancel::UrgentStop(cancel),
+                _ => Cancel::Never,
+            };
             entry.begin_work(work, is_wanted, cancel);
         }
         if let LayerOperation::TakeBase { reading, .. } = &deed {

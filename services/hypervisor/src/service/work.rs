@@ -43,6 +43,8 @@ pub(crate) struct Active {
 pub(crate) enum Cancel {
     /// The operation cannot be cancelled; it takes moments.
     Never,
+    /// Other operations wait, but an urgent stop ends the copy of a container's disks.
+    UrgentStop(CancellationToken),
     Token(CancellationToken),
     /// Cancel the job, as long as the job allows it.
     Job(JobHandle),
@@ -51,7 +53,7 @@ pub(crate) enum Cancel {
 impl Cancel {
     fn is_possible(&self) -> bool {
         match self {
-            Self::Never => false,
+            Self::Never | Self::UrgentStop(_) => false,
             Self::Token(_) => true,
             Self::Job(job) => job.job().is_some_and(|job| job.cancellable),
         }
@@ -60,14 +62,14 @@ impl Cancel {
     fn is_cancelled(&self) -> bool {
         match self {
             Self::Never => false,
-            Self::Token(token) => token.is_cancelled(),
+            Self::Token(token) | Self::UrgentStop(token) => token.is_cancelled(),
             Self::Job(job) => job.is_cancelled(),
         }
     }
 
     fn cancel(&self, system: &Name) {
         match self {
-            Self::Never => {}
+            Self::Never | Self::UrgentStop(_) => {}
             Self::Token(token) => token.cancel(),
             Self::Job(job) => {
                 if let Err(failure) = job.cancel() {
@@ -145,6 +147,15 @@ impl Entry {
         let has_ended = |active: &Active| active.work == work && (work != Work::Read || active.cancel.is_cancelled());
         let Some(at) = self.work.active.iter().position(has_ended) else { return false };
         self.work.active.remove(at).cancel.is_cancelled()
+    }
+
+    /// Ends the copy of a container's disks for an urgent stop.
+    pub(super) fn cancel_copy(&self) {
+        for active in &self.work.active {
+            if let Cancel::UrgentStop(token) = &active.cancel {
+                token.cancel();
+            }
+        }
     }
 
     pub(crate) fn is_active(&self, work: Work) -> bool {

@@ -55,6 +55,8 @@ pub(crate) struct World {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) volumes: BTreeSet<String>,
+    /// Whether volumes are raw files, like those of containers. Otherwise they have two layers.
+    pub(crate) has_raw_volumes: bool,
     /// Systems to which the volumes belong or have belonged last.
     pub(crate) owners: BTreeMap<String, Option<Uid>>,
     /// Snapshots that the layers are labelled with, by their systems. The fake does not report them.

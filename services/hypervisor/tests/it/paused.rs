@@ -4,7 +4,7 @@ use acp_base::Uid;
 use acp_wire_api::{
     hypervisor::{
         PauseSystem, ResumeSystem, ShutdownGuests, ShutdownGuestsRequest, ShutdownSystem, ShutdownSystemRequest,
-        StartSystem,
+        StartSystem, TakeSnapshot, TakeSnapshotRequest,
     },
     vmm::MachineState,
 };
@@ -61,6 +61,32 @@ async fn a_paused_container_is_resumed_when_its_host_shuts_down() {
     let uid = paused_container(&node).await;
     node.world.framework().set_ending(true);
     assert_eq!(state_at_end(&node, uid).await, Some(MachineState::Running));
+}
+
+#[tokio::test]
+async fn a_host_that_shuts_down_cancels_the_copy_that_pauses_a_container() {
+    let node = Node::start().await;
+    node.world.lock().has_raw_volumes = true;
+    let disks = json!({
+        "root": {"slot": 1, "pool": "default", "image": "app"},
+        "own": {"slot": 2, "pool": "default", "volume": "own", "size_bytes": 64 << 20, "mount": "/"},
+    });
+    let spec = json!({"type": "container", "node": "test", "cpus": 1, "memory_bytes": 64 << 20, "disks": disks});
+    let uid = node.declare(name(), spec);
+    node.wait_for_spec(uid).await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.world.hold("FreezeVolume");
+    let request =
+        TakeSnapshotRequest { name: name(), snapshot: "long".parse().expect("a name"), keep_ms: None, memory: false };
+    let shut_down = async {
+        node.wait("the copy", |node| node.world.was_called("FreezeVolume")).await;
+        node.world.framework().set_ending(true);
+        state_at_end(&node, uid).await
+    };
+    let (snapshot, state) = tokio::join!(node.call::<TakeSnapshot>(request), shut_down);
+    assert_eq!((state, node.world.was_called("Powerdown")), (Some(MachineState::Running), true));
+    let failure = snapshot.expect_err("the copy never ends");
+    assert!(failure.message.contains("was cancelled, because its node shuts down"), "{failure}");
 }
 
 #[tokio::test]

@@ -107,10 +107,14 @@ impl System {
         self.perform(Step::Powerdown, out);
     }
 
-    /// Lets the stop time begin with the next attempt. A node that shuts down, or a system of higher priority, waits no
-    /// longer for that.
+    /// Returns whether the node shuts down, or a system of higher priority waits for the end of this one.
+    pub fn is_stop_urgent(&self) -> bool {
+        self.is_node_ending || self.is_preempted()
+    }
+
+    /// Lets the stop time begin with the next attempt, unless the stop is urgent.
     pub(super) fn delay_signal(&mut self, now: BootInstant) {
-        let is_urgent = self.is_node_ending || self.is_preempted();
+        let is_urgent = self.is_stop_urgent();
         let Phase::ShuttingDown { until, timeout, .. } = &mut self.phase else { return };
         let again = now + policy::SIGNAL_EVERY;
         if !is_urgent {

@@ -26,7 +26,14 @@ impl DiskChains {
         if !self.is_running && others.is_empty() {
             return self.freeze(&label, None).await;
         }
-        self.while_paused(&others, self.freeze(&Label { consistency: Consistency::Files, ..label }, None)).await
+        let label = Label { consistency: Consistency::Files, ..label };
+        let copy = self.while_paused(&others, self.freeze(&label, None));
+        self.cancelled.run_until_cancelled(copy).await.unwrap_or_else(|| {
+            Err(Failure::unavailable(format!(
+                "the snapshot of {} was cancelled, because its node shuts down or needs the memory for another system",
+                self.name
+            )))
+        })
     }
 
     /// Returns the other containers that have one of these disks mounted.

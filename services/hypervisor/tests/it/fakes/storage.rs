@@ -144,6 +144,10 @@ pub(crate) fn router(world: &World) -> Router {
             world.change(|state| state.owners.insert(name, Some(owner.system)));
         }
         let open = || std::fs::File::open("/dev/null").expect("it is always there").into();
+        if world.lock().has_raw_volumes {
+            let layers = vec![Layer { format: DiskFormat::Raw, writable: true, label: None }];
+            return Ok((OpenVolumeReply { bases: Vec::new(), layers }, vec![open()]));
+        }
         let layer = |writable| Layer { format: DiskFormat::Qcow2, writable, label: None };
         Ok((OpenVolumeReply { bases: Vec::new(), layers: vec![layer(true), layer(false)] }, vec![open(), open()]))
     });
