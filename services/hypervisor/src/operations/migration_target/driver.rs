@@ -355,7 +355,8 @@ impl IncomingMigrations {
             return;
         };
         if let Some(Ok(said)) = replies.bounded().next().await {
-            for line in said.lines {
+            // QEMU prints this at each start, until its monitor has connected.
+            for line in said.lines.iter().filter(|line| !line.contains("QEMU waiting for connection")) {
                 tracing::warn!(system = %record.name, "output of QEMU on the target: {line}");
             }
         }
