@@ -27,6 +27,9 @@ const LOOKUP_LIMIT: Duration = Duration::from_secs(1);
 /// Maximum number of nodes that an error names.
 const NODES_NAMED_MAX: usize = 8;
 
+/// Limit for the attempts of an edit. One writer succeeds in each round, so this is enough for all nodes of a site.
+const EDIT_ATTEMPTS_MAX: u32 = 100;
+
 /// Objects of all kinds.
 #[derive(Clone, Copy, Debug)]
 pub struct Objects<'a> {
@@ -163,6 +166,22 @@ impl<'a> Objects<'a> {
         if_version: Option<u64>,
     ) -> Result<WriteReply, Failure> {
         self.order::<Update>(UpdateRequest { kind, uid, patch, runtime: None, if_version }).await
+    }
+
+    /// Changes the spec of a declared object with a patch that depends on it. Starts again if somebody else has changed the
+    /// object meanwhile.
+    ///
+    /// # Errors
+    /// `Conflict` if that has happened a hundred times.
+    pub async fn edit(self, kind: Kind, name: &str, patch: impl Fn(&Value) -> Value) -> Result<WriteReply, Failure> {
+        let mut attempts = 1;
+        loop {
+            let found = self.get_consistent(kind, name).await?;
+            match self.change(kind, found.uid, patch(&found.spec), Some(found.version)).await {
+                Err(failure) if failure.code == Code::Conflict && attempts < EDIT_ATTEMPTS_MAX => attempts += 1,
+                result => return result,
+            }
+        }
     }
 
     /// Replaces the spec of a declared object. Omitted fields return to their defaults, unless the cluster has set them.

@@ -1,6 +1,6 @@
 //! Keeps systems from starting with a share in a pool whose files are lost.
 
-use acp_base::{Code, Failure, Name};
+use acp_base::{Failure, Name};
 use acp_wire_model::{Kind, share::ShareLoss};
 
 use crate::calls::StepCalls;
@@ -23,13 +23,5 @@ pub(crate) async fn change(
     share: &str,
     edit: impl Fn(ShareLoss) -> ShareLoss,
 ) -> Result<(), Failure> {
-    let objects = calls.acp.objects();
-    loop {
-        let found = objects.get_consistent(Kind::Share, share).await?;
-        let patch = edit(ShareLoss::of(&found.spec)).patch();
-        match objects.change(Kind::Share, found.uid, patch, Some(found.version)).await {
-            Err(failure) if failure.code == Code::Conflict => {}
-            result => return result.map(drop),
-        }
-    }
+    calls.acp.objects().edit(Kind::Share, share, |spec| edit(ShareLoss::of(spec)).patch()).await.map(drop)
 }
