@@ -93,8 +93,16 @@ pub(crate) fn prepare(name: &str) -> Result<Command> {
 pub(crate) fn record(command: &mut Command, commit: &str, date: &str) -> Result<()> {
     let measurement = measure(command)?;
     measurement.judge()?;
-    figures::store(&measurement.report.rows(commit, date), &names()?)?;
+    figures::store(&measurement.report.rows(commit, date, &processors()?), &names()?)?;
     page::generate()
+}
+
+/// Describes the processors of this machine.
+fn processors() -> Result<String> {
+    let info = fs::read_to_string("/proc/cpuinfo").context("cannot read /proc/cpuinfo")?;
+    let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+    let model = model.map_or(std::env::consts::ARCH, |(_blank, model)| model.trim());
+    Ok(format!("{} cores of {model}", std::thread::available_parallelism()?))
 }
 
 /// The result of one run of a benchmark.
@@ -112,7 +120,7 @@ fn measure(command: &mut Command) -> Result<Measurement> {
     ensure!(ended.status.success(), "the benchmark has ended with {}", ended.status);
     let json = String::from_utf8_lossy(&ended.stdout).lines().next_back().unwrap_or_default().to_owned();
     let report: Report = serde_json::from_str(&json).context("the benchmark has printed no figures")?;
-    out::line(page::table(&report.rows("", "")));
+    out::line(page::table(&report.rows("", "", "")));
     Ok(Measurement { json, report, was_idle: was_idle && idle::is_idle()? })
 }
 

@@ -10,7 +10,7 @@ use crate::command::workspace;
 /// The last figures of each benchmark. Only `test --long` writes this file.
 pub(crate) const FILE: &str = "tests/benchmarks.tsv";
 
-const HEADER: &str = "bench\tfigure\tours\tpeer\tratio\tlimit\tunit\tholds\tcommit\tdate";
+const HEADER: &str = "bench\tfigure\tours\tpeer\tratio\tlimit\tunit\tholds\tcommit\tdate\tprocessors";
 
 /// Units of figures for which more is better. For all others, less is.
 const RATES: [&str; 8] = ["1/s", "KiB/s", "MB/s", "calls/s", "per second", "reads/s", "req/s", "writes/s"];
@@ -53,15 +53,18 @@ pub(super) struct Row {
     pub(super) figure: Figure,
     pub(super) commit: String,
     pub(super) date: String,
+    /// Their number and model, or empty if unknown
+    pub(super) processors: String,
 }
 
 impl Report {
-    pub(super) fn rows(&self, commit: &str, date: &str) -> Vec<Row> {
+    pub(super) fn rows(&self, commit: &str, date: &str, processors: &str) -> Vec<Row> {
         let row = |figure: &Figure| Row {
             bench: self.bench.clone(),
             figure: figure.clone(),
             commit: commit.to_owned(),
             date: date.to_owned(),
+            processors: processors.to_owned(),
         };
         self.figures.iter().map(row).collect()
     }
@@ -98,8 +101,8 @@ fn parse(text: &str) -> Result<Vec<Row>> {
 
 fn parse_line(line: &str) -> Result<Row> {
     let cells: Vec<&str> = line.split('\t').collect();
-    let [bench, name, ours, peer, ratio, goal, unit, holds, commit, date] = cells[..] else {
-        bail!("ten columns are expected")
+    let [bench, name, ours, peer, ratio, goal, unit, holds, commit, date, processors] = cells[..] else {
+        bail!("eleven columns are expected")
     };
     let number = |cell: &str| (!cell.is_empty()).then(|| cell.parse::<f64>()).transpose();
     let figure = Figure {
@@ -112,16 +115,22 @@ fn parse_line(line: &str) -> Result<Row> {
         meets_goal: holds == "yes",
         noise: None,
     };
-    Ok(Row { bench: bench.to_owned(), figure, commit: commit.to_owned(), date: date.to_owned() })
+    Ok(Row {
+        bench: bench.to_owned(),
+        figure,
+        commit: commit.to_owned(),
+        date: date.to_owned(),
+        processors: processors.to_owned(),
+    })
 }
 
 fn text(rows: &[Row]) -> String {
     let mut text = format!("{HEADER}\n");
-    for Row { bench, figure, commit, date } in rows {
+    for Row { bench, figure, commit, date, processors } in rows {
         let Figure { name, unit, .. } = figure;
         let numbers = [Some(figure.ours), figure.peer, figure.ratio, figure.goal].map(cell).join("\t");
         let holds = if figure.meets_goal { "yes" } else { "no" };
-        text += &format!("{bench}\t{name}\t{numbers}\t{unit}\t{holds}\t{commit}\t{date}\n");
+        text += &format!("{bench}\t{name}\t{numbers}\t{unit}\t{holds}\t{commit}\t{date}\t{processors}\n");
     }
     text
 }
@@ -135,10 +144,10 @@ mod tests {
         let report = r#"{"bench": "b", "figures": [
             {"name": "idle", "ours": 146.5, "peer": null, "ratio": null, "limit": 80.0, "unit": "MB", "holds": false}
         ]}"#;
-        let new = serde_json::from_str::<Report>(report).unwrap().rows("c2", "day2");
-        let old = |bench: &str| format!("{bench}\told\t1\t2\t0.5\t\tms\tyes\tc1\tday1\n");
+        let new = serde_json::from_str::<Report>(report).unwrap().rows("c2", "day2", "2 cores");
+        let old = |bench: &str| format!("{bench}\told\t1\t2\t0.5\t\tms\tyes\tc1\tday1\t\n");
         let stored = parse(&["a", "b", "deleted"].map(old).concat()).unwrap();
-        let expected = format!("{HEADER}\n{}b\tidle\t146.5\t\t\t80\tMB\tno\tc2\tday2\n", old("a"));
+        let expected = format!("{HEADER}\n{}b\tidle\t146.5\t\t\t80\tMB\tno\tc2\tday2\t2 cores\n", old("a"));
         assert_eq!(text(&merged(&stored, &new, &["a", "b"].map(String::from))), expected);
     }
 

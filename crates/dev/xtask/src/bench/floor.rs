@@ -48,7 +48,7 @@ mod tests {
 
     fn judged(before: &[Figure], now: &[Figure]) -> Vec<String> {
         let report = |figures: &[Figure]| Report { bench: "b".into(), figures: figures.to_vec() };
-        findings(&report(now), &report(before).rows("c1", "day1"))
+        findings(&report(now), &report(before).rows("c1", "day1", ""))
     }
 
     #[test]

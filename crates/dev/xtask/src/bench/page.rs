@@ -27,9 +27,10 @@ pub(super) fn table(rows: &[Row]) -> String {
 /// Formats a section for each benchmark.
 fn sections(rows: &[Row]) -> String {
     let section = |rows: &[Row]| {
-        let Row { bench, commit, date, .. } = &rows[0];
+        let Row { bench, commit, date, processors, .. } = &rows[0];
         let day = date.split('T').next().unwrap_or(date);
-        format!("### `{bench}`\n\nMeasured on {day}, at `{commit}`.\n\n{}\n", table(rows))
+        let hardware = if processors.is_empty() { String::new() } else { format!(", with {processors}") };
+        format!("### `{bench}`\n\nMeasured on {day}, at `{commit}`{hardware}.\n\n{}\n", table(rows))
     };
     rows.chunk_by(|one, other| one.bench == other.bench).map(section).collect()
 }
@@ -71,8 +72,9 @@ mod tests {
             {"name": "idle", "ours": 146.5, "limit": 80.0, "unit": "MB", "holds": false},
             {"name": "start", "ours": 1, "peer": 2, "ratio": 0.5, "unit": "s", "holds": true}
         ]}"#;
-        let text = sections(&serde_json::from_str::<Report>(report).unwrap().rows("c1", "2026-12-31T02:24Z"));
-        assert!(text.starts_with("### `b`\n\nMeasured on 2026-12-31, at `c1`.\n"), "{text}");
+        let text =
+            sections(&serde_json::from_str::<Report>(report).unwrap().rows("c1", "2026-12-31T02:24Z", "2 cores"));
+        assert!(text.starts_with("### `b`\n\nMeasured on 2026-12-31, at `c1`, with 2 cores.\n"), "{text}");
         assert!(
             text.ends_with("| idle | 146.5 |  | MB |  | 80, **missed** |\n| start | 1 | 2 | s | 0.5 |  |\n\n"),
             "{text}"
