@@ -123,22 +123,37 @@ impl World {
             tap: None,
         };
         for _ in 0..nodes {
-            world.join();
+            let index = world.add_node();
+            world.boot(index);
+            // The defaults are right for one domain, and telling all nodes after each start takes cubic time.
+            if domains > 1 {
+                world.settle_domains();
+            }
+            world.touched(index);
         }
         world
     }
 
     /// Adds a new node and starts it.
     pub fn join(&mut self) {
-        let offset_us = self.random.below(OFFSET_US);
-        self.nodes.push(Node::new(self.nodes.len(), offset_us));
-        self.start(self.nodes.len() - 1);
+        let index = self.add_node();
+        self.start(index);
+    }
+
+    fn add_node(&mut self) -> usize {
+        let (index, offset_us) = (self.nodes.len(), self.random.below(OFFSET_US));
+        self.nodes.push(Node::new(index, offset_us));
+        index
+    }
+
+    fn boot(&mut self, index: usize) {
+        let seed = self.random.number();
+        self.nodes[index].start(self.now_us, seed, self.config);
     }
 
     /// Starts a stopped node.
     pub fn start(&mut self, index: usize) {
-        let seed = self.random.number();
-        self.nodes[index].start(self.now_us, seed, self.config);
+        self.boot(index);
         self.settle_domains();
         self.settle_modes();
         self.touched(index);
