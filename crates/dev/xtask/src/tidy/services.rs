@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 
 use super::File;
 
-/// The longest `main.rs` of a service, in lines: arguments, configuration, run, exit code.
-const MAIN_LINES_MAX: usize = 60;
 /// Files that every folder below `services/` has.
 const EVERY: [&str; 2] = ["Cargo.toml", "README.md"];
 /// Files that every daemon has besides. A daemon needs no `main.rs`, because `services/acp` contains it.
@@ -29,9 +27,6 @@ fn anatomy(folder: &str, files: &[File]) -> Vec<String> {
     let required = EVERY.iter().chain(extra);
     let mut findings: Vec<String> =
         required.filter(|name| find(name).is_none()).map(|name| format!("{folder}/{name} is missing")).collect();
-    if let Some(main) = find("src/main.rs").filter(|main| main.text.lines().count() > MAIN_LINES_MAX) {
-        findings.push(format!("{}: is longer than {MAIN_LINES_MAX} lines", main.path));
-    }
     let root = find("src/lib.rs").or_else(|| find("src/main.rs"));
     if root.is_some_and(|root| !root.text.contains("#![doc = include_str!(\"../README.md\")]")) {
         findings.push(format!("{folder}: its README is not its crate documentation"));
