@@ -22,7 +22,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind,
     notes::NOTES,
-    repository::{BackupKind, LOST_SITE},
+    repository::{BackupKind, LOST_COPY, LOST_SITE},
 };
 use std::time::Duration;
 use tokio::time::Instant;
@@ -130,7 +130,8 @@ async fn site(session: &mut Session, arguments: SiteArgs) -> Result<u8, Failure>
         Ok::<_, Failure>((u32::try_from(new).unwrap_or(u32::MAX), new < nodes.len()))
     };
     let (joined, has_lost) = count().await?;
-    if !has_lost {
+    let systems = session.list(Kind::System, Vec::new()).await?;
+    if !has_lost && systems.iter().all(|system| system.spec[NOTES]["tags"][LOST_COPY].is_null()) {
         let text = "this host is in the cluster of that kit, and nothing is left to recover; for a lost node: acpctl recover node NODE";
         return session.out.done(text, &RecoveryPlan::default()).map(|()| crate::DONE);
     } else if is_plan {

@@ -70,14 +70,15 @@ pub(crate) async fn prepare(
         let loss = recover::volumes::Loss { node: name, former_name, pool: None, is_reset: false, targets };
         steps.extend(recover::volumes::plan(&copies, &loss, &mut plan).await?);
     }
-    if !lost.is_empty() {
+    // The old nodes go first, so that none becomes a partner.
+    steps.extend((!lost.is_empty()).then_some(Step::RemoveLostNodes(names)));
+    // An earlier attempt may have brought a system back without its second copy.
+    for system in all.iter().filter(|system| recover::shares::tag(system, LOST_COPY).is_some()) {
+        plan.effects.push(format!("{} gets its second copy again, if another host can take it", system.name));
+        steps.push(Step::RecoverMirror(to_name(&system.name)?));
+    }
+    if !steps.is_empty() {
         let next = "repeat the command to continue; to give up what is left on a node: acpctl node remove NODE --force";
-        steps.push(Step::RemoveLostNodes(names));
-        // An earlier attempt may have brought a system back without its second copy.
-        for system in all.iter().filter(|system| recover::shares::tag(system, LOST_COPY).is_some()) {
-            plan.effects.push(format!("{} gets its second copy again, if another host can take it", system.name));
-            steps.push(Step::RecoverMirror(to_name(&system.name)?));
-        }
         steps.push(Step::FinishRecovery(next.to_owned()));
     }
     let plan = plan.with_details::<RecoverSite>(&found).without_checking("the data in the copies");

@@ -116,7 +116,7 @@ impl Site {
         format!("{state} on {}", spec.node)
     }
 
-    fn system_details(&self, system: &Record) -> [(&'static str, String); 5] {
+    fn system_details(&self, system: &Record) -> [(&'static str, String); 6] {
         let spec = spec_of(system);
         let runtime = &system.runtime;
         let disks = spec.disks.0.values().filter_map(|disk| disk.volume.as_ref().or(disk.image.as_ref()));
@@ -129,6 +129,7 @@ impl Site {
             ("disks", list(disks)),
             ("shares", list(spec.shares.0.keys())),
             ("cpus", if spec.cpus.get() > 1 { spec.cpus.get().to_string() } else { String::new() }),
+            ("copies", if spec.wants_mirror() { "2".to_owned() } else { String::new() }),
             ("rollbacks", list(rollbacks)),
             ("flags", list(flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)))),
         ]

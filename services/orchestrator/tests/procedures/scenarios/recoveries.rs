@@ -4,7 +4,7 @@ use acp_dev_fakes::site::Site;
 use acp_wire_api::orchestrator::{RecoverNode, RecoverPool, RecoverSite};
 use acp_wire_model::{
     Kind,
-    repository::{BackupKind, LOST_SITE, MUST_EXIST},
+    repository::{BackupKind, LOST_COPY, LOST_SITE, MUST_EXIST},
     stack::STACK_TAG,
 };
 use serde_json::json;
@@ -26,6 +26,7 @@ scenarios!(
     pool_with_a_share_that_another_node_has_lost,
     site,
     site_with_a_stack,
+    site_with_a_second_copy,
 );
 
 /// Returns a site whose node `n2` runs `mail`, which has a backup.
@@ -279,4 +280,18 @@ fn site_with_a_stack() -> Scenario {
         ])
         .after_failure(Repeatable)
         .may_leave(&["system mail: left off on n1"])
+}
+
+/// An earlier attempt has brought `web` back with one copy. The second request may find that the old node is gone.
+fn site_with_a_second_copy() -> Scenario {
+    Given::new(with_machine())
+        .then(|site| {
+            site.declare(Kind::Node, "n2", json!({ "notes": { "tags": { LOST_SITE: "n2" } } }));
+            site.declare(Kind::Node, "n3", json!({}));
+            site.change(Kind::System, "web", json!({ "notes": { "tags": { LOST_COPY: "" } } }));
+            site.lose_node("n2");
+        })
+        .run::<RecoverSite>(json!({}))
+        .changes(&["node n2: gone", "pool mirror-1: exists", "system web copies: 2"])
+        .after_failure(Repeatable)
 }
