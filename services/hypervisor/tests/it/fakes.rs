@@ -61,6 +61,8 @@ pub(crate) struct State {
     pub(crate) owners: BTreeMap<String, Option<Uid>>,
     /// Snapshots that the layers are labelled with, by their systems. The fake does not report them.
     pub(crate) snapshots: BTreeSet<(Uid, String)>,
+    /// Labels in the requests to freeze a volume.
+    pub(crate) frozen_with: Vec<acp_wire_model::snapshot::Label>,
     /// Sockets of the servers of shares.
     share_servers: Vec<std::os::unix::net::UnixListener>,
     pub(crate) machines: BTreeMap<String, watch::Sender<MachineStatus>>,

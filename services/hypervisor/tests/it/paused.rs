@@ -63,9 +63,7 @@ async fn a_paused_container_is_resumed_when_its_host_shuts_down() {
     assert_eq!(state_at_end(&node, uid).await, Some(MachineState::Running));
 }
 
-#[tokio::test]
-async fn a_host_that_shuts_down_cancels_the_copy_that_pauses_a_container() {
-    let node = Node::start().await;
+async fn container_with_a_disk(node: &Node) -> Uid {
     node.world.lock().has_raw_volumes = true;
     let disks = json!({
         "root": {"slot": 1, "pool": "default", "image": "app"},
@@ -75,15 +73,34 @@ async fn a_host_that_shuts_down_cancels_the_copy_that_pauses_a_container() {
     let uid = node.declare(name(), spec);
     node.wait_for_spec(uid).await;
     node.act::<StartSystem>().await.expect("it starts");
+    uid
+}
+
+fn snapshot_request() -> TakeSnapshotRequest {
+    TakeSnapshotRequest { name: name(), snapshot: "long".parse().expect("a name"), keep_ms: None, memory: false }
+}
+
+/// Storage also completes a copy whose caller has crashed or given up, when the container may have changed its disks.
+#[tokio::test]
+async fn a_copy_counts_only_after_the_hypervisor_has_confirmed_it() {
+    let node = Node::start().await;
+    container_with_a_disk(&node).await;
+    node.call::<TakeSnapshot>(snapshot_request()).await.expect("it is taken");
+    let provisional: Vec<bool> = node.world.lock().frozen_with.iter().map(|label| label.started_ms.is_some()).collect();
+    assert_eq!((provisional, node.world.count("KeepLayer own whole")), (vec![true], 1));
+}
+
+#[tokio::test]
+async fn a_host_that_shuts_down_cancels_the_copy_that_pauses_a_container() {
+    let node = Node::start().await;
+    let uid = container_with_a_disk(&node).await;
     node.world.hold("FreezeVolume");
-    let request =
-        TakeSnapshotRequest { name: name(), snapshot: "long".parse().expect("a name"), keep_ms: None, memory: false };
     let shut_down = async {
         node.wait("the copy", |node| node.world.was_called("FreezeVolume")).await;
         node.world.framework().set_ending(true);
         state_at_end(&node, uid).await
     };
-    let (snapshot, state) = tokio::join!(node.call::<TakeSnapshot>(request), shut_down);
+    let (snapshot, state) = tokio::join!(node.call::<TakeSnapshot>(snapshot_request()), shut_down);
     assert_eq!((state, node.world.was_called("Powerdown")), (Some(MachineState::Running), true));
     let failure = snapshot.expect_err("the copy never ends");
     assert!(failure.message.contains("was cancelled, because its node shuts down"), "{failure}");

@@ -61,6 +61,7 @@ pub(crate) fn router(world: &World) -> Router {
     });
     routes.once_fds::<FreezeVolume, _>(|world, call| async move {
         let back = call.request.revert_to.map(|snapshot| format!(" to {snapshot}")).unwrap_or_default();
+        world.change(|state| state.frozen_with.extend(call.request.label.clone()));
         world.called::<FreezeVolume>(&(world.volume(&call.request.pool, &call.request.volume) + &back)).await?;
         world.note_label(call.request.label.as_ref());
         // Running guests get the new top layer and the previous one.

@@ -59,7 +59,9 @@ impl Worker {
         // Until the layer has its label, the lock keeps it from being removed.
         blocking(move || {
             let _changing = changing;
-            if let Some((staged, label)) = present {
+            if let Some((staged, mut label)) = present {
+                // The time for the next label begins now, however long the copy has taken.
+                label.started_ms = label.started_ms.map(|_before| acp_io_daemon::wall_now().0);
                 staged.put(&frozen, DiskFormat::Raw)?;
                 directory.write_label(&frozen, &label).or_else(|error| directory.remove(&frozen).and(Err(error)))?;
             }
