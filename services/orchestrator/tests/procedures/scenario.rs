@@ -86,6 +86,7 @@ impl Given {
             error: None,
             changes: &[],
             leftovers: &[],
+            omission: None,
             after_failure: AfterFailure::Undone,
         }
     }
@@ -117,6 +118,7 @@ pub(crate) struct Scenario {
     pub(crate) error: Option<&'static str>,
     pub(crate) changes: &'static [&'static str],
     pub(crate) leftovers: &'static [&'static str],
+    pub(crate) omission: Option<&'static str>,
     pub(crate) after_failure: AfterFailure,
 }
 
@@ -129,6 +131,11 @@ impl Scenario {
     /// Lists further facts that a failed job may leave. A final `*` stands for any text.
     pub(crate) fn may_leave(self, leftovers: &'static [&'static str]) -> Self {
         Self { leftovers, ..self }
+    }
+
+    /// Lets a job succeed with a part of its result, if its summary has this text.
+    pub(crate) fn may_omit_if_it_says(self, text: &'static str) -> Self {
+        Self { omission: Some(text), ..self }
     }
 
     pub(crate) fn after_failure(self, after_failure: AfterFailure) -> Self {

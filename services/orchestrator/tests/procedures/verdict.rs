@@ -54,6 +54,7 @@ impl Judge<'_> {
             JobState::Succeeded if self.scenario.error.is_some() => {
                 BTreeSet::from(["the job has succeeded".to_owned()])
             }
+            JobState::Succeeded if self.admits_omission(outcome) => self.remains(found),
             JobState::Succeeded => incomplete,
             JobState::Failed | JobState::Cancelled
                 if is_final && incomplete.iter().all(|fact| self.is_allowed(fact)) =>
@@ -62,6 +63,11 @@ impl Judge<'_> {
             }
             JobState::Failed | JobState::Cancelled => self.remains(found),
         }
+    }
+
+    fn admits_omission(&self, outcome: &Outcome) -> bool {
+        let summary = outcome.job.result.as_ref().and_then(|result| result["summary"].as_str());
+        summary.zip(self.scenario.omission).is_some_and(|(summary, text)| summary.contains(text))
     }
 
     /// Lists the facts that a failed job must not leave.

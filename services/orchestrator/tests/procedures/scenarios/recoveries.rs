@@ -293,5 +293,6 @@ fn site_with_a_second_copy() -> Scenario {
         })
         .run::<RecoverSite>(json!({}))
         .changes(&["node n2: gone", "pool mirror-1: exists", "system web copies: 2"])
+        .may_omit_if_it_says("web is back; it has one copy")
         .after_failure(Repeatable)
 }
