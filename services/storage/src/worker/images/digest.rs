@@ -1,5 +1,7 @@
 //! Checksums of an image, computed while it is read.
 
+use std::sync::LazyLock;
+
 use acp_core_storage::{Algorithm, Checksum};
 use sha2::{Digest as _, Sha256, Sha512};
 
@@ -83,7 +85,8 @@ impl Digests {
     }
 }
 
-static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
+/// A chunk of zeros. As a constant, it would take a MiB in the program.
+static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; CHUNK_BYTES]);
 
 fn hexadecimal(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
