@@ -362,7 +362,8 @@ pub(crate) async fn restore(
 
 /// Records that a node has the files of a share again. Other nodes may lose or restore theirs at the same time.
 async fn end_loss(api: &Api, name: &Name, node: &Name) -> Result<(), Failure> {
-    let connection = Connection::over(api.client().clone(), node.clone(), EDIT_LIMIT);
+    // A controller would refuse the call of another node.
+    let connection = Connection::over(api.client().on(Some(node)), node.clone(), EDIT_LIMIT);
     let patch = |spec: &serde_json::Value| ShareLoss::of(spec).without(node).patch();
     connection.objects().edit(Kind::Share, name.as_str(), patch).await.map(drop)
 }

@@ -21,7 +21,6 @@ use crate::{
     persist::Records,
     pool_monitor::{PoolMonitorHandle, template},
     sending::TransferLimits,
-    snapshots::CopyingDisks,
     uploads::Uploads,
     view::{PoolView, Status, View},
 };
@@ -40,7 +39,6 @@ pub(crate) struct Api {
     pub(crate) uploads: Uploads,
     /// Held while a volume is purged.
     pub(crate) purging: std::sync::Arc<tokio::sync::Mutex<()>>,
-    pub(crate) copying: CopyingDisks,
     /// Notified when a share is opened, because its files may have changed.
     pub(crate) share_opened: std::sync::Arc<tokio::sync::Notify>,
     client: Client,
@@ -64,7 +62,6 @@ impl Api {
             served: TransferLimits::default(),
             uploads: Uploads::default(),
             purging: std::sync::Arc::default(),
-            copying: CopyingDisks::default(),
             share_opened: std::sync::Arc::default(),
             client,
             view,

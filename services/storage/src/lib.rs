@@ -75,8 +75,7 @@ pub fn start(config: Config, context: &Context) -> Result<(), Fatal> {
     let (view, seen) = watch::channel(View::default());
     let api = Api::new(config.clone(), context.clone(), jobs.clone(), records.clone(), seen);
     let (copies, reports) = watch::channel(std::collections::BTreeMap::new());
-    let copying = api.copying.clone();
-    let service = service::Service::new(config, context.clone(), reporter.clone(), records, view, reports, copying);
+    let service = service::Service::new(config, context.clone(), reporter.clone(), records, view, reports);
     context.spawn("mirrors", mirrors::run(api.clone(), copies));
     context.tasks.spawn("service", service.run());
     context.spawn("devices", devices::run(api.clone(), reporter.clone()));

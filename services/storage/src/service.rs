@@ -41,7 +41,6 @@ pub(crate) struct Service {
     slots: Slots,
     view: watch::Sender<View>,
     copies: watch::Receiver<BTreeMap<Uid, CopyReport>>,
-    copying: snapshots::CopyingDisks,
     state: View,
     /// Images that this node should no longer have, with the uids of their pools, while their files still exist: other nodes may still have
     /// to fetch them.
@@ -60,7 +59,6 @@ impl Service {
         records: Records,
         view: watch::Sender<View>,
         copies: watch::Receiver<BTreeMap<Uid, CopyReport>>,
-        copying: snapshots::CopyingDisks,
     ) -> Self {
         Self {
             config,
@@ -69,7 +67,6 @@ impl Service {
             records,
             view,
             copies,
-            copying,
             state: View::default(),
             leaving: BTreeMap::new(),
             monitors: BTreeMap::new(),
@@ -395,10 +392,6 @@ impl Service {
 
     /// Completes or undoes snapshots that were interrupted while their disks were being labelled.
     fn settle_snapshots(&self) {
-        // The other disks of that snapshot wait for it, which can take hours.
-        if self.copying.try_write().is_err() {
-            return;
-        }
         let orders = wall_settled().map(|now| snapshots::settle(&self.state, now)).unwrap_or_default();
         for (pool, order) in orders {
             let Some(PoolView { uid, kept, .. }) = self.state.pools.get(&pool) else { continue };

@@ -34,10 +34,7 @@ use crate::{
     view::{PoolView, View},
 };
 
-/// Lock that is held for reading while the disk of a container is copied for a snapshot.
-pub(crate) type CopyingDisks = std::sync::Arc<tokio::sync::RwLock<()>>;
-
-/// Time limit from one label of a snapshot to the next. Without a copy, that takes only a moment, even on a slow server.
+/// Time limit for labelling all disks of a snapshot. It takes only a moment per disk, even on a slow server.
 const LABELLING_MAX: Duration = Duration::from_secs(600);
 
 /// Problem of a snapshot that does not contain all disks of its restore point.
@@ -67,7 +64,6 @@ pub(crate) async fn freeze(api: Api, call: Call<FreezeVolume>) -> Result<(OpenVo
     };
     let worker = api.worker(&request.pool);
     if request.has_files {
-        let _copying = api.copying.read().await;
         api.await_reply(&request.pool, worker.deadline(PACK_MAX).call::<worker_api::FreezeFiles>(order)).await?;
         api.changed(&request.pool).await;
         return Ok((OpenVolumeReply { bases: Vec::new(), layers: Vec::new() }, Vec::new()));
@@ -310,19 +306,10 @@ fn whole<'a>(labels: impl Iterator<Item = &'a Label>) -> BTreeSet<Uid> {
     labels.filter(|label| label.started_ms.is_none()).map(snapshot_uid).collect()
 }
 
-/// Returns the time of the newest provisional label of each snapshot.
-fn last_labelled<'a>(labels: impl Iterator<Item = &'a Label>) -> BTreeMap<Uid, u64> {
-    let mut newest = BTreeMap::new();
-    for (snapshot, time) in labels.filter_map(|label| Some((snapshot_uid(label), label.started_ms?))) {
-        newest.entry(snapshot).and_modify(|known| *known = time.max(*known)).or_insert(time);
-    }
-    newest
-}
-
 /// Decides about a provisional label, which was written before all disks of the snapshot had one, after the labelling was interrupted: it
 /// becomes final if the snapshot is complete, otherwise it is removed. Returns `None` if nothing has to change.
-fn settled(label: &Label, whole: &BTreeSet<Uid>, last: &BTreeMap<Uid, u64>, now: WallTime) -> Option<Option<Label>> {
-    let age = now.0.saturating_sub(*label.started_ms.and(last.get(&snapshot_uid(label)))?);
+fn settled(label: &Label, whole: &BTreeSet<Uid>, now: WallTime) -> Option<Option<Label>> {
+    let age = now.0.saturating_sub(label.started_ms?);
     let is_over = Duration::from_millis(age) >= LABELLING_MAX;
     is_over.then(|| whole.contains(&snapshot_uid(label)).then(|| Label { started_ms: None, ..label.clone() }))
 }
@@ -330,9 +317,8 @@ fn settled(label: &Label, whole: &BTreeSet<Uid>, last: &BTreeMap<Uid, u64>, now:
 /// Returns the requests that complete or undo interrupted snapshots, with their pools.
 pub(crate) fn settle(view: &View, now: WallTime) -> Vec<(Name, worker_api::KeepRequest)> {
     let whole = whole(labelled(view).map(|(_, _, label, _)| label));
-    let last = last_labelled(labelled(view).map(|(_, _, label, _)| label));
     let order = |(pool, _, label, (volume, layer)): (&Name, &FileInfo, &Label, (Name, LayerId))| {
-        let (label, if_label) = (settled(label, &whole, &last, now)?, Some(label.clone()));
+        let (label, if_label) = (settled(label, &whole, now)?, Some(label.clone()));
         Some((pool.clone(), worker_api::KeepRequest { volume: volume.to_string(), layer: layer.0, label, if_label }))
     };
     labelled(view).filter_map(order).collect()
@@ -417,19 +403,10 @@ mod tests {
             .collect();
         let whole = whole(labels.iter().map(|(_file, label)| label));
         let late = WallTime(5 + u64::try_from(LABELLING_MAX.as_millis()).expect("minutes"));
-        let last = last_labelled(labels.iter().map(|(_file, label)| label));
-        let end = |at: usize, now| settled(&labels[at].1, &whole, &last, now);
+        let end = |at: usize, now| settled(&labels[at].1, &whole, now);
         assert_eq!([0, 1, 2].map(|at| end(at, WallTime(6))), [None, None, None], "it may be at work");
         assert_eq!(end(0, late), None);
         assert_eq!(end(1, late), Some(Some(label("whole", None))));
         assert_eq!(end(2, late), Some(None));
-    }
-
-    #[test]
-    fn the_first_disk_of_a_snapshot_is_kept_after_a_long_copy_of_the_second() {
-        let hour_ms = 3_600_000;
-        let labels = [hour_ms, 0].map(|time| Label { started_ms: Some(time), ..Label::for_test("long") });
-        let end = |now| settled(&labels[1], &BTreeSet::new(), &last_labelled(labels.iter()), WallTime(now));
-        assert_eq!([end(hour_ms + 1), end(2 * hour_ms)], [None, Some(None)]);
     }
 }

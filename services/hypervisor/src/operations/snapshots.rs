@@ -239,15 +239,13 @@ impl DiskChains {
     /// others are restored, and the new layers are discarded.
     async fn freeze(&self, label: &Label, revert_to: Option<(&Name, &BTreeSet<String>)>) -> Result<(), Failure> {
         let layer = new_layer();
-        // Storage completes a copy even after its container has resumed, so only a later call may make the snapshot complete.
-        let is_copy = self.system.spec.copies_disks() && revert_to.is_none();
-        let begun = Label { started_ms: Some(wall_now().0), ..label.clone() };
+        let begun = self.begun(label);
         let mut done: Vec<&Disk> = Vec::new();
         for (at, disk) in self.disks.iter().enumerate() {
             let onto = revert_to.filter(|(_snapshot, volumes)| volumes.contains(&format!("{}/{}", disk.1, disk.2)));
             // The previous contents of a reverted disk are kept even if another disk fails.
-            let is_final = (at + 1 == self.disks.len() && !is_copy) || revert_to.is_some();
-            let its = if is_final { label } else { &begun };
+            let is_last = at + 1 == self.disks.len() || revert_to.is_some();
+            let its = if is_last { label } else { &begun };
             if let Err(failure) =
                 self.freeze_one(disk, layer, onto.map(|(snapshot, _volumes)| snapshot), Some(its)).await
             {
@@ -266,7 +264,7 @@ impl DiskChains {
             done.push(disk);
         }
         if revert_to.is_none() {
-            self.finish(self.disks.iter().rev().skip(usize::from(!is_copy)), layer, label).await?;
+            self.finish(self.disks.iter().rev().skip(1), layer, label).await?;
         }
         Ok(())
     }
