@@ -138,7 +138,11 @@ async fn site(session: &mut Session, arguments: SiteArgs) -> Result<u8, Failure>
         let plan = acp.service(ORCHESTRATOR)?.plan::<RecoverSite>(request).await?;
         let found = plan.details::<RecoverSite>()?;
         plan.warnings.iter().for_each(|warning| say(&format!("note: {warning}")));
-        let lines: Vec<String> = found.systems.iter().map(describe).chain(volumes(&plan)).collect();
+        let mut lines: Vec<String> = found.systems.iter().map(describe).chain(volumes(&plan)).collect();
+        if !has_lost {
+            // Only second copies are left.
+            lines.extend(plan.effects.iter().cloned());
+        }
         session.out.done(&lines.join("\n"), &found)?;
         return Ok(if found.systems.iter().all(|row| row.problem.is_empty()) { crate::DONE } else { INCOMPLETE });
     } else if joined < hosts {
