@@ -3,7 +3,7 @@
 //! **Invariant**: a clone does not share anything that must be unique. It gets its own volumes, MAC addresses, IP
 //! addresses and ports, and writes to no share of the original.
 
-use acp_base::{Code, Failure, Name, Uid};
+use acp_base::{Failure, Name, Uid};
 use acp_client::{Connection, without_identity};
 use acp_core_system::coverage::include_container_disks;
 use acp_io_daemon::new_uid;
@@ -196,10 +196,9 @@ impl TemporarySnapshot {
 
     pub(crate) async fn take(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
         let system = calls.system(self.system).await?;
-        match system.home.call::<TakeSnapshot>(HYPERVISOR, self.request(&system)).await {
-            Err(failure) if failure.code != Code::AlreadyExists => Err(failure),
-            Ok(_) | Err(_) => Ok(()),
-        }
+        // An earlier attempt may have left an incomplete one.
+        calls.delete_snapshot(&system, &self.snapshot).await?;
+        system.home.call::<TakeSnapshot>(HYPERVISOR, self.request(&system)).await.map(drop)
     }
 
     pub(crate) async fn delete(&self, calls: &StepCalls<'_>) -> Result<(), Failure> {
