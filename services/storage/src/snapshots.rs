@@ -34,7 +34,7 @@ use crate::{
     view::{PoolView, View},
 };
 
-/// Time limit for labelling all disks of a snapshot. It takes only a moment per disk, even on a slow server.
+/// Time limit for labelling all disks of a snapshot. It takes only a moment per disk, and long copies renew their labels.
 const LABELLING_MAX: Duration = Duration::from_secs(600);
 
 /// Problem of a snapshot that does not contain all disks of its restore point.
@@ -301,7 +301,7 @@ pub(crate) fn labelled(view: &View) -> impl Iterator<Item = (&Name, &FileInfo, &
     files.filter_map(|(pool, info)| Some((pool, info, info.label.as_ref()?, layer(info)?)))
 }
 
-/// Returns the complete snapshots. The last disk of a snapshot gets a label without `started_ms`.
+/// Returns the complete snapshots. No label lacks `started_ms` before all disks have one.
 fn whole<'a>(labels: impl Iterator<Item = &'a Label>) -> BTreeSet<Uid> {
     labels.filter(|label| label.started_ms.is_none()).map(snapshot_uid).collect()
 }

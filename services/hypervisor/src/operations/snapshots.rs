@@ -96,7 +96,7 @@ pub(crate) struct DiskChains {
     pub(crate) paused_at: Option<WallTime>,
     /// Cancelled when the guest ends or loses its lease.
     pub(crate) guest_end: CancellationToken,
-    /// Cancelled when a merge has to stop for another operation.
+    /// Cancelled when a merge has to stop for another operation, or the copy of a container for an urgent stop.
     pub(crate) cancelled: CancellationToken,
     /// Lease of a running floating system.
     pub(crate) lease: Option<watch::Receiver<LeaseState>>,
@@ -274,7 +274,7 @@ impl DiskChains {
         Label { started_ms: (self.disks.len() > 1).then(|| wall_now().0), ..label.clone() }
     }
 
-    /// Writes the final labels, after all disks have a label. If this process crashes, storage does the same.
+    /// Writes the final labels, after all disks have a label. If this process crashes after the first, storage writes the others.
     async fn finish(&self, disks: impl Iterator<Item = &Disk>, layer: u32, label: &Label) -> Result<(), Failure> {
         for disk in disks {
             point("hypervisor.snapshot.labelled")?;

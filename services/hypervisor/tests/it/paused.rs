@@ -1,6 +1,8 @@
 //! Tests of paused guests.
 
-use acp_base::Uid;
+use std::time::Duration;
+
+use acp_base::{Failure, Uid};
 use acp_wire_api::{
     hypervisor::{
         PauseSystem, ResumeSystem, ShutdownGuests, ShutdownGuestsRequest, ShutdownSystem, ShutdownSystemRequest,
@@ -63,11 +65,12 @@ async fn a_paused_container_is_resumed_when_its_host_shuts_down() {
     assert_eq!(state_at_end(&node, uid).await, Some(MachineState::Running));
 }
 
-async fn container_with_a_disk(node: &Node) -> Uid {
+async fn container_with_disks(node: &Node) -> Uid {
     node.world.lock().has_raw_volumes = true;
     let disks = json!({
         "root": {"slot": 1, "pool": "default", "image": "app"},
         "own": {"slot": 2, "pool": "default", "volume": "own", "size_bytes": 64 << 20, "mount": "/"},
+        "work": {"slot": 3, "pool": "default", "volume": "work", "size_bytes": 64 << 20, "mount": "/work"},
     });
     let spec = json!({"type": "container", "node": "test", "cpus": 1, "memory_bytes": 64 << 20, "disks": disks});
     let uid = node.declare(name(), spec);
@@ -84,16 +87,43 @@ fn snapshot_request() -> TakeSnapshotRequest {
 #[tokio::test]
 async fn a_copy_counts_only_after_the_hypervisor_has_confirmed_it() {
     let node = Node::start().await;
-    container_with_a_disk(&node).await;
+    container_with_disks(&node).await;
     node.call::<TakeSnapshot>(snapshot_request()).await.expect("it is taken");
     let provisional: Vec<bool> = node.world.lock().frozen_with.iter().map(|label| label.started_ms.is_some()).collect();
-    assert_eq!((provisional, node.world.count("KeepLayer own whole")), (vec![true], 1));
+    assert_eq!(provisional, [true, true]);
+    assert_eq!(["own", "work"].map(|disk| node.world.count(&format!("KeepLayer {disk} whole"))), [1, 1]);
+}
+
+#[tokio::test]
+async fn the_first_disk_is_kept_during_a_long_copy_of_the_second() {
+    let node = Node::start().await;
+    container_with_disks(&node).await;
+    node.world.hold("FreezeVolume default/work");
+    let wait = async {
+        node.wait("the second copy", |node| node.world.was_called("FreezeVolume default/work")).await;
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_mins(3)).await;
+        tokio::time::resume();
+        node.wait("a new label", |node| node.world.was_called("KeepLayer own begun")).await;
+    };
+    // The call passes its time limit, and the snapshot goes on.
+    let (_late, ()) = tokio::join!(node.call::<TakeSnapshot>(snapshot_request()), wait);
+    assert!(!node.world.was_called("KeepLayer own whole"));
+}
+
+#[tokio::test]
+async fn a_snapshot_whose_first_copy_is_gone_keeps_no_other() {
+    let node = Node::start().await;
+    container_with_disks(&node).await;
+    node.world.fail("KeepLayer own whole", Failure::not_found("there is no such layer"));
+    node.call::<TakeSnapshot>(snapshot_request()).await.expect_err("a disk is missing");
+    assert_eq!(["whole", "nobody"].map(|label| node.world.count(&format!("KeepLayer work {label}"))), [0, 1]);
 }
 
 #[tokio::test]
 async fn a_host_that_shuts_down_cancels_the_copy_that_pauses_a_container() {
     let node = Node::start().await;
-    let uid = container_with_a_disk(&node).await;
+    let uid = container_with_disks(&node).await;
     node.world.hold("FreezeVolume");
     let shut_down = async {
         node.wait("the copy", |node| node.world.was_called("FreezeVolume")).await;

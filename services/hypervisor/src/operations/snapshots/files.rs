@@ -1,9 +1,11 @@
 //! Snapshots of containers. A running container is paused while storage copies its volumes, or while its layered disks get
 //! new layers.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Failure, Uid};
+use acp_io_daemon::wall_now;
+use acp_io_failpoint::point;
 use acp_wire_api::{
     Empty,
     cluster::ListRequest,
@@ -16,24 +18,70 @@ use acp_wire_model::{
     snapshot::{Consistency, Label},
     system::{SystemState, SystemStatus},
 };
+use tokio::time::{Instant, Interval, interval_at};
 
-use super::{Disk, DiskChains, FREEZE_DEADLINE};
+use super::{Disk, DiskChains, FREEZE_DEADLINE, new_layer};
 use crate::names::VMM;
+
+/// Interval at which provisional labels are renewed. Each node of the pool deletes those that are ten minutes old.
+const RENEW_EVERY: Duration = Duration::from_mins(2);
+
+fn provisional(label: &Label) -> Label {
+    Label { started_ms: Some(wall_now().0), ..label.clone() }
+}
 
 impl DiskChains {
     pub(super) async fn freeze_files(&self, label: Label) -> Result<(), Failure> {
         let others = self.other_users().await?;
         if !self.is_running && others.is_empty() {
-            return self.freeze(&label, None).await;
+            return self.copy_disks(&label).await;
         }
         let label = Label { consistency: Consistency::Files, ..label };
-        let copy = self.while_paused(&others, self.freeze(&label, None));
+        let copy = self.while_paused(&others, self.copy_disks(&label));
         self.cancelled.run_until_cancelled(copy).await.unwrap_or_else(|| {
             Err(Failure::unavailable(format!(
                 "the snapshot of {} was cancelled, because its node shuts down or needs the memory for another system",
                 self.name
             )))
         })
+    }
+
+    /// Copies all disks, or none. Storage also finishes a copy whose container has resumed meanwhile, so only the calls after the
+    /// last copy make the snapshot complete.
+    async fn copy_disks(&self, label: &Label) -> Result<(), Failure> {
+        let layer = new_layer();
+        let mut interval = interval_at(Instant::now() + RENEW_EVERY, RENEW_EVERY);
+        let copy = async {
+            for (at, disk) in self.disks.iter().enumerate() {
+                let first_label = provisional(label);
+                tokio::select! {
+                    copied = self.freeze_one(disk, layer, None, Some(&first_label)) => copied?,
+                    failure = self.renew_labels(&mut interval, &self.disks[..at], layer, label) => return Err(failure),
+                }
+                point("hypervisor.snapshot.frozen")?;
+            }
+            self.finish(self.disks.iter(), layer, label).await
+        };
+        let result = copy.await;
+        if result.is_err() {
+            for disk in &self.disks {
+                // If this fails, storage removes the layer within minutes.
+                drop(self.keep(disk, layer, None).await);
+            }
+        }
+        result
+    }
+
+    /// Keeps the disks that have been copied from counting as interrupted. Returns only if that fails.
+    async fn renew_labels(&self, interval: &mut Interval, disks: &[Disk], layer: u32, label: &Label) -> Failure {
+        loop {
+            interval.tick().await;
+            for disk in disks {
+                if let Err(failure) = self.keep(disk, layer, Some(provisional(label))).await {
+                    return failure;
+                }
+            }
+        }
     }
 
     /// Returns the other containers that have one of these disks mounted.
