@@ -2,10 +2,9 @@
 
 pub(crate) mod host_path;
 
-use std::{os::fd::OwnedFd, time::Duration};
+use std::os::fd::OwnedFd;
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_client::Connection;
 use acp_core_system::coverage::{ShareCoverage, share_coverage};
 use acp_io_daemon::wall_now;
 use acp_io_jobs::JobHandle;
@@ -13,6 +12,7 @@ use acp_io_rpc::{Unit, socket_pair};
 use acp_wire_api::{
     backup::BackedUpState,
     backup::worker::{BackupRequest, RestoreTree, RestoreTreeRequest},
+    cluster::{Get, GetRequest, Update, UpdateRequest},
     framework::SpawnUnitRequest,
     storage::{OpenShare, ShareRequest},
 };
@@ -40,8 +40,8 @@ use crate::{
 /// Time for which the files that a restore has replaced are kept, in milliseconds: a week, like the disks of a system.
 const BEFORE_RESTORE_KEEP_MS: u64 = 7 * 24 * 3_600_000;
 
-/// Time limit for each call that changes the tags of a share.
-const EDIT_LIMIT: Duration = Duration::from_secs(30);
+/// Limit for the attempts to change the tag of a share.
+const EDIT_ATTEMPTS_MAX: u32 = 100;
 
 /// Returns whether all nodes see the same files of a share.
 pub(crate) async fn is_shared(api: &Api, share: &Object) -> Result<bool, Failure> {
@@ -362,10 +362,19 @@ pub(crate) async fn restore(
 
 /// Records that a node has the files of a share again. Other nodes may lose or restore theirs at the same time.
 async fn end_loss(api: &Api, name: &Name, node: &Name) -> Result<(), Failure> {
-    // A controller would refuse the call of another node.
-    let connection = Connection::over(api.client().on(Some(node)), node.clone(), EDIT_LIMIT);
-    let patch = |spec: &serde_json::Value| ShareLoss::of(spec).without(node).patch();
-    connection.objects().edit(Kind::Share, name.as_str(), patch).await.map(drop)
+    // `Objects::edit` would ask a controller, which refuses this change from another node.
+    let (cluster, mut attempts) = (api.service("cluster"), 1);
+    loop {
+        let request = GetRequest { linearizable: true, ..GetRequest::named(Kind::Share, name) };
+        let share = cluster.call::<Get>(request).await?.object;
+        let patch = ShareLoss::of(&share.spec).without(node).patch();
+        let if_version = Some(share.version);
+        let request = UpdateRequest { kind: Kind::Share, uid: share.uid, patch, runtime: None, if_version };
+        match cluster.call::<Update>(request).await {
+            Err(failure) if failure.code == Code::Conflict && attempts < EDIT_ATTEMPTS_MAX => attempts += 1,
+            result => return result.map(drop),
+        }
+    }
 }
 
 async fn replace(
