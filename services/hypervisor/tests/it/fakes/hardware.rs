@@ -24,7 +24,7 @@ pub(crate) fn of(arguments: &[String]) -> Devices {
         let options: Value =
             pair[1].split(',').filter_map(|part| part.split_once('=')).map(|(k, v)| (k, json!(v))).collect();
         let mut options =
-            if pair[1].starts_with('{') { serde_json::from_str(&pair[1]).expect("JSON") } else { options };
+            if pair[1].starts_with("{\"") { serde_json::from_str(&pair[1]).expect("JSON") } else { options };
         if pair[0] == "-device" && options["driver"].is_null() {
             options["driver"] = json!(pair[1].split(',').next());
         }
