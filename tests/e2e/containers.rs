@@ -38,8 +38,6 @@ cases! {
     }
     slow {
         snapshots_and_backups_are_consistent: protected;
-    }
-    alone {
         layered_disks_survive_a_crash_of_their_server: layered;
     }
 }

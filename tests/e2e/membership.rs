@@ -27,6 +27,8 @@ cases! {
     slow {
         a_joining_node_keeps_its_guests_and_disks: bring_guest;
         nodes_are_one_cluster_after_a_power_failure: power;
+        mixed_versions_keep_their_guests_when_they_join: || run_in(Cluster::mixed()?, bring_guest);
+        mixed_versions_are_one_cluster_after_a_power_failure: || run_in(Cluster::mixed()?, power);
     }
     alone {
         nodes_call_each_other_without_a_control_plane: hub_killed;
@@ -35,8 +37,6 @@ cases! {
         mixed_versions_call_each_other_without_a_control_plane: || run_in(Cluster::mixed()?, hub_killed);
         mixed_versions_leave_and_rejoin: || run_in(Cluster::mixed()?, |cluster| leave_and_join(cluster, BACK_LIMIT));
         mixed_versions_vote_again_after_rejoining: || run_in(Cluster::mixed()?, leave_and_vote);
-        mixed_versions_keep_their_guests_when_they_join: || run_in(Cluster::mixed()?, bring_guest);
-        mixed_versions_are_one_cluster_after_a_power_failure: || run_in(Cluster::mixed()?, power);
     }
 }
 

@@ -11,7 +11,7 @@ cases! {
     gate {
         devices_are_listed_and_a_missing_one_is_refused: on_the_host;
     }
-    alone {
+    slow {
         guests_use_devices_one_at_a_time: in_a_machine, needs PACKAGES;
         usb_follows_its_guest_to_other_nodes: remote_usb, needs PACKAGES;
     }

@@ -34,8 +34,6 @@ cases! {
     slow {
         a_full_pool_pauses_its_guests_until_space_is_free: full;
         a_shared_directory_is_one_pool_on_all_its_nodes: shared;
-    }
-    alone {
         an_unresponsive_nfs_server_fails_only_its_pool: silent_server, needs packages::SERVER_OF_FILES;
         lvm_loses_no_write_in_a_full_thin_pool: lvm, needs ["lvm2", "thin-provisioning-tools", "xfsprogs", "udev"];
         ceph_fences_a_node_that_was_cut_off: ceph, needs CEPH;

@@ -42,8 +42,6 @@ cases! {
         a_node_survives_the_faults_of_seed_2: |world: &World| on_a_node(world, Plan { time: SHORT, seed: 2 }, Mix::Usual);
         a_node_survives_the_faults_of_seed_3: |world: &World| on_a_node(world, Plan { time: SHORT, seed: 3 }, Mix::Usual);
         a_node_survives_random_failpoints: with_many_failpoints;
-    }
-    alone {
         a_node_survives_thirty_minutes_of_faults: |release: &Release| for_long(&release.bin);
         a_node_survives_thirty_minutes_with_failpoints: |programs: &Programs| for_long(&programs.bin);
     }

@@ -30,10 +30,10 @@ cases! {
         a_cluster_service_resynchronises_after_a_crash: killed;
         datagrams_of_non_members_are_rejected: strangers;
         a_node_stays_synchronised_through_a_few_silences: |five: &Five| bursts(five, loss::SHORT);
+        a_repeatedly_silent_node_stays_synchronised: |five: &Five| bursts(five, loss::LONG);
     }
     alone {
         unicast_replaces_blocked_multicast: deaf;
-        a_repeatedly_silent_node_stays_synchronised: |five: &Five| bursts(five, loss::LONG);
         partitions_synchronise_after_they_heal: halves;
     }
 }

@@ -9,7 +9,7 @@ use crate::{
 };
 
 cases! {
-    alone {
+    slow {
         a_guest_waits_for_kvm_and_gets_its_features: late_module, needs packages::DISKS;
     }
 }

@@ -25,8 +25,6 @@ cases! {
         a_join_can_be_interrupted_at_any_step: cut_joins;
         join_requests_expire_or_are_approved: requests;
         a_node_leaves_from_a_minority: leave_in_a_minority;
-    }
-    alone {
         mixed_versions_leave_and_join_at_once: || run_in(Five::mixed()?, two_at_once);
         mixed_versions_survive_interrupted_joins: || run_in(Five::mixed()?, cut_joins);
         mixed_versions_expire_or_approve_join_requests: || run_in(Five::mixed()?, requests);

@@ -10,7 +10,7 @@ use crate::fixtures::{
 };
 
 cases! {
-    alone {
+    slow {
         an_overlay_is_encrypted: is_encrypted, needs packages::DISKS;
     }
 }

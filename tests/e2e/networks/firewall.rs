@@ -15,7 +15,7 @@ use crate::{
 };
 
 cases! {
-    alone {
+    slow {
         a_firewall_filters_traffic_within_a_network: between_neighbours, needs packages::DISKS;
     }
 }

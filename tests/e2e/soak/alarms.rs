@@ -20,8 +20,6 @@ use crate::fixtures::{
 cases! {
     slow {
         alarms_are_delivered_after_each_kind_of_fault: |five: &Five| alarms(five, SHORT_ROUNDS);
-    }
-    alone {
         alarms_are_delivered_and_repetitions_are_marked: |five: &Five| alarms(five, ROUNDS);
     }
 }

@@ -47,8 +47,6 @@ use crate::fixtures::{
 cases! {
     slow {
         a_cluster_survives_the_faults_of_seed_1: seed_1;
-    }
-    alone {
         a_cluster_survives_ten_minutes_of_faults: with_release_programs;
     }
 }

@@ -30,8 +30,6 @@ cases! {
         a_few_migrations_on_block_storage_lose_no_write: || in_own_lab(moves::run, true, 8);
         a_few_failovers_on_a_shared_directory_lose_no_write: || in_own_lab(failover::run, false, 3);
         a_few_failovers_on_block_storage_lose_no_write: || in_own_lab(failover::run, true, 2);
-    }
-    alone {
         migrations_with_local_disks_lose_no_write: || in_own_lab(moves::run, false, ROUNDS);
         migrations_on_block_storage_lose_no_write: || in_own_lab(moves::run, true, ROUNDS);
         failovers_on_a_shared_directory_lose_no_write: || in_own_lab(failover::run, false, ROUNDS);

@@ -16,8 +16,6 @@ cases! {
     slow {
         a_short_ten_percent_packet_loss_changes_no_verdict: |five: &Five| a_tenth(five, SHORT);
         a_short_thirty_percent_packet_loss_takes_no_node_down: |five: &Five| three_tenths(five, SHORT);
-    }
-    alone {
         ten_percent_packet_loss_changes_no_verdict: |five: &Five| a_tenth(five, LONG);
         thirty_percent_packet_loss_takes_no_node_down: |five: &Five| three_tenths(five, LONG);
     }

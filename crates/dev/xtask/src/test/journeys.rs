@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result};
 use super::{
     all::outcome,
     nextest::Results,
-    plan::{JOURNEYS_AT_ONCE, Runner},
+    plan::{LABS_AT_ONCE, Runner},
 };
 use crate::{command::workspace, journey, out, programs::Build};
 
@@ -51,7 +51,7 @@ pub(super) fn run(batch: &[String], build: Build) -> Results {
         std::iter::from_fn(next).map(finish).collect()
     };
     thread::scope(|scope| {
-        let workers: Vec<_> = (0..JOURNEYS_AT_ONCE).map(|_number| scope.spawn(work)).collect();
+        let workers: Vec<_> = (0..LABS_AT_ONCE).map(|_number| scope.spawn(work)).collect();
         for worker in workers {
             results.extend(worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
         }

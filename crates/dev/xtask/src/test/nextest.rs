@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::{Test, cargo_tool, leftovers, record::Outcome, tier::Tier};
+use super::{Test, cargo_tool, leftovers, plan::LABS_AT_ONCE, record::Outcome, tier::Tier};
 use crate::{
     command::{output, workspace},
     programs::EVERYTHING,
@@ -50,7 +50,8 @@ impl Nextest {
         let profile = if is_gate { "gate" } else { "all" };
         let program = cargo_tool(PROGRAM, VERSION)?;
         let processors = thread::available_parallelism().map_or(1, usize::from);
-        let threads = options.jobs.map_or(processors * TESTS_PER_PROCESSOR, usize::from);
+        let usual = if options.tier() == Tier::Long { LABS_AT_ONCE as usize } else { processors * TESTS_PER_PROCESSOR };
+        let threads = options.jobs.map_or(usual, usize::from);
         let mut nextest = Self { program, profile, threads, environment: options.environment(), overrides: None };
         if !is_gate {
             nextest.add_overrides(&all_settings(options))?;

@@ -9,16 +9,12 @@ use super::{
 };
 use crate::journey;
 
-/// Limit for the expected duration of a batch. An interrupted run loses the results of one batch, and each batch leaves a
-/// processor idle at its end.
-const BATCH_DURATION_MAX: Duration = Duration::from_mins(15);
-
 /// End-to-end tests, and other test functions, that run at once on two cores (`.config/nextest.toml`).
 const END_TO_END_AT_ONCE: u32 = 4;
 const OTHERS_AT_ONCE: u32 = 8;
 
-/// Journeys that run at once. An emulated guest needs a processor of its own.
-pub(super) const JOURNEYS_AT_ONCE: u32 = 2;
+/// Journeys, or test functions of `--long`, that run at once. An emulated guest needs a processor of its own.
+pub(super) const LABS_AT_ONCE: u32 = 2;
 
 /// Limit for the tests in a batch, which keeps the command line short.
 const BATCH_TESTS_MAX: usize = 500;
@@ -70,10 +66,17 @@ impl Concurrency {
         match (Runner::of(name), self.jobs) {
             _ if self.is_alone(name) => 1,
             (Runner::Nextest, Some(jobs)) => jobs.into(),
+            (Runner::Nextest, None) if self.tier == Tier::Long => LABS_AT_ONCE,
             (Runner::Nextest, None) if is_end_to_end(name) => END_TO_END_AT_ONCE,
             (Runner::Nextest, None) => OTHERS_AT_ONCE,
-            _ => JOURNEYS_AT_ONCE,
+            _ => LABS_AT_ONCE,
         }
+    }
+
+    /// Returns the limit for the expected duration of a batch. An interrupted run loses the results of one batch, and each
+    /// batch leaves a processor idle at its end.
+    fn batch_duration_max(self) -> Duration {
+        Duration::from_mins(if self.tier == Tier::Long { 45 } else { 15 })
     }
 
     fn is_alone(self, name: &str) -> bool {
@@ -109,7 +112,7 @@ pub(super) fn next_batch(
     let companions = queue.extract_if(.., |name| {
         concurrency.allows_together(&first, name) && {
             sum += share(name);
-            sum <= left.min(BATCH_DURATION_MAX)
+            sum <= left.min(concurrency.batch_duration_max())
         }
     });
     let mut batch: Vec<String> = companions.take(BATCH_TESTS_MAX - 1).collect();
@@ -164,6 +167,23 @@ mod tests {
         let mut queue = ["journey a", "journey b"].map(String::from).to_vec();
         let concurrency = Concurrency { tier: Tier::Long, jobs: None };
         assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, concurrency), ["journey a"]);
+    }
+
+    #[test]
+    fn two_long_functions_share_the_machine() {
+        let mut queue = ["acp-e2e slow::a", "acp-e2e alone::b", "acp-e2e slow::c"].map(String::from).to_vec();
+        let mut record = Record::default();
+        for name in &queue {
+            record.set(
+                name,
+                &Run { commit: "c", date: "day1", was_busy: false },
+                Outcome::Pass,
+                Duration::from_mins(30),
+            );
+        }
+        let concurrency = Concurrency { tier: Tier::Long, jobs: None };
+        assert_eq!(concurrency.at_once(&queue[0]), 2);
+        assert_eq!(next_batch(&mut queue, &record, Duration::MAX, concurrency), ["acp-e2e slow::a", "acp-e2e slow::c"]);
     }
 
     #[test]
