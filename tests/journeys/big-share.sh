@@ -2,6 +2,7 @@
 # A share with 20,000 files, or 200,000 with `--times 10`, is backed up and restored.
 # Then two nodes send their backups under one limit.
 # packages: restic rsync rclone
+# runs: alone
 # fixtures: nginx-image
 . "$(dirname "$0")/lib.sh"
 

@@ -1,6 +1,7 @@
 #!/bin/bash
 # The web interface stays reachable at a shared address when the node that has it loses its cable.
 # packages: keepalived
+# runs: alone
 . "$(dirname "$0")/lib.sh"
 limit_s=120 shared=198.18.8.5
 
