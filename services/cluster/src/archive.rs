@@ -84,6 +84,11 @@ impl Archive {
         Ok(())
     }
 
+    /// Returns the hash of the chain at which the migration has ended the earlier log.
+    pub(crate) fn last_hash(&self) -> Option<Hash> {
+        self.header().map(|header| header.hash)
+    }
+
     fn header(&self) -> Option<ArchiveHeader> {
         *self.header.lock()
     }

@@ -151,6 +151,8 @@ pub(crate) struct EntryVerifier {
     pending_bytes: usize,
     awaited: Option<Checkpoint>,
     newest: u64,
+    /// Hash of the chain at which a migration has converted this replica from format 1.
+    converted_at: Option<Hash>,
 }
 
 impl EntryVerifier {
@@ -169,7 +171,15 @@ impl EntryVerifier {
             pending_bytes: 0,
             awaited: None,
             newest: 0,
+            converted_at: None,
         }
+    }
+
+    /// Rejects an entry of format 1 that continues the log after this hash. Entries of format 2 look the same, but never
+    /// follow a conversion.
+    pub(crate) const fn with_conversion_at(mut self, hash: Option<Hash>) -> Self {
+        self.converted_at = hash;
+        self
     }
 
     /// Processes a reply. Returns the bytes of a snapshot when it is complete. The caller restores it and passes it to
@@ -296,8 +306,8 @@ impl EntryVerifier {
                 position.epoch = Some(position.epoch_after(entry)?);
             }
             // Today's rules would give such an entry another result than the cluster has acknowledged.
-            let has_ruling = entry.as_ref().is_ok_and(|entry| entry.ruling.is_some());
-            if !has_ruling && !matches!(self.trust, Trust::Own { .. }) && one::log::is_entry(&bytes) {
+            let follows_conversion = self.converted_at == Some(position.hash);
+            if follows_conversion && !matches!(self.trust, Trust::Own { .. }) && one::log::is_entry(&bytes) {
                 return Err(VerifyError::OldFormat);
             }
             position = Position { index: position.index + 1, hash, ..position };

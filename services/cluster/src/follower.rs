@@ -16,7 +16,7 @@ mod storing;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::Failure;
-use acp_core_cdb::State;
+use acp_core_cdb::{Hash, State};
 use acp_io_log_store::StoreError;
 use acp_io_rpc::Client;
 use acp_wire_api::cluster::{Checkpoint, ControllerKey, FollowReply};
@@ -100,6 +100,8 @@ pub(crate) struct Dependencies {
     pub(crate) switches: mpsc::Receiver<Switch>,
     /// Receives the error if the store can no longer be trusted.
     pub(crate) failed: mpsc::Sender<StoreError>,
+    /// Hash of the chain at which a migration has converted this replica from format 1.
+    pub(crate) converted_at: Option<Hash>,
 }
 
 /// The task that follows the log.
@@ -264,7 +266,8 @@ impl Follower {
         let (source, mut stream, first) = opened.into_parts();
         let Some(position) = self.position().await else { return LeaveReason::Review };
         let alone = self.around.peers.borrow().is_alone();
-        let mut verifier = EntryVerifier::new(source.trust(alone), position);
+        let mut verifier =
+            EntryVerifier::new(source.trust(alone), position).with_conversion_at(self.around.converted_at);
         tracing::info!(%source, "following");
         let mut reply = Ok(first);
         let mut review = Instant::now() + PREFER_EVERY;

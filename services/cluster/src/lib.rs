@@ -173,6 +173,7 @@ fn start(
     let (switches, switches_taken) = mpsc::channel(SWITCHES_MAX);
     let (checkpoint, checkpoint_held) = watch::channel(None);
     let replica = Replica::new(Arc::clone(&store), database.clone(), noted, recovered.last);
+    let archive = Archive::open(&context.paths.state, Arc::clone(&store), database.clone());
     let around = Dependencies {
         client: context.client.clone(),
         peers: peers.clone(),
@@ -180,10 +181,10 @@ fn start(
         checkpoint,
         switches: switches_taken,
         failed,
+        converted_at: archive.last_hash(),
     };
     let follower = Follower::new(around, replica, switch, stalled);
     let history = History::new(Arc::clone(&store));
-    let archive = Archive::open(&context.paths.state, Arc::clone(&store), database.clone());
     let logs = (Arc::clone(&store), archive.clone());
     let keeper = Compaction::new(logs, history.clone(), database.clone(), config.retention(), noted_index.clone(), due);
     let hubs = Hubs::new(context.client.clone(), peers.clone(), following.clone());

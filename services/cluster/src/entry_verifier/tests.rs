@@ -123,14 +123,20 @@ fn entries_are_released_up_to_their_checkpoint() {
 }
 
 #[test]
-fn entries_of_format_1_are_rejected() {
+fn an_entry_without_a_ruling_is_rejected_only_after_a_conversion_from_format_1() {
     let world = World::new();
     let old = encode(&Entry { ruling: None, ..decode(&world.entries[2], 3).expect("an entry") });
     let hash = world.state(2).hash().link(&old).to_string();
     let checkpoint = world.signed(Checkpoint { hash, ..world.checkpoint(3) });
     let reply = FollowReply { entries: vec![to_base64(&old)], ..world.reply(2, 2, Some(checkpoint)) };
     for trust in [Trust::Controller, Trust::Neighbour] {
-        assert_eq!(through(&mut world.verifier(trust, 2), reply.clone(), &world.keys()), Err(VerifyError::OldFormat));
+        let result = |converted_at: Option<usize>| {
+            let hash = converted_at.map(|index| world.state(index).hash());
+            through(&mut world.verifier(trust, 2).with_conversion_at(hash), reply.clone(), &world.keys())
+        };
+        assert_eq!(result(Some(2)), Err(VerifyError::OldFormat));
+        assert_eq!(result(None), Ok(vec![old.clone()]), "a leader of format 2 writes such entries");
+        assert_eq!(result(Some(1)), Ok(vec![old.clone()]), "the log has continued since the conversion");
     }
 }
 

@@ -47,7 +47,7 @@ pub struct StoredEntry {
     pub is_refused: bool,
 }
 
-/// Whether these bytes are an entry of format 1.
+/// Whether these bytes can be an entry of format 1. Most entries of format 2 can, too.
 pub fn is_entry(bytes: &[u8]) -> bool {
     !entry::has_ruling(bytes) && entry::decode::<entry::Entry>(bytes).is_ok()
 }

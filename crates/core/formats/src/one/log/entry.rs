@@ -18,7 +18,7 @@ pub(super) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, rmp_s
     T::deserialize(&mut deserializer)
 }
 
-/// Whether an entry has the leader's ruling, as all entries of later formats do.
+/// Whether an entry has the leader's ruling, as all entries from format 3 on do.
 pub(super) fn has_ruling(bytes: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Head {
