@@ -1,6 +1,6 @@
 //! The effects of a plan: each has an icon, a short sentence, and details below it.
 
-import { type Icon, IconArchive, IconArrowsRightLeft, IconRefresh } from "@tabler/icons-react";
+import { type Icon, IconArchive, IconRefresh } from "@tabler/icons-react";
 import type { ApiRequest } from "../api/request";
 import type { Resource } from "../api/resource";
 import { usePlan } from "../forms/usePlan";
@@ -63,12 +63,6 @@ export function RollbackEffects({
       <Effect icon={IconArchive} title={`You can undo this until ${when(Date.now() + WEEK_MS)}`}>
         {planned?.map((effect) => `${upper(effect)}.`).join(" ") ?? "a snapshot keeps the current state"}
       </Effect>
-      {!system.spec.floating && system.spec.type !== "container" && (
-        <Effect icon={IconArrowsRightLeft} title="It cannot migrate afterwards">
-          until you delete the kept state{hasMemory ? ", this snapshot," : ""} and all other snapshots taken after{" "}
-          {when(taken)}
-        </Effect>
-      )}
       {children}
     </ul>
   );
