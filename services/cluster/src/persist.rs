@@ -13,6 +13,10 @@ use crate::{
     identity::{Identity, Record},
 };
 
+/// A node of format 2 stored a batch from another node first, and noted its refusals in a second transaction. This is the
+/// maximum size of a batch from a hub.
+const UNNOTED_MAX: u64 = 512;
+
 /// Hash chain of the database, in the form that the store needs.
 fn chain(before: &[u8; 32], entry: &[u8]) -> [u8; 32] {
     Hash::from_bytes(*before).link(entry).bytes()
@@ -89,6 +93,7 @@ fn renames(row: &Row, node: Uid, name: &Name) -> bool {
 /// Applies the stored log from the state's position to its end, or to the first entry of a newer version. Each entry has
 /// the outcome that was acknowledged. If this version cannot give it that outcome, nothing is served or changed.
 async fn replay(store: &Store, state: &mut State, last: u64) -> Result<(), RunError> {
+    let noted = noted_up_to(store, state.index(), last).await?;
     let mut refusals = Vec::new();
     while state.index() < last && state.stalled().is_none() {
         let page = store.read(state.index() + 1, last).await?;
@@ -96,8 +101,11 @@ async fn replay(store: &Store, state: &mut State, last: u64) -> Result<(), RunEr
             return Err(StoreError::Broken { index: state.index() + 1 }.into());
         }
         for row in page.rows {
-            match apply_row(state, &row) {
-                Outcome::Refused(refusal) if row.refused.is_none() => refusals.push((row.index, refusal.message)),
+            match apply_row(state, &row, noted) {
+                Outcome::Refused(refusal) if row.refused.is_none() => {
+                    tracing::warn!(index = row.index, reason = refusal.message, "found an unmarked rejected log entry");
+                    refusals.push((row.index, refusal.message));
+                }
                 Outcome::Done(_) | Outcome::Refused(_) => {}
                 Outcome::Stalled(stall @ Stall::Contradiction { .. }) => return Err(RunError::Replay(stall)),
                 Outcome::Stalled(_) => break,
@@ -113,10 +121,27 @@ async fn replay(store: &Store, state: &mut State, last: u64) -> Result<(), RunEr
     Ok(())
 }
 
-/// Applies the next stored entry, with the outcome that it had when it was new.
-fn apply_row(state: &mut State, row: &Row) -> Outcome {
+/// Returns the index up to which the store has noted all refusals. Later entries can belong to the last batch. `snapshot` is
+/// the index of the newest snapshot.
+async fn noted_up_to(store: &Store, snapshot: u64, last: u64) -> Result<u64, StoreError> {
+    let mut noted = snapshot.max(last.saturating_sub(UNNOTED_MAX));
+    let mut next = noted + 1;
+    while next <= last {
+        let rows = store.read(next, last).await?.rows;
+        next = rows.last().ok_or(StoreError::Broken { index: next })?.index + 1;
+        noted = rows.iter().rfind(|row| row.refused.is_some()).map_or(noted, |row| row.index);
+    }
+    Ok(noted)
+}
+
+/// Applies the next stored entry, with the outcome that it had when it was new. After the index `noted`, a missing note does
+/// not prove that an entry was accepted.
+fn apply_row(state: &mut State, row: &Row, noted: u64) -> Outcome {
     let hash = state.hash().link(&row.bytes);
+    // A node without a cluster follows only its own hub, and stores those entries together with their notes.
+    let can_lack_note = row.index > noted && state.members().founded().is_some();
     match decode(&row.bytes, state.index() + 1) {
+        Ok(entry) if can_lack_note => state.follow(Ok(entry), hash),
         Ok(entry) => state.follow_stored(entry, hash, row.refused.as_deref()),
         Err(stall) => state.follow(Err(stall), hash),
     }

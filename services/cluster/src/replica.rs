@@ -6,7 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use acp_core_cdb::{Image, State};
+use acp_core_cdb::{Image, Outcome, State};
 use acp_io_failpoint::{InjectedFailure, point};
 use acp_io_log_store::{Anchor, PendingAppend, Row, Snapshot, Store, StoreError};
 use tokio::{
@@ -88,7 +88,16 @@ impl Replica {
 
     /// Stores the next entries.
     pub(crate) async fn store(&mut self, entries: &[VerifiedEntry]) -> Result<(), StoreError> {
-        let rows = self.rows(entries);
+        let mut rows = self.rows(entries);
+        // The note is the only record that an entry without a ruling was rejected, so it needs the same transaction.
+        if entries.iter().any(|verified| verified.entry.as_ref().is_ok_and(|entry| entry.ruling.is_none())) {
+            let mut copy = self.database.look(State::clone).await.map_err(|_ended| StoreError::Closed)?;
+            for (row, verified) in rows.iter_mut().zip(entries) {
+                if let Outcome::Refused(refusal) = copy.follow(verified.entry.clone(), verified.hash) {
+                    row.refused = Some(refusal.message);
+                }
+            }
+        }
         let last = rows.last().map_or(self.at, anchor);
         self.store.append(rows).await?;
         self.stored(last)
@@ -220,4 +229,47 @@ fn anchor(row: &Row) -> Anchor {
 
 fn not_stored(injected: InjectedFailure) -> StoreError {
     StoreError::Io { doing: "store entries", source: injected.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use acp_base::{EpochId, Name, Uid, WallTime};
+    use acp_core_cdb::{Hash, encode};
+    use acp_wire_model::{
+        Kind,
+        entry::{Action, Entry},
+    };
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::service::{Announcer, Service, Snapshots};
+
+    fn without_ruling(index: u64, before: Hash, action: Action) -> VerifiedEntry {
+        let epoch = EpochId { number: 1, id: Uid::from_u128(9) };
+        let (actor, request) = ("root".to_owned(), String::new());
+        let entry = Entry { index, epoch, time: WallTime(index), actor, request, action, ruling: None };
+        let bytes = encode(&entry);
+        VerifiedEntry { hash: before.link(&bytes), bytes, entry: Ok(entry) }
+    }
+
+    #[tokio::test]
+    async fn an_entry_without_a_ruling_is_stored_together_with_its_refusal() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (store, recovered) = crate::persist::open(directory.path()).expect("a new store");
+        let (store, state, node) = (Arc::new(store), State::default(), Uid::from_u128(2));
+        let node_name: Name = "n1".parse().expect("valid");
+        let announcer = Announcer::new(&state, node, &node_name);
+        let snapshots = Snapshots::new(0, 100, Arc::default());
+        let (service, database) = Service::new(state, Uid::from_u128(3), snapshots, announcer);
+        let mut replica = Replica::new(Arc::clone(&store), database, watch::Sender::new(0), recovered.last);
+        let genesis = without_ruling(1, Hash::ZERO, Action::Genesis { cluster: Uid::from_u128(1), node, node_name });
+        let delete = without_ruling(2, genesis.hash, Action::Delete { kind: Kind::System, uid: Uid::from_u128(4) });
+        let entries = [genesis, delete];
+        tokio::select! {
+            () = service.run(CancellationToken::new()) => panic!("the database has ended"),
+            result = replica.store(&entries) => result.expect("stored"),
+        }
+        let rows = store.read(1, 2).await.expect("read").rows;
+        assert_eq!(rows.iter().map(|row| row.refused.is_some()).collect::<Vec<_>>(), [false, true]);
+    }
 }
