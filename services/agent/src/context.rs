@@ -82,6 +82,12 @@ impl AcceptReply {
     pub(crate) fn of(conversation: &Conversation) -> Self {
         serde_json::from_value(conversation.answer().clone()).unwrap_or_default()
     }
+
+    /// Returns whether the agent that has accepted this connection has format 1, which has `how` in place of
+    /// [`Hop::transport`]. The replies of its hub to a join look like those of format 2.
+    pub(crate) fn is_of_format_1(conversation: &Conversation) -> bool {
+        conversation.answer().pointer("/hops/0/how").is_some()
+    }
 }
 
 /// Returns one step of the route.

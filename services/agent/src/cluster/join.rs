@@ -16,7 +16,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use super::{JoinTerms, check_hash, finish, init::with_port, joining_node, listen, must_be_alone, settle};
-use crate::{config::PORT_DEFAULT, context::Context, dial, limits::HUB_LIMIT, local_call::LocalCall, node::Node};
+use crate::{
+    config::PORT_DEFAULT,
+    context::{AcceptReply, Context},
+    dial,
+    limits::HUB_LIMIT,
+    local_call::LocalCall,
+    node::Node,
+};
 
 /// A join token: `acpt.<fingerprint of the authority>.<secret>`.
 pub(super) struct Token {
@@ -207,7 +214,8 @@ pub(super) fn own_address(
     }
 }
 
-/// Opens a new node's connection to the hub.
+/// Opens a new node's connection to the hub. Refuses a member of format 1, because today's rules would give its log another
+/// result than its cluster has acknowledged.
 pub(super) async fn converse(
     node: &Node,
     stream: TlsStream<TcpStream>,
@@ -217,6 +225,12 @@ pub(super) async fn converse(
     let link = Link::over(stream, tasks).await.map_err(|error| error.failure(&at(member)))?;
     let opening = Context { id: dial::word(Class::Join).to_owned(), ..Context::default() }.opening("hub", None);
     let conversation = link.open(&opening, HUB_LIMIT).await.map_err(|error| error.failure(&at(member)))?;
+    if AcceptReply::is_of_format_1(&conversation) {
+        return Err(Failure::precondition(format!(
+            "cannot join through {member}: that node runs a version of ACP with format 1; upgrade ACP on all nodes of \
+             its cluster first"
+        )));
+    }
     LocalCall::over(conversation, &format!("the hub through {member}"), tasks)
 }
 

@@ -1,14 +1,21 @@
 //! Tests of join requests without a token, of rejoining, and of the calls to the cluster service.
 
-use std::time::Duration;
+use std::{future::ready, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
 use acp_dev_wait::{seen, wait_for_async};
+use acp_io_daemon::{Tasks, new_uid};
+use acp_io_node_link::{Conversation, ConversationHeader, Gate, Handler, serve};
+use acp_io_pki::{NodeCredentials, NodeKey, Trust, Validity};
 use acp_io_rpc::Replies;
 use acp_wire_api::{
     agent::{self as api, LeaveClusterRequest, RequestJoin, RequestJoinReply, RequestJoinRequest},
     hub::JoinOutcome,
 };
+use rustls::pki_types::UnixTime;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 
 use crate::world::{Host, LIMIT, cluster};
 
@@ -91,6 +98,55 @@ async fn missing_and_wrong_peers_are_reported() {
     n1.hub.decide(Some(JoinOutcome::Admitted));
     let member = next(&mut asking(&n1, &n1, None, LIMIT).await).await.expect_err("a member already");
     assert_eq!(member.code, Code::FailedPrecondition, "{member}");
+}
+
+/// Stand-in for an agent of format 1, which accepts connections and ends them.
+struct OldAgent;
+
+impl OldAgent {
+    /// Listens at the address of `host`, as a member of the cluster of `controller`.
+    async fn start(host: &Host, controller: &Host) {
+        let (authority, key) = (controller.hub.authority(), NodeKey::generate().expect("a key"));
+        let validity = Validity::of_node(UnixTime::now());
+        let certificate = authority.sign(&key.request().expect("made"), new_uid(), validity).expect("signed");
+        let credentials = NodeCredentials::new(&key, certificate, authority.certificate()).expect("its own key");
+        let trust = Trust::new(controller.hub.directory().cluster.uid, authority.certificate().clone());
+        let gate = Gate::new(&trust.expect("an authority"), &credentials).expect("configured");
+        let listener = TcpListener::bind((host.ip, 9932)).await.expect("bound");
+        let tasks = Tasks::default();
+        tasks.clone().spawn("listener", async move {
+            while let Ok((tcp, from)) = listener.accept().await {
+                let stream = gate.admit(tcp, from.ip()).await.expect("a handshake").stream;
+                let link = serve(stream, Arc::new(Self), tasks.clone(), CancellationToken::new());
+                tasks.spawn("link", async move { drop(link.await) });
+            }
+        });
+    }
+}
+
+impl Handler for OldAgent {
+    type Target = ();
+
+    fn open(&self, _opening: ConversationHeader) -> impl Future<Output = Result<((), Value), Failure>> + Send {
+        ready(Ok(((), json!({"hops": [{"node": "n2", "service": "hub", "how": "socket", "took_us": 1}]}))))
+    }
+
+    fn run(&self, (): (), _conversation: Conversation) -> impl Future<Output = ()> + Send {
+        ready(())
+    }
+}
+
+#[tokio::test]
+async fn a_node_does_not_join_through_a_member_of_format_1() {
+    let (n1, _others) = cluster(&[]).await;
+    let (old, host) = (Host::new("n2"), Host::started("n3").await);
+    OldAgent::start(&old, &n1).await;
+    let with_token = host.join(&old, &n1.hub.token()).await.expect_err("format 1");
+    let without_token = next(&mut asking(&host, &old, None, LIMIT).await).await.expect_err("format 1");
+    for failure in [with_token, without_token] {
+        assert!(failure.code == Code::FailedPrecondition && failure.message.contains("format 1"), "{failure}");
+    }
+    assert!(host.status().await.cluster.is_none());
 }
 
 #[tokio::test]
