@@ -31,7 +31,10 @@ pub(crate) fn router(service: &Service) -> Router {
     let mut router = Router::new();
     acp_io_jobs::queries(&mut router, service.jobs.clone());
     procedure::<LaunchSystem, _>(&mut router, service, launch::prepare);
-    procedure::<UpdateSystem, _>(&mut router, service, update::prepare);
+    router.with(service).planned::<UpdateSystem, _>(|service, call| {
+        let client = service.uploads.context.client.clone();
+        prepare_job(service, call, move |acp, request| update::prepare(acp, client, request))
+    });
     procedure::<CloneSystem, _>(&mut router, service, copy::prepare_clone);
     procedure::<PublishSystem, _>(&mut router, service, copy::prepare_publish);
     procedure::<RebuildSystem, _>(&mut router, service, rebuild::prepare);
@@ -100,12 +103,15 @@ fn stacks(router: &mut Router, service: &Service) {
     procedure::<StopStack, _>(router, service, stack::prepare_stop);
     procedure::<RestartStack, _>(router, service, stack::prepare_restart);
     procedure::<DownStack, _>(router, service, stack::down::prepare);
-    procedure::<UpdateStack, _>(router, service, stack::update::prepare);
     procedure::<SnapshotStack, _>(router, service, stack::snapshot::prepare);
     procedure::<RevertStack, _>(router, service, stack::snapshot::prepare_revert);
     procedure::<BackUpStack, _>(router, service, stack::backup::prepare_backup);
     procedure::<RestoreStack, _>(router, service, stack::backup::prepare_restore);
     let mut routes = router.with(service);
+    routes.planned::<UpdateStack, _>(|service, call| {
+        let client = service.uploads.context.client.clone();
+        prepare_job(service, call, move |acp, request| stack::update::prepare(acp, client, request))
+    });
     routes.planned::<UpStack, _>(|service, mut call| {
         call.request
             .source

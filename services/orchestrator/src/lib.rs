@@ -11,6 +11,7 @@ mod service;
 mod steps;
 mod templates;
 mod uploads;
+mod versions;
 
 use acp_base::Failure;
 use acp_io_daemon::{Context, Daemon, Fatal};

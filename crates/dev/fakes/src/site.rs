@@ -48,6 +48,8 @@ pub struct Site {
     log: Vec<Arc<Entry>>,
     clock_ms: u64,
     offline: BTreeSet<Name>,
+    /// Until an upgrade is finished: the nodes that still run format 2.
+    old_nodes: Option<BTreeSet<Name>>,
     delegations: BTreeSet<Uid>,
     jobs: Vec<jobs::ServiceJob>,
     guests: BTreeMap<Uid, hypervisor::Guest>,
@@ -102,7 +104,7 @@ impl Site {
 
     fn perform(&mut self, call: &Call) -> Result<Reply, Failure> {
         match call.interface() {
-            "acp.agent" | "acp.hub" => self.answer_membership(call).map(Reply::from),
+            "acp.agent" | "acp.daemon" | "acp.hub" => self.answer_membership(call).map(Reply::from),
             "acp.backup" => self.answer_backup(call).map(Reply::from),
             "acp.cluster" => self.answer_cluster(call).map(Reply::from),
             "acp.framework" | "acp.vmm" => self.answer_unit(call),

@@ -8,6 +8,7 @@ use acp_base::{Failure, Name, Uid};
 use acp_client::Connection;
 use acp_core_storage::{Reference, image_pool};
 use acp_core_system::{revert::describe_kept_state, update::Target};
+use acp_io_rpc::Client;
 use acp_wire_api::{cluster, orchestrator::UpdateSystemRequest, plan::Plan};
 use acp_wire_model::{Kind, notes::NOTES, share::mounts_disk_of, stack::STACK_TAG};
 
@@ -20,7 +21,11 @@ use crate::{
     steps::Step,
 };
 
-pub(crate) async fn prepare(acp: Connection, request: UpdateSystemRequest) -> Result<Procedure, Failure> {
+pub(crate) async fn prepare(
+    acp: Connection,
+    client: Client,
+    request: UpdateSystemRequest,
+) -> Result<Procedure, Failure> {
     let systems = [System::read(&acp, &request.name).await?];
     let [system @ System { name, spec, .. }] = &systems;
     check_container(system)?;
@@ -30,6 +35,7 @@ pub(crate) async fn prepare(acp: Connection, request: UpdateSystemRequest) -> Re
         )));
     }
     let (target, snapshot) = (Target::System(name.clone()), snapshots::new_snapshot(&systems, request.rollback).await?);
+    trial::check_nodes(&client, &target).await?;
     let (mut update, mut plan, mut fetch) = (Update::new(system, &snapshot, 1)?, Plan::default(), None);
     (update.was_on, update.timeout_ms) = (system.is_on(), request.timeout_ms);
     match (request.rollback, request.image) {

@@ -25,6 +25,7 @@ macro_rules! scenarios {
 mod cluster;
 mod imports;
 mod recoveries;
+mod rolling_upgrade;
 mod stacks;
 mod systems;
 mod updates;

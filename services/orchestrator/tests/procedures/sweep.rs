@@ -5,9 +5,11 @@ use std::{
     sync::Arc,
 };
 
+use acp_base::Failure;
 use acp_dev_fakes::site::Facts;
 use acp_wire_api::{Method as _, hypervisor::StartSystem, storage::DeleteSnapshot};
 use acp_wire_model::job::JobState;
+use tokio::runtime::Runtime;
 
 use crate::{
     injection::{CallFault, Fault, RecordedStep, Run},
@@ -20,13 +22,31 @@ use crate::{
 /// Stack of the main thread, on which the daemon runs. Without optimisation, that of a test is too small for its futures.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Runs a scenario with each fault, and panics with all problems.
-pub(crate) fn check(scenario: Scenario) {
+fn with_runtime<T: Send + 'static>(run: impl FnOnce(&Runtime) -> T + Send + 'static) -> T {
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
-        runtime.expect("a runtime").block_on(Box::pin(sweep(&scenario)))
+        run(&runtime.expect("a runtime"))
     });
-    let (runs, problems) = thread.expect("a thread").join().expect("the sweep ends");
+    thread.expect("a thread").join().expect("the run ends")
+}
+
+/// Runs a scenario without faults. Returns the sentences of its plan and its outcome, or the refusal of its plan.
+pub(crate) fn run_once(scenario: Scenario) -> Result<(Vec<String>, Arc<Outcome>), Failure> {
+    with_runtime(move |runtime| runtime.block_on(Box::pin(plan_and_run(&scenario))))
+}
+
+async fn plan_and_run(scenario: &Scenario) -> Result<(Vec<String>, Arc<Outcome>), Failure> {
+    let rig = Rig::new();
+    let before = prepare(&rig, &scenario.given).await;
+    let plan = rig.plan(&before, &scenario.request).await?;
+    let begun = rig.begin(&before, &scenario.request).await.expect("the request is accepted");
+    let (outcome, _steps) = rig.resume(&begun.expect("the request has something to do"), Run::default()).await;
+    Ok((plan, outcome))
+}
+
+/// Runs a scenario with each fault, and panics with all problems.
+pub(crate) fn check(scenario: Scenario) {
+    let (runs, problems) = with_runtime(move |runtime| runtime.block_on(Box::pin(sweep(&scenario))));
     println!("{runs} runs with a fault");
     let lines = problems.iter().map(|(problem, cases)| format!("{problem}\n    {}", cases.join("\n    ")));
     assert!(problems.is_empty(), "\n{}", Vec::from_iter(lines).join("\n"));

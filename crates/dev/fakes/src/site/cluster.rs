@@ -16,7 +16,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind,
     deletion::DeletionChange,
-    entry::{Action, Entry, FEATURE_LEVEL},
+    entry::{Action, Entry},
     share::ShareSpec,
     system::SystemSpec,
 };
@@ -31,7 +31,7 @@ impl Site {
             GetStatus::NAME => Ok(json!({
                 "cluster": Self::CLUSTER, "node_uid": self.find(Kind::Node, &call.node)?.uid, "node": call.node,
                 "epoch": "1-a", "index": index, "hash": "", "objects": 0, "slots": 0, "watches": 0, "store_bytes": 0,
-                "stalled": "", "source": "", "degraded": "", "feature_level": FEATURE_LEVEL, "anchor": 0,
+                "stalled": "", "source": "", "degraded": "", "feature_level": self.feature_level(), "anchor": 0,
             })),
             Get::NAME => {
                 let request = call.request::<Get>()?;

@@ -149,6 +149,11 @@ impl Site {
         self.replicas.insert(system.uid, disks.collect());
     }
 
+    /// Makes the cluster report the feature level of format 2, which these nodes still run.
+    pub fn begin_upgrade(&mut self, old_nodes: &[&str]) {
+        self.old_nodes = Some(old_nodes.iter().copied().map(name).collect());
+    }
+
     /// Takes a node offline. Its last reports stay.
     pub fn lose_node(&mut self, node: &str) {
         self.offline.insert(name(node));

@@ -27,6 +27,7 @@ use crate::{
     procedures::{Procedure, build, launch::Fetch},
     steps::Step,
     uploads::Uploads,
+    versions::find_outdated_node,
 };
 
 /// Time for the nodes to apply an object.
@@ -305,12 +306,14 @@ pub(crate) async fn prepare(
     let check =
         CheckStackRequest { name: (!is_default_name || has_project).then(|| name.clone()), source: source.clone() };
     let mut checked = examine(&acp, &uploads, &check).await?;
-    let too_large = if is_on_node && !source.keep {
-        project_files::store(&mut checked.translation.stack, source, SPEC_BYTES_MAX)
-    } else {
+    let warnings = if !is_on_node || source.keep {
         Vec::new()
+    } else if let Some(reason) = find_outdated_node(&uploads.context.client).await? {
+        vec![format!("the stack keeps no copy of its files for a recovery until you repeat this, because {reason}")]
+    } else {
+        let too_large = project_files::store(&mut checked.translation.stack, source, SPEC_BYTES_MAX);
+        too_large.iter().map(|path| format!("{path} is too large for the stack to keep a copy")).collect()
     };
-    let warnings = too_large.iter().map(|path| format!("{path} is too large for the stack to keep a copy")).collect();
     check_version(
         &request,
         optional(acp.objects().get_consistent(Kind::Stack, name.as_str()).await)?.map(|old| old.version),

@@ -7,6 +7,7 @@ use acp_client::Connection;
 use acp_core_storage::{Reference, image_pool};
 use acp_core_system::update::Target;
 use acp_io_jobs::steps::Flow;
+use acp_io_rpc::Client;
 use acp_wire_api::{orchestrator::stack::UpdateStackRequest, plan::Plan};
 use acp_wire_model::Kind;
 use serde::{Deserialize, Serialize};
@@ -59,10 +60,15 @@ async fn fetch_images(
     Ok((updates, steps, plan))
 }
 
-pub(crate) async fn prepare(acp: Connection, request: UpdateStackRequest) -> Result<Procedure, Failure> {
+pub(crate) async fn prepare(
+    acp: Connection,
+    client: Client,
+    request: UpdateStackRequest,
+) -> Result<Procedure, Failure> {
     let UpdateStackRequest { name, rollback, timeout_ms } = request;
     let (stack, target, mut systems) =
         (Stack::with_members(&acp, &name).await?, Target::Stack(name.clone()), Vec::new());
+    trial::check_nodes(&client, &target).await?;
     for member in &stack.members {
         let system = System::read(&acp, &member.uid).await?;
         check_reverts(&system).await?;

@@ -7,13 +7,17 @@ use acp_base::{Failure, Uid};
 use acp_client::Connection;
 use acp_core_system::update::{Candidate, FAILED_UPDATE, Target, lasting_effects, reasons_to_keep, split_obsolete};
 use acp_io_daemon::wall_now;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::{self, UpdateRequest};
 use acp_wire_model::{Kind, runtime};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Update;
-use crate::calls::{StepCalls, System, optional};
+use crate::{
+    calls::{StepCalls, System, optional},
+    versions::find_outdated_node,
+};
 
 /// Mark of a job whose steps are not undone.
 pub(crate) const KEPT: &str = "is_kept";
@@ -151,6 +155,14 @@ impl Trial {
                 target.command("start")
             )
         }))
+    }
+}
+
+/// Refuses a trial while a node may not know trials. `client` has the rights of the daemon.
+pub(crate) async fn check_nodes(client: &Client, target: &Target) -> Result<(), Failure> {
+    match find_outdated_node(client).await? {
+        Some(reason) => Err(Failure::precondition(format!("cannot update {target}: {reason}"))),
+        None => Ok(()),
     }
 }
 

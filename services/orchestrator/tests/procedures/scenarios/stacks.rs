@@ -67,11 +67,11 @@ fn up_request() -> Value {
     json!({ "name": "shop", "source": { "directory": "/srv/shop" } })
 }
 
-fn shop() -> Value {
+pub(super) fn shop() -> Value {
     json!({ "name": "shop" })
 }
 
-fn running() -> Given {
+pub(super) fn running() -> Given {
     with_project().after::<UpStack>(up_request()).then(|site| {
         site.write_disks("shop-db", "rows");
         site.write_disks("shop-web", "pages");
