@@ -60,7 +60,11 @@ impl StepCalls<'_> {
         {
             return Err(failure);
         }
-        self.act::<StopSystem>(&system, system.name.clone().into()).await
+        match self.act::<StopSystem>(&system, system.name.clone().into()).await {
+            // A node of format 2 lets no job call this.
+            Err(refusal) if refusal.code == Code::PermissionDenied => Err(failure),
+            other => other,
+        }
     }
 
     /// Starts a system. Afterwards the status of a container is that of this run.

@@ -92,6 +92,9 @@ impl Site {
             ShutdownSystem::NAME if self.guests[&system.uid].state == SystemState::Starting => {
                 return Err(Failure::precondition(format!("system {} has not begun to run", system.name)));
             }
+            StopSystem::NAME if call.rights != Rights::Own && self.is_old(&call.node) => {
+                return Err(Failure::new(Code::PermissionDenied, format!("a job may not call {}", call.method)));
+            }
             ShutdownSystem::NAME | StopSystem::NAME => {
                 if self.guests[&system.uid].running.is_some() {
                     self.note_request(&system, call, PowerIntent::Off);

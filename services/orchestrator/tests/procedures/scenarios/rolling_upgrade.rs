@@ -2,7 +2,7 @@
 
 use acp_base::Code;
 use acp_dev_fakes::site::Site;
-use acp_wire_api::orchestrator::{UpStack, UpdateStack, UpdateSystem};
+use acp_wire_api::orchestrator::{StopStack, UpStack, UpdateStack, UpdateSystem};
 use acp_wire_model::{Kind, job::JobState};
 use serde_json::json;
 
@@ -84,4 +84,15 @@ fn a_stack_keeps_its_files_only_once_all_nodes_are_upgraded() {
     };
     assert_eq!(warns_and_keeps(with_old_node), (true, false));
     assert_eq!(warns_and_keeps(with_upgraded_node), (false, true));
+}
+
+#[test]
+fn a_waiting_start_on_an_old_node_is_the_reason_of_a_failed_stop() {
+    let given = running().then(|site| {
+        site.begin_upgrade(&["n1"]);
+        site.begin_start("shop-web");
+    });
+    let (_plan, outcome) = run_once(given.run::<StopStack>(shop())).expect("the request is accepted");
+    let error = outcome.job.error.as_ref().expect("the job fails");
+    assert!(error.message.contains("has not begun to run"), "{}", error.message);
 }
