@@ -25,6 +25,7 @@ mod instant;
 mod maintenance;
 mod monitor;
 mod new_system;
+mod outdated;
 mod parents;
 mod plan;
 mod references;

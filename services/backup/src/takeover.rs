@@ -108,17 +108,40 @@ pub(crate) async fn fetch(
 ) -> Result<(), Failure> {
     let (name, disks) = check(api, system, backup).await?;
     crate::takeover_records::record(api, repository, system).await?;
-    // The layers name the image, and the takeover gives it to the container.
-    let image = match BackedUpImage::find(api, repository, backup).await?.filter(BackedUpImage::is_available) {
-        Some(image) => Some(image.provide(api, repository).await?),
-        None => None,
-    };
+    let image = provide_image(api, job, repository, system, backup).await?;
     let backup = &with_own_restore_point(backup);
     let restore_point = backup.state.restore_point;
     fetch_all(api, job, repository, &disks, (system, &name, image), (backup, false), &[]).await?;
     let (snapshot, until_ms) = (fetched_snapshot(&backup.id)?, Some(wall_now().0 + SNAPSHOT_MS));
     let request = NameSnapshotRequest { system, restore_point, snapshot, until_ms };
     api.service("storage").call::<NameSnapshot>(request).await.map(drop)
+}
+
+/// Provides the image that a container had at its backup. Returns the id for the labels of the layers, by which the takeover
+/// gives the image to the container.
+async fn provide_image(
+    api: &Api,
+    job: &JobHandle,
+    repository: &Repository,
+    system: Uid,
+    backup: &StoredBackup,
+) -> Result<Option<Uid>, Failure> {
+    let Some(image) = BackedUpImage::find(api, repository, backup).await?.filter(BackedUpImage::is_available) else {
+        return Ok(None);
+    };
+    let uid = image.provide(api, repository).await?;
+    // Any controller may perform the takeover, and one of format 2 cannot read a label with an image.
+    let Some(controller) = crate::outdated::controller(api).await else { return Ok(Some(uid)) };
+    let (name, spec) = declared(api, system).await?;
+    if spec.image() != Some(&image.name) {
+        let note = format!(
+            "container {name} keeps its present image, because controller {controller} runs an earlier version of ACP; at the \
+             backup it had {}",
+            image.name
+        );
+        job.set_result(serde_json::json!({ "note": note }));
+    }
+    Ok(None)
 }
 
 /// Returns a backup as it is fetched. A replica on this node may contain the restore point of the backup itself.

@@ -1,5 +1,6 @@
 //! Fake storage, hypervisor and worker. The layers and backups exist only as entries in lists.
 
+pub(crate) mod members;
 pub(crate) mod restores;
 
 use std::{fs, os::unix::net::UnixStream, path::Path, sync::Arc};
@@ -203,6 +204,7 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         worker::Prune::NAME,
         worker::Forget::NAME,
         worker::RestoreTree::NAME,
+        worker::RecordTakeover::NAME,
     ];
     let mut context = Context::for_test(
         "backup-worker",
@@ -213,6 +215,7 @@ fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
     fs::create_dir_all(run.join("backup-worker")).expect("a directory for sockets");
     let mut router = Router::new();
     restores::play_worker(&mut router, state);
+    router.once::<worker::RecordTakeover, _, _>(|_call| std::future::ready(Ok(Empty {})));
     router.once::<worker::Open, _, _>(|_call| {
         std::future::ready(Ok(OpenReply { id: "1".to_owned(), free_bytes: Some(ByteSize(7)), ..OpenReply::default() }))
     });

@@ -14,6 +14,8 @@ use serde_json::json;
 use super::{BACKUP, skipped};
 use crate::{
     args::{BackupName, Wait},
+    commands::procedure,
+    error,
     session::Session,
     wait,
 };
@@ -37,7 +39,10 @@ pub(super) async fn run(
     let acp = session.patient();
     let request = FetchBackupRequest { repository: repository.clone(), system: system.clone(), backup: backup.clone() };
     if let Some(job) = acp.call::<FetchBackup>(BACKUP, request).await?.job {
-        wait::follow_there(session, &acp, BACKUP, job).await?;
+        let ended = wait::follow_there(session, &acp, BACKUP, job).await?;
+        if let Some(note) = procedure::output(&ended, "note").as_str() {
+            error::say(&format!("note: {note}"));
+        }
     }
     let request = TakeOverSystemRequest { name: system.clone(), target: target.clone(), backup: Some(backup.clone()) };
     acp.on(None).service("cluster")?.of_controller().call::<TakeOverSystem>(request).await?;

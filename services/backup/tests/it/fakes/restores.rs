@@ -38,6 +38,8 @@ pub(crate) struct Restores {
     pub(crate) lost: Vec<&'static str>,
     /// The volume whose layers cannot be written.
     pub(crate) unwritable: &'static str,
+    /// Labels of all layers that were written.
+    pub(crate) written: Vec<acp_wire_model::snapshot::Label>,
     /// The restore point that has become a snapshot last.
     pub(super) named: Option<Uid>,
     /// The layers to which the system was reverted.
@@ -104,6 +106,7 @@ pub(super) fn play_storage(router: &mut Router, state: &Arc<Mutex<State>>) {
             return ready(Err(Failure::precondition("the disk has failed")));
         }
         let (pool, volume) = (request.pool.as_str().parse().expect("an id"), request.volume);
+        state.restores.written.push(request.label.clone());
         state.layers.push(FrozenLayer {
             depth: None,
             pool,
