@@ -6,6 +6,7 @@ mod heartbeat;
 mod history;
 mod minority;
 mod notifications;
+mod outdated;
 mod polling;
 mod primary_task;
 mod samples;

@@ -1,7 +1,7 @@
 //! Polls data that no watch delivers: the online state of the nodes, and measurements.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -100,6 +100,7 @@ pub(crate) async fn measurements(
     let mut counters = Counters::default();
     let (mut homeless, mut asked) = (BTreeMap::new(), None::<Instant>);
     let (mut forecasts, mut misfits) = (BTreeMap::new(), Vec::new());
+    let mut outdated = BTreeSet::new();
     while reconciler.due().await {
         let is_due = asked.is_none_or(|asked| asked.elapsed() >= HOMELESS_PERIOD);
         if is_due {
@@ -116,6 +117,7 @@ pub(crate) async fn measurements(
                 measured.take_homeless(homeless.clone());
                 measured.take_misfits(&misfits);
                 if is_due {
+                    crate::outdated::update(client, &measured.version_dependent_nodes(), &mut outdated).await;
                     forecasts.clear();
                     for place @ (pool, node) in measured.pools() {
                         let days = history.full_in_days(counters.pool_key(*pool, node)).await;
@@ -123,6 +125,7 @@ pub(crate) async fn measurements(
                     }
                 }
                 measured.take_forecasts(forecasts.clone());
+                measured.take_outdated(outdated.clone());
                 told.send_replace(Arc::new(measured));
                 history.write(samples).await;
                 Ok(())

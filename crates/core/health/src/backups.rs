@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use acp_base::Uid;
+use acp_base::{Name, Uid};
 use acp_wire_model::{
     Kind, Object,
     image::is_downloadable,
@@ -31,6 +31,8 @@ pub(crate) struct Backups {
     pub(crate) repositories: BTreeMap<Uid, Repository>,
     /// All systems, shares, images and detached volumes.
     pub(crate) data: BTreeMap<Uid, Data>,
+    /// Nodes of format 2. They skip every stopped system, and back up no detached volumes.
+    pub(crate) outdated: BTreeSet<Name>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -59,6 +61,10 @@ pub(crate) struct Data {
     pub(crate) needs: Vec<(Kind, String)>,
     /// Time since which the data has not changed; absent: it can change now.
     pub(crate) unchanged_ms: Option<u64>,
+    /// Time since which a system has been stopped, if it is.
+    pub(crate) stopped_ms: Option<u64>,
+    /// The node that reports it.
+    pub(crate) node: Option<Name>,
 }
 
 impl Data {
@@ -87,6 +93,10 @@ impl Data {
                     .is_ok_and(|spec| spec.is_container() && !spec.container.read_only && !spec.has_own_disk()),
             needs: images.chain(shares).collect(),
             unchanged_ms: status.and_then(|status| status["unchanged_since_ms"].as_u64()),
+            stopped_ms: status
+                .filter(|status| status["state"] == "stopped")
+                .and_then(|status| status["since_ms"].as_u64()),
+            node: object.status().and_then(|slot| slot.node()?.parse().ok()),
         }
     }
 

@@ -82,6 +82,16 @@ impl Backups {
             .collect()
     }
 
+    /// Returns the problem of a detached volume whose node cannot back it up.
+    fn outdated_volume(&self, data: &Data) -> Option<(Problem, String)> {
+        let node = data.node.as_ref().filter(|node| data.kind == Kind::Volume && self.outdated.contains(*node))?;
+        let text = format!(
+            "it is in no backup, because node {node} runs an earlier version of ACP, which backs up no detached volumes: \
+             upgrade {node}"
+        );
+        Some((Problem::Unprotected, text))
+    }
+
     /// Lists all data, once for each repository that should have it.
     pub(crate) fn entries(&self, now: WallTime) -> Vec<Entry<'_>> {
         let mut schedules: Vec<_> =
@@ -118,6 +128,10 @@ impl Backups {
                 };
                 // The first backup is expected from the time at which both exist.
                 let found = entry.judge(now, schedule, since_ms.max(created_ms(*id)), unchanged_ms);
+                let found = match found {
+                    Some((Problem::Late(Some(_)), _)) => data.and_then(|data| self.outdated_volume(data)).or(found),
+                    _ => found,
+                };
                 let found = found.or_else(|| data.filter(|data| data.has_loose_files).map(loose_files));
                 entries.push(found.map_or_else(
                     || entry.clone(),

@@ -1,6 +1,9 @@
 //! Measurements that the rules use.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use acp_base::{BootInstant, ByteSize, Name, Uid, WallTime};
 use acp_wire_api::{
@@ -176,6 +179,26 @@ impl Measurements {
         if let Some(schedule) = self.backups.schedules.get_mut(&schedule) {
             schedule.systems.extend(systems);
         }
+    }
+
+    /// Lists the nodes whose versions decide which backups are expected: those with detached volumes, and those with stopped
+    /// systems that do not count as unchanged.
+    pub fn version_dependent_nodes(&self) -> Vec<Name> {
+        let all = self.backups.data.values();
+        let dependent =
+            all.filter(|data| data.kind == Kind::Volume || (data.stopped_ms.is_some() && data.unchanged_ms.is_none()));
+        let nodes: BTreeSet<&Name> = dependent.filter_map(|data| data.node.as_ref()).collect();
+        nodes.into_iter().cloned().collect()
+    }
+
+    /// Sets the nodes that run a version of format 2. Call it after all objects were added.
+    pub fn take_outdated(&mut self, nodes: BTreeSet<Name>) {
+        for data in self.backups.data.values_mut() {
+            if data.node.as_ref().is_some_and(|node| nodes.contains(node)) {
+                data.unchanged_ms = data.unchanged_ms.or(data.stopped_ms);
+            }
+        }
+        self.backups.outdated = nodes;
     }
 
     /// Sets the clock offsets of the other nodes relative to `here`. The median of all clocks counts as correct.

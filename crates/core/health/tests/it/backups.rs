@@ -3,7 +3,7 @@
 use acp_wire_model::Kind;
 use serde_json::{Value, json};
 
-use crate::world::{START, World};
+use crate::world::{self, START, World};
 
 const HOUR: u64 = 3_600;
 
@@ -98,6 +98,14 @@ const STORIES: &[(&str, Scenario, Alarm)] = &[
         "the system is off, and another container writes to its volume",
         |world, _hour| system(world, "web", "container", "stopped", START),
         Some((51, "its newest backup in nas is 2 days old")),
+    ),
+    (
+        "the system has been off since before the last backup, on a node of format 2",
+        |world, _hour| {
+            world.outdated = vec![world::name("n1")];
+            system(world, "web", "vm", "stopped", START);
+        },
+        None,
     ),
     (
         "the last backup has a time in the future",
@@ -240,6 +248,23 @@ fn a_detached_volume_needs_one_backup_since_it_was_detached() {
     assert_eq!(problems(&mut world), [""; 0]);
     spare_volume(&mut world, START + 2);
     assert_eq!(problems(&mut world), ["late"]);
+}
+
+#[test]
+fn a_detached_volume_on_a_node_of_format_2_is_omitted_and_not_late() {
+    let mut world = World::new(1);
+    world.outdated = vec![world::name("n1")];
+    repository(&mut world, true);
+    schedule(&mut world, "*");
+    system(&mut world, "proxy", "vm", "running", START);
+    spare_volume(&mut world, START);
+    world.second += 72 * HOUR;
+    world.after(1);
+    world.second += HOUR;
+    let groups = world.after(1).groups;
+    let volumes: Vec<_> = groups.iter().filter(|line| line.kind == Kind::Volume).collect();
+    assert_eq!(Vec::from_iter(volumes.iter().map(|line| line.rule.as_str())), ["omitted"]);
+    assert!(volumes[0].problems[0].text().contains("upgrade n1"));
 }
 
 #[test]

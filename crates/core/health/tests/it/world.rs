@@ -26,6 +26,8 @@ pub(crate) struct World {
     pub(crate) forecasts: BTreeMap<(Uid, Name), u32>,
     pub(crate) floating: Vec<acp_wire_api::cluster::FloatingSystem>,
     pub(crate) roles: Vec<Role>,
+    /// Nodes of format 2.
+    pub(crate) outdated: Vec<Name>,
     /// Packets per second with a foreign source address.
     pub(crate) refused: f64,
     /// Second from which the database does not answer.
@@ -70,6 +72,7 @@ impl World {
             floating: Vec::new(),
             forecasts: BTreeMap::new(),
             roles: Vec::new(),
+            outdated: Vec::new(),
             refused: 0.0,
             unanswered: None,
             declared: Vec::new(),
@@ -128,6 +131,8 @@ impl World {
             measured.take_forecasts(self.forecasts.clone());
             measured.take_floating(self.floating.clone());
             measured.take_roles(self.roles.clone());
+            let asked = measured.version_dependent_nodes();
+            measured.take_outdated(asked.into_iter().filter(|node| self.outdated.contains(node)).collect());
             for (name, rule, uid) in &self.declared {
                 measured.take_declared(name, rule, [*uid]);
             }
