@@ -6,9 +6,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid, listed};
 use acp_core_cdb::{State, View};
-use acp_io_rpc::Client;
-use acp_wire_api::hub::{Proposal, Propose, ProposeRequest};
-use acp_wire_model::{Kind, entry::Action};
+use acp_io_rpc::{Client, ServiceClient};
+use acp_wire_api::{
+    Empty,
+    daemon::GetHealth,
+    hub::{Proposal, Propose, ProposeRequest},
+};
+use acp_wire_model::{Kind, entry::Action, format::Format};
 
 use super::candidate::Candidate;
 use crate::proposer::settled;
@@ -117,10 +121,37 @@ pub(super) async fn declare(
     }
     let refused = there.refused(node, missing.iter().chain(&states));
     arrival.check(refused.into_iter().map(|(action, refusal)| (action, refusal.message)))?;
+    if Format::of_level(there.feature_level()) < Format::Three && !there.is_controller(node) {
+        check_stacks(candidate.service(client), &missing).await?;
+    }
     declared.taken += propose(candidate, client, arrival, &missing).await?;
     states.retain(|action| matches!(action, Action::Update { uid, .. } if candidate.state().get(*uid).is_some()));
     propose(candidate, client, arrival, &states).await?;
     Ok(declared)
+}
+
+/// Fails if the actions create stacks and the hub has format 2, which accepts stacks only from controllers.
+async fn check_stacks(hub: ServiceClient, actions: &[Action]) -> Result<(), Failure> {
+    let mut stacks = Vec::new();
+    for action in actions {
+        if let Action::Create { kind: Kind::Stack, name, .. } = action {
+            stacks.push(format!("stack {name}"));
+        }
+    }
+    if stacks.is_empty() {
+        return Ok(());
+    }
+    let health = hub.call::<GetHealth>(Empty {}).await?;
+    if Format::of_level(health.feature_level) >= Format::Three {
+        return Ok(());
+    }
+    let text = format!(
+        "controller {} runs an earlier version of ACP, which does not accept {} from this node; upgrade the controllers",
+        health.node,
+        listed(&stacks, NAMED_MAX)
+    );
+    // The agent ends the membership only after this code.
+    Err(Failure::new(Code::AlreadyExists, text))
 }
 
 /// Proposes actions, and follows the log to the last one. Returns the number of those that were accepted.
@@ -165,4 +196,43 @@ fn batches(actor: &str, actions: &[Action]) -> Result<Vec<Vec<Proposal>>, Failur
         }
     }
     Ok(batches)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tokio::{
+        io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+        net::UnixListener,
+    };
+
+    use super::*;
+
+    /// Checks a stack against a hub that reports this feature level.
+    async fn check_with_level(level: u32) -> Result<(), Failure> {
+        let run = tempfile::tempdir().expect("a directory");
+        let listener = UnixListener::bind(run.path().join("hub.sock")).expect("a free socket");
+        let answer = async {
+            let mut stream = BufReader::new(listener.accept().await.expect("a connection").0);
+            stream.read_until(0, &mut Vec::new()).await.expect("a call");
+            let reply = json!({"parameters": {
+                "service": "hub", "version": "", "node": "n1", "pid": 1, "uptime_ms": 1, "ready": true, "reason": "",
+                "connections": 1, "calls": 1, "feature_level": level,
+            }});
+            stream.write_all(format!("{reply}\0").as_bytes()).await.expect("sent");
+            stream
+        };
+        let name = "shop".parse().expect("a name");
+        let actions = [Action::Create { kind: Kind::Stack, name, uid: Uid::from_u128(1), spec: json!({}) }];
+        let (checked, _stream) = tokio::join!(check_stacks(Client::new(run.path()).own("hub"), &actions), answer);
+        checked
+    }
+
+    #[tokio::test]
+    async fn a_stack_is_not_offered_to_a_hub_of_format_2() {
+        check_with_level(3).await.expect("this version accepts it");
+        let refusal = check_with_level(1).await.expect_err("it would be denied");
+        assert_eq!(refusal.code, Code::AlreadyExists);
+        assert!(refusal.message.ends_with("stack shop from this node; upgrade the controllers"), "{refusal}");
+    }
 }
