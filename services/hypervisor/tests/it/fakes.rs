@@ -88,6 +88,10 @@ pub(crate) struct State {
     pub(crate) received_additions: Vec<String>,
     /// Whether the other node has lost everything that it has received.
     pub(crate) has_lost: bool,
+    /// Feature level that the other node reports on new connections; `None`: that of this version.
+    pub(crate) target_level: Option<u32>,
+    /// Further layers that storage lists.
+    pub(crate) layers: Vec<acp_wire_api::storage::FrozenLayer>,
     failing: BTreeMap<String, Failure>,
     /// Like `failing`, for one call each.
     failing_once: BTreeMap<String, Failure>,
@@ -111,7 +115,7 @@ impl World {
         world.serve("network", directory, network::router(&world));
         world.serve("hub", directory, hub::router(&world));
         world.serve("backup", directory, world.backup());
-        world.serve("agent", directory, hub::agent(directory));
+        world.serve("agent", directory, hub::agent(&world, directory));
         std::fs::create_dir_all(directory.join(target::NODE)).expect("a writable directory");
         world.serve("hypervisor", &directory.join(target::NODE), target::router(&world));
         world

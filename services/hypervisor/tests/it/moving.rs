@@ -1,15 +1,15 @@
 //! Migrations to another node, as its source sees them.
 
-use acp_base::{Failure, Uid};
+use acp_base::{ByteSize, Failure, Uid};
 use acp_wire_api::{
-    hypervisor::{MoveSystem, MoveSystemRequest, StartSystem},
-    storage::{FirmwareContent, FirmwareFile},
+    hypervisor::{CheckMove, MoveSystem, MoveSystemRequest, StartSystem},
+    storage::{FirmwareContent, FirmwareFile, FrozenLayer},
     vmm::MachineState,
 };
-use acp_wire_model::system::SystemState;
+use acp_wire_model::{snapshot::Label, system::SystemState};
 
 use crate::{
-    fakes::{HERE, THERE, target},
+    fakes::{HERE, POOL, THERE, target},
     node::{Node, name, other_spec},
 };
 
@@ -80,6 +80,24 @@ async fn a_cold_migration_includes_the_firmware_settings() {
     node.world.change(|state| state.firmware.clone_from(&firmware));
     node.wait_for_job(leave(&node).await).await.expect("it gets there");
     assert_eq!(node.world.lock().received_firmware, firmware);
+}
+
+#[tokio::test]
+async fn snapshots_that_a_revert_has_left_behind_are_an_obstacle_only_for_a_target_of_format_2() {
+    for (level, has_branch, expected) in [(Some(1), true, 1), (Some(1), false, 0), (None, true, 0)] {
+        let node = Node::start().await;
+        node.world.change(|state| state.target_level = level);
+        node.create().await;
+        let (volume, label) = ("demo-root".parse().expect("a name"), Label::for_test("before-revert"));
+        let depth = (!has_branch).then_some(1);
+        let layer = FrozenLayer { depth, pool: POOL, volume, size_bytes: ByteSize::mib(1), label };
+        node.world.change(|state| state.layers.push(layer));
+        let to = target::NODE.parse().expect("a name");
+        let request = MoveSystemRequest { name: name(), to, reason: None, pause_max_ms: None };
+        let obstacles = node.call::<CheckMove>(request).await.expect("it is checked").obstacles;
+        let remedy = "upgrade there first, or delete them: acpctl snapshot delete demo/before-revert";
+        assert!(obstacles.len() == expected && obstacles.iter().all(|text| text.ends_with(remedy)), "{obstacles:?}");
+    }
 }
 
 #[tokio::test]

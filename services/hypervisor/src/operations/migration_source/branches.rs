@@ -1,6 +1,7 @@
 //! Transfer of the snapshots that a revert has left behind. They are not below the disks, so storage reads them, not QEMU.
 
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::{self, Seek as _},
     os::unix::fs::FileExt as _,
@@ -11,6 +12,8 @@ use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{convergence::silent_work_max, migrate};
 use acp_io_sparse_transfer::{deliver, send_changes};
 use acp_wire_api::{
+    Empty,
+    daemon::GetHealth,
     hypervisor::{TransferSnapshot, TransferSnapshotRequest},
     storage::{
         FrozenLayer, ListLayers, ListLayersRequest, OPEN_LAYER_MAX, OpenLayer, OpenLayerRequest, ReadFirmware,
@@ -18,6 +21,7 @@ use acp_wire_api::{
     },
 };
 use acp_wire_model::{
+    format::Format,
     snapshot::{Consistency, Label},
     system::DiskSpec,
 };
@@ -44,6 +48,26 @@ impl MigrationPlan {
             all.iter().filter(is_its).cloned().collect()
         };
         Ok(self.system.spec.disks.0.iter().map(|(name, disk)| (name, disk, of_disk(disk))).collect())
+    }
+
+    /// Returns an obstacle if the system has such snapshots, and the target has format 2, which lacks `TransferSnapshot`.
+    pub(super) async fn branch_obstacle(&self) -> Result<Option<String>, Failure> {
+        let level = self.there().call::<GetHealth>(Empty {}).await?.feature_level;
+        if Format::of_level(level) >= Format::Three {
+            return Ok(None);
+        }
+        let (disks, to) = (self.layers().await?, &self.to);
+        let branches = disks.iter().flat_map(|(_name, _disk, layers)| migrate::branches(layers.iter()));
+        let snapshots = branches.filter_map(|(layer, _base)| layer.label.snapshot.as_ref());
+        let snapshots: BTreeSet<String> =
+            snapshots.map(|snapshot| format!("{}/{snapshot}", self.system.name)).collect();
+        Ok((!snapshots.is_empty()).then(|| {
+            format!(
+                "node {to} runs an earlier version of ACP, which cannot receive snapshots that a revert has left behind; upgrade \
+                 {to} first, or delete them: acpctl snapshot delete {}",
+                Vec::from_iter(snapshots).join(" ")
+            )
+        }))
     }
 }
 

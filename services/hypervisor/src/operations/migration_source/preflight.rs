@@ -175,6 +175,7 @@ impl MigrationPlan {
         for volume in self.attached_volumes() {
             reply.obstacles.extend(self.other_user(&volume).await?);
         }
+        reply.obstacles.extend(self.branch_obstacle().await?);
         let halfway = self.system.check_reverted().err().map(|failure| failure.message);
         Ok(halfway.into_iter().chain(reply.obstacles).collect())
     }

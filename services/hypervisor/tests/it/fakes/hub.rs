@@ -16,8 +16,11 @@ use acp_wire_api::{
     agent::{Open, OpenReply, OpenRequest},
     hub::{RenewSession, RenewSessionReply, RenewSessionRequest},
 };
-use acp_wire_model::entry::LeaseAct;
-use tokio::{io::copy_bidirectional, net::UnixStream};
+use acp_wire_model::entry::{FEATURE_LEVEL, LeaseAct};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, copy, copy_bidirectional, split},
+    net::UnixStream,
+};
 
 use super::{World, target};
 
@@ -38,14 +41,18 @@ pub(crate) fn router(world: &World) -> Router {
 }
 
 /// Creates a fake agent that reports every service to be on this node, except those of the other one.
-pub(crate) fn agent(directory: &Path) -> Router {
-    let (mut router, there) = (Router::new(), directory.join(target::NODE));
-    router.upgrade::<Open, _, _, _, _>(move |call| open(there.clone(), call.request));
+pub(crate) fn agent(world: &World, directory: &Path) -> Router {
+    let (mut router, there, world) = (Router::new(), directory.join(target::NODE), world.clone());
+    router.upgrade::<Open, _, _, _, _>(move |call| {
+        let level = world.lock().target_level;
+        open(there.clone(), level, call.request)
+    });
     router
 }
 
 async fn open(
     there: PathBuf,
+    level: Option<u32>,
     request: OpenRequest,
 ) -> Result<(OpenReply, impl FnOnce(UpgradedStream) -> CopyTask), Failure> {
     let is_there = request.node.is_some_and(|node| node.as_str() == target::NODE || node.as_str() == THERE.to_string());
@@ -57,11 +64,31 @@ async fn open(
             if is_there {
                 let mut far = UnixStream::connect(socket).await.expect("the other node has this service");
                 // Either end may be gone.
-                drop(copy_bidirectional(&mut near, &mut far).await);
+                match level {
+                    Some(level) => forward_with_level(near, far, level).await,
+                    None => drop(copy_bidirectional(&mut near, &mut far).await),
+                }
             }
         })
     };
     std::future::ready(Ok((reply, serve))).await
+}
+
+/// Forwards calls, and replaces the feature level in their replies. A fake daemon cannot report another one itself.
+async fn forward_with_level(near: UpgradedStream, far: UnixStream, level: u32) {
+    let ((mut from_near, mut to_near), (from_far, mut to_far)) = (split(near), far.into_split());
+    let [own, other] = [FEATURE_LEVEL, level].map(|level| format!("\"feature_level\":{level}"));
+    let forward_replies = async {
+        let mut replies = BufReader::new(from_far).split(0);
+        while let Ok(Some(reply)) = replies.next_segment().await {
+            let reply = String::from_utf8_lossy(&reply).replace(&own, &other) + "\0";
+            drop(to_near.write_all(reply.as_bytes()).await);
+        }
+    };
+    tokio::select! {
+        () = forward_replies => {}
+        _ended = copy(&mut from_near, &mut to_far) => {}
+    }
 }
 
 async fn renew(

@@ -97,11 +97,12 @@ pub(crate) fn router(world: &World) -> Router {
         let directory = std::fs::File::open("/dev/null").expect("it is always there").into();
         std::future::ready(Ok((OpenedShare::default(), vec![directory])))
     });
-    routes.once::<ListLayers, _>(|_world, _call| {
+    routes.once::<ListLayers, _>(|world, _call| {
         // Another node has taken this snapshot, so only a new scan of the pool finds it.
         let (volume, label) = ("demo-root".parse().expect("a name"), Label::for_test("elsewhere"));
         let layer = FrozenLayer { depth: None, pool: Uid::from_u128(1), volume, size_bytes: ByteSize::mib(1), label };
-        std::future::ready(Ok(ListLayersReply { layers: vec![layer] }))
+        let layers = [vec![layer], world.lock().layers.clone()].concat();
+        std::future::ready(Ok(ListLayersReply { layers }))
     });
     routes.once::<ReadFirmware, _>(|world, _call| {
         std::future::ready(Ok(ReadFirmwareReply { firmware: world.lock().firmware.clone() }))
