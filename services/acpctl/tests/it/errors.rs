@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     jobs::add_hypervisor,
-    node::{Counts, Node},
+    node::{Counts, Node, system},
 };
 
 #[tokio::test]
@@ -105,4 +105,13 @@ async fn a_system_of_this_node_starts_while_the_cluster_service_hangs() {
     let said = node.run("system start demo --no-wait --timeout 1s").await.success();
     drop(socket);
     assert!(said.contains("follow it with: acpctl job watch "), "{said}");
+}
+
+#[tokio::test]
+async fn an_export_names_the_node_that_needs_an_upgrade() {
+    let mut node = Node::new();
+    node.add_cluster(vec![system(1, "web", "stopped")]);
+    node.add("storage", acp_wire_api::storage::interface(), &[], Router::new());
+    let run = node.run(&format!("export web {}", node.folder().join("web.tar").display())).await;
+    assert!(run.err.starts_with("error: cannot export web: node n1 runs an earlier version"), "{run:?}");
 }
