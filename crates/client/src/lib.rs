@@ -49,6 +49,7 @@ mod sign_of_life;
 pub mod support_bundle;
 mod systems;
 pub mod units;
+pub mod versions;
 
 pub use acp_base::{ByteSize, Change, Code, Failure, Name, Party, Retry, Uid};
 pub use acp_io_rpc::{CallTrace, Replies, ServiceClient, Trace, UpgradedStream, key_file};

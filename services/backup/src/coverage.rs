@@ -1,11 +1,11 @@
 //! Lists all data of the cluster with its backups. `health` uses the same function.
 
 use acp_base::Failure;
-use acp_client::conditions;
+use acp_client::{conditions, versions};
 use acp_core_health::Measurements;
 use acp_io_daemon::wall_now;
-use acp_wire_api::{Empty, backup::CoverageReply, cluster::GetStatus};
-use acp_wire_model::{Kind, format::Format};
+use acp_wire_api::backup::CoverageReply;
+use acp_wire_model::Kind;
 
 use crate::api::Api;
 
@@ -19,10 +19,7 @@ pub(crate) async fn list(api: Api) -> Result<CoverageReply, Failure> {
         known
             .take_backed_up(schedule, api.list_everywhere(Kind::System, filter).await?.iter().map(|system| system.uid));
     }
-    let level = api.service("cluster").call::<GetStatus>(Empty {}).await?.feature_level;
-    if Format::of_level(level) < Format::Three {
-        let outdated = crate::outdated::among(&api, &known.version_dependent_nodes()).await;
-        known.take_outdated(outdated);
-    }
+    let outdated = versions::outdated_among(api.client(), &known.version_dependent_nodes()).await;
+    known.take_outdated(outdated);
     Ok(CoverageReply { rows: known.coverage(wall_now()) })
 }

@@ -25,7 +25,6 @@ mod instant;
 mod maintenance;
 mod monitor;
 mod new_system;
-mod outdated;
 mod parents;
 mod plan;
 mod references;

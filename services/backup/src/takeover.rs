@@ -6,9 +6,12 @@
 //! **Invariant**: the system does not change before all its disks are in the pools of this node.
 
 use acp_base::{Failure, Name, Uid};
+use acp_client::versions;
 use acp_io_daemon::wall_now;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
+    Empty,
+    agent::ListMembers,
     backup::{BackedUpState, fetched_snapshot, worker::StoredBackup},
     storage::{NameSnapshot, NameSnapshotRequest, SetBase, SetBaseRequest},
 };
@@ -131,7 +134,7 @@ async fn provide_image(
     };
     let uid = image.provide(api, repository).await?;
     // Any controller may perform the takeover, and one of format 2 cannot read a label with an image.
-    let Some(controller) = crate::outdated::controller(api).await else { return Ok(Some(uid)) };
+    let Some(controller) = outdated_controller(api).await else { return Ok(Some(uid)) };
     let (name, spec) = declared(api, system).await?;
     if spec.image() != Some(&image.name) {
         let note = format!(
@@ -142,6 +145,16 @@ async fn provide_image(
         job.set_result(serde_json::json!({ "note": note }));
     }
     Ok(None)
+}
+
+/// Returns an online controller that runs format 2, if there is one. This also works without a quorum.
+async fn outdated_controller(api: &Api) -> Option<Name> {
+    let members = api.service("agent").call::<ListMembers>(Empty {}).await.ok()?.nodes;
+    let offline = api.offline().await;
+    let online = members.into_iter().filter(|member| member.controller && !offline.contains(&member.name));
+    let controllers: Vec<Name> = online.map(|member| member.name).collect();
+    let answers = versions::ask(api.client(), &controllers).await;
+    controllers.into_iter().zip(answers).find_map(|(name, answer)| matches!(answer, Ok(true)).then_some(name))
 }
 
 /// Returns a backup as it is fetched. A replica on this node may contain the restore point of the backup itself.

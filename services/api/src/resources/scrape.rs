@@ -11,7 +11,7 @@ pub(crate) mod table;
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name};
-use acp_client::conditions;
+use acp_client::{conditions, versions};
 use acp_core_health::Measurements;
 use acp_io_daemon::wall_now;
 use acp_wire_api::{
@@ -179,6 +179,8 @@ async fn copies(call: &Call, systems: &[Object], lines: &mut Lines) -> Result<()
         let Ok(filter) = conditions(Kind::System, &filter) else { continue };
         known.take_backed_up(schedule, list(call, Kind::System, filter, true).await?.iter().map(|system| system.uid));
     }
+    let outdated = versions::outdated_among(&call.client, &known.version_dependent_nodes()).await;
+    known.take_outdated(outdated);
     rows::copies(lines, &known, systems, wall_now());
     Ok(())
 }
