@@ -87,6 +87,19 @@ pub(crate) fn refutations(written: &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes([bytes[0], bytes[1]]))
 }
 
+/// Returns whether a message is one of the four steps of a probe through another member.
+pub(crate) fn is_indirect_probe(written: &[u8]) -> bool {
+    Codec.decode_header(written).is_ok_and(|header| {
+        matches!(
+            header.message,
+            Message::PingReq { .. }
+                | Message::IndirectPing { .. }
+                | Message::IndirectAck { .. }
+                | Message::ForwardedAck { .. }
+        )
+    })
+}
+
 /// Encodes a gossip message with at most one piece of news. The header contains the sender's number of refutations.
 pub(crate) fn gossip(
     (sender, refutations): (Identity, u16),

@@ -357,7 +357,9 @@ impl Ring {
             self.refutations = refutations;
             self.health.accused();
         }
-        let copies = self.copies();
+        // An indirect probe follows a lost datagram, and the estimate of the loss needs seconds to rise.
+        let copies_min = if codec::is_indirect_probe(written) { 2 } else { 1 };
+        let copies = self.copies().max(copies_min);
         let Some(peer) = self.peers.get_mut(&to) else { return };
         peer.sent = peer.sent.wrapping_add(1);
         let mut bytes = Vec::with_capacity(ENVELOPE_BYTES + written.len());

@@ -25,4 +25,15 @@ fn a_full_ring_has_no_false_failures(tier: Tier) {
     tier.seeds(1, 1).for_each(|seed| lives_quietly(seed, 64, seconds));
 }
 
+#[test]
+fn nobody_is_suspected_when_the_loss_begins() {
+    for seed in 0..50 {
+        let mut world = World::new(seed, 5, Network::default());
+        world.run_for(5 * SECOND_US);
+        world.network.loss_percent = 10;
+        world.run_for(10 * SECOND_US);
+        assert_eq!(world.suspicions, [], "seed {seed}");
+    }
+}
+
 tiers!(five_nodes_have_no_false_failures_for_five_minutes, a_full_ring_has_no_false_failures);
