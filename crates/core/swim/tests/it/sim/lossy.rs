@@ -27,6 +27,7 @@ fn redundant_copies_prevent_false_failures(tier: Tier) {
         once += live(seed, true).suspicions.len();
         let mut world = live(seed, false);
         copied += world.suspicions.len();
+        assert!(world.nodes.iter().all(|node| node.ring.copies() > 1), "seed {seed}: a ring has not noticed the loss");
         assert!(world.false_downs.is_empty(), "seed {seed}: {:?}", world.false_downs);
         assert!(world.run_until(10 * SECOND_US, World::is_whole).is_some(), "seed {seed}: lost each other for good");
     }
