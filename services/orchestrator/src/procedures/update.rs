@@ -35,7 +35,7 @@ pub(crate) async fn prepare(
         )));
     }
     let (target, snapshot) = (Target::System(name.clone()), snapshots::new_snapshot(&systems, request.rollback).await?);
-    trial::check_nodes(&client, &target).await?;
+    trial::check_nodes(&client, &target, request.rollback).await?;
     let (mut update, mut plan, mut fetch) = (Update::new(system, &snapshot, 1)?, Plan::default(), None);
     (update.was_on, update.timeout_ms) = (system.is_on(), request.timeout_ms);
     match (request.rollback, request.image) {

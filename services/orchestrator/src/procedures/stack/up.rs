@@ -16,7 +16,7 @@ use acp_wire_api::{
     },
     plan::Plan,
 };
-use acp_wire_model::{Kind, Object, container::UNFILLED, notes::NOTES};
+use acp_wire_model::{Kind, Object, container::UNFILLED, notes::NOTES, stack::StackSpec};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ use crate::{
     procedures::{Procedure, build, launch::Fetch},
     steps::Step,
     uploads::Uploads,
-    versions::find_outdated_node,
+    versions::{Silence, find_outdated_node},
 };
 
 /// Time for the nodes to apply an object.
@@ -306,18 +306,18 @@ pub(crate) async fn prepare(
     let check =
         CheckStackRequest { name: (!is_default_name || has_project).then(|| name.clone()), source: source.clone() };
     let mut checked = examine(&acp, &uploads, &check).await?;
+    let old = optional(acp.objects().get_consistent(Kind::Stack, name.as_str()).await)?;
+    check_version(&request, old.as_ref().map(|old| old.version))?;
+    let has_files = old.is_some_and(|old| old.spec_as::<StackSpec>().is_ok_and(|spec| spec.restores_source));
+    let silence = if has_files { Silence::Ignored } else { Silence::MayBeOutdated };
     let warnings = if !is_on_node || source.keep {
         Vec::new()
-    } else if let Some(reason) = find_outdated_node(&uploads.context.client).await? {
+    } else if let Some(reason) = find_outdated_node(&uploads.context.client, silence).await? {
         vec![format!("the stack keeps no copy of its files for a recovery until you repeat this, because {reason}")]
     } else {
         let too_large = project_files::store(&mut checked.translation.stack, source, SPEC_BYTES_MAX);
         too_large.iter().map(|path| format!("{path} is too large for the stack to keep a copy")).collect()
     };
-    check_version(
-        &request,
-        optional(acp.objects().get_consistent(Kind::Stack, name.as_str()).await)?.map(|old| old.version),
-    )?;
     let Translation { report, objects, stack, .. } = &checked.translation;
     if report.name.as_ref().is_some_and(|chosen| chosen != name) {
         return Err(Failure::invalid("is_default_name: Docker Compose has chosen another name"));

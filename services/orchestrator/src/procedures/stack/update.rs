@@ -68,7 +68,7 @@ pub(crate) async fn prepare(
     let UpdateStackRequest { name, rollback, timeout_ms } = request;
     let (stack, target, mut systems) =
         (Stack::with_members(&acp, &name).await?, Target::Stack(name.clone()), Vec::new());
-    trial::check_nodes(&client, &target).await?;
+    trial::check_nodes(&client, &target, rollback).await?;
     for member in &stack.members {
         let system = System::read(&acp, &member.uid).await?;
         check_reverts(&system).await?;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::Update;
 use crate::{
     calls::{StepCalls, System, optional},
-    versions::find_outdated_node,
+    versions::{Silence, find_outdated_node},
 };
 
 /// Mark of a job whose steps are not undone.
@@ -159,8 +159,9 @@ impl Trial {
 }
 
 /// Refuses a trial while a node may not know trials. `client` has the rights of the daemon.
-pub(crate) async fn check_nodes(client: &Client, target: &Target) -> Result<(), Failure> {
-    match find_outdated_node(client).await? {
+pub(crate) async fn check_nodes(client: &Client, target: &Target, is_rollback: bool) -> Result<(), Failure> {
+    let silence = if is_rollback { Silence::Ignored } else { Silence::MayBeOutdated };
+    match find_outdated_node(client, silence).await? {
         Some(reason) => Err(Failure::precondition(format!("cannot update {target}: {reason}"))),
         None => Ok(()),
     }

@@ -87,6 +87,29 @@ fn a_stack_keeps_its_files_only_once_all_nodes_are_upgraded() {
 }
 
 #[test]
+fn a_stack_does_not_lose_its_files_while_a_node_does_not_answer() {
+    let up = |mode: &str| {
+        let files = json!({ "/srv/shop/.env": { "text": format!("MODE={mode}") } });
+        json!({ "name": "shop", "source": { "directory": "/srv/shop", "files": files } })
+    };
+    let scenario = running().after::<UpStack>(up("fast")).then(with_offline_node).run::<UpStack>(up("safe"));
+    let (_plan, outcome) = run_once(scenario).expect("the request is accepted");
+    assert_eq!(outcome.job.state, JobState::Succeeded, "{:?}", outcome.job.error);
+    assert!(outcome.checkpoint.site.specs()["stack shop"].contains("MODE=safe"));
+}
+
+#[test]
+fn an_update_can_be_rolled_back_while_a_node_does_not_answer() {
+    let scenario = Given::new(with_container())
+        .then(|site| site.push_image(BOX, 2))
+        .after::<UpdateSystem>(json!({ "name": "db" }))
+        .then(with_offline_node)
+        .run::<UpdateSystem>(json!({ "name": "db", "rollback": true }));
+    let (_plan, outcome) = run_once(scenario).expect("the request is accepted");
+    assert_eq!(outcome.job.state, JobState::Succeeded, "{:?}", outcome.job.error);
+}
+
+#[test]
 fn a_waiting_start_on_an_old_node_is_the_reason_of_a_failed_stop() {
     let given = running().then(|site| {
         site.begin_upgrade(&["n1"]);
