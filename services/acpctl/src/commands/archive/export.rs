@@ -62,8 +62,9 @@ pub(crate) async fn run(session: &mut Session, ExportArgs { name, file, snapshot
     }
     session.go_to_system(&name).await?;
     let system = session.get(Kind::System, name.as_str()).await?;
+    let node = guest::spec_of(&system)?.node;
     let checked = session.call_patiently::<CheckExport>("storage", SystemRequest { name: name.clone() }).await;
-    let notes = checked.map_err(|failure| explain(failure, &system).context(format!("cannot export {name}")))?.notes;
+    let notes = checked.map_err(|failure| explain(failure, &node).context(format!("cannot export {name}")))?.notes;
     let spec = exported_spec(session, &system, snapshot.as_ref()).await?;
     let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let temporary = UnnamedFile::create(directory).map_err(|error| unwritable(&file, &error))?;
@@ -113,9 +114,8 @@ pub(crate) async fn run(session: &mut Session, ExportArgs { name, file, snapshot
 }
 
 /// Names the cause if the node of a system lacks `CheckExport`, as nodes of format 2 do.
-fn explain(mut failure: Failure, system: &Object) -> Failure {
+fn explain(mut failure: Failure, node: &Name) -> Failure {
     if failure.code == Code::Unimplemented {
-        let node = system.spec["node"].as_str().unwrap_or_default();
         failure.message = format!(
             "node {node} runs an earlier version of ACP, which cannot check that the archive would be complete; upgrade {node} \
              first"
