@@ -17,7 +17,7 @@ use acp_io_daemon::{Context, Fatal, Health, Tasks, boot_now, every};
 use acp_io_rpc::Reporter;
 use acp_io_supervised_process::{Notification, NotifySocket};
 use acp_wire_api::framework;
-use acp_wire_model::{Kind, object::Facet};
+use acp_wire_model::{Kind, object::Facet, unit::UnitState};
 use rustix::process::Signal;
 use tokio::{
     sync::{mpsc, watch},
@@ -335,8 +335,10 @@ impl Service {
             return self.early.push_back(said);
         };
         if said.ready {
-            // Otherwise a running unit would have no memory usage until the next interval.
-            self.measure_unit(&name);
+            // Otherwise a running unit would have no memory usage until the next interval. Each ping repeats READY=1.
+            if self.units.get(&name).is_some_and(|unit| unit.machine.state() != UnitState::Ready) {
+                self.measure_unit(&name);
+            }
             self.feed(&name, Input::Ready);
         }
         self.units.get_mut(&name).zip(lacks).into_iter().for_each(|(unit, lacks)| unit.take_lacks(lacks));
