@@ -66,6 +66,8 @@ for round in 1 2 3; do
     head --bytes 1M /dev/urandom >top/data
     umoci insert --image oci:1 top /srv
     tar --create --file "$round.tar" --directory oci .
+    # An import synchronises its file system, and must not pay for earlier writes.
+    sync
     timed ours quiet acpctl image import "nginx-$round" "$work/$round.tar"
     timed peer quiet podman pull --quiet "oci-archive:$round.tar"
 done

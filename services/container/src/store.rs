@@ -157,6 +157,8 @@ fn unpack(archive: &OwnedFd, record: String) -> io::Result<Image> {
         return Err(io::Error::other("its layers are not those that its configuration names; build it again"));
     }
     try_out(&id)?;
+    // Otherwise `syncfs` would write this copy of the archive to the disk.
+    remove_leftover(&layout)?;
     let (image, new) = (Image { record, id, settings: fields["config"].take() }, path("record.new"));
     fs::write(&new, serde_json::to_vec(&image)?)?;
     syncfs(open(IMAGES, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?)?;
