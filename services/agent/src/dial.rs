@@ -7,13 +7,12 @@ use std::{
 
 use acp_base::{Code, Failure, Name};
 use acp_io_daemon::Tasks;
-use acp_io_node_link::{Class, Link, LinkError};
+use acp_io_node_link::{Class, Link, LinkError, Socket};
 use acp_wire_api::{
     cluster::{Get, GetRequest},
     hub,
 };
 use acp_wire_model::Kind;
-use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use crate::{
@@ -64,7 +63,7 @@ pub(crate) const fn word(class: Class) -> &'static str {
 }
 
 /// Opens a connection to a member.
-pub(crate) async fn stream(member: &Member, to: &hub::Member, class: Class) -> Result<TlsStream<TcpStream>, DialError> {
+pub(crate) async fn stream(member: &Member, to: &hub::Member, class: Class) -> Result<TlsStream<Socket>, DialError> {
     let address = to.address.parse::<SocketAddr>().map_err(|error| DialError {
         failure: Failure::internal(format!("node {}: {:?} is not a valid address: {error}", to.name, to.address)),
         is_away: false,
@@ -80,7 +79,7 @@ pub(crate) async fn bulk(
     member: &Member,
     to: &hub::Member,
     service: &str,
-) -> Result<TlsStream<TcpStream>, Failure> {
+) -> Result<TlsStream<Socket>, Failure> {
     let is_migration =
         matches!(service, "hypervisor" | "storage") && migration_address(node, &node.name()).await?.is_some();
     let other = if is_migration { migration_address(node, &to.name).await? } else { None };

@@ -8,15 +8,14 @@ use crate::delegation::{self, PresentedCredential};
 use std::{sync::Arc, time::Instant};
 
 use acp_base::{Code, Failure, Mutex, Uid};
-use acp_io_node_link::{Class, Conversation, ConversationHeader, Handler, Link, accept_bulk, limits::OPEN_LIMIT};
+use acp_io_node_link::{
+    Class, Conversation, ConversationHeader, Handler, Link, Socket, accept_bulk, limits::OPEN_LIMIT,
+};
 use acp_io_pki::{Certificate, Fingerprint};
 use acp_io_rpc::UpgradedStream;
 use acp_wire_api::principal::Principal;
 use serde_json::Value;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::server::TlsStream;
 
 use crate::{
@@ -97,7 +96,7 @@ impl Inbound {
     }
 
     /// Handles a bulk connection from start to end.
-    pub(crate) async fn bulk(&self, mut stream: TlsStream<TcpStream>) {
+    pub(crate) async fn bulk(&self, mut stream: TlsStream<Socket>) {
         let accepted = accept_bulk(&mut stream, OPEN_LIMIT, async |opening| self.take(opening).await).await;
         match accepted {
             Ok((Target { end: Destination::Socket(socket), ground, _seat }, _answer)) => {

@@ -15,14 +15,14 @@ use tokio_util::sync::CancellationToken;
 
 use acp_base::{Code, Failure, Name};
 use acp_io_daemon::{Call, Caller};
-use acp_io_node_link::{Class, Conversation, open_bulk};
+use acp_io_node_link::{Class, Conversation, Socket, open_bulk};
 use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     agent::{Hop, Open, OpenReply, OpenRequest},
     hub,
     routing::{self, Placement},
 };
-use tokio::{net::TcpStream, sync::oneshot};
+use tokio::sync::oneshot;
 use tokio_rustls::client::TlsStream;
 
 use crate::{
@@ -46,7 +46,7 @@ enum Destination {
     Here,
     Socket(UpgradedStream),
     Conversation(Conversation),
-    Bulk(Box<TlsStream<TcpStream>>),
+    Bulk(Box<TlsStream<Socket>>),
 }
 
 /// An open connection, before data is forwarded.

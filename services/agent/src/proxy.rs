@@ -5,7 +5,6 @@
 
 use std::{
     io,
-    os::fd::AsFd as _,
     pin::Pin,
     sync::{
         Arc,
@@ -14,11 +13,10 @@ use std::{
     task::{Context, Poll},
 };
 
-use acp_io_node_link::splice;
+use acp_io_node_link::{Socket, prepare_for_bulk, splice};
 use acp_io_rpc::UpgradedStream;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
     runtime::Builder,
     sync::oneshot,
 };
@@ -49,7 +47,7 @@ pub(crate) async fn forward<C, S>(
 /// Does the same for a bulk connection, on a thread of its own. So several connections use several processors, and their encryption
 /// delays no lease. `is_outgoing`: the caller is on this node.
 pub(crate) async fn forward_bulk(
-    (local, mut remote): (UpgradedStream, TlsStream<TcpStream>),
+    (local, mut remote): (UpgradedStream, TlsStream<Socket>),
     is_outgoing: bool,
     member: &Member,
     ground: &AccessBasis,
@@ -58,8 +56,7 @@ pub(crate) async fn forward_bulk(
     let (pace, (mut ended, has_ended)) = (Arc::new(Activity::default()), oneshot::channel::<io::Result<()>>());
     let tracked = Arc::clone(&pace);
     let copy = async move {
-        let socket = remote.get_mut().0;
-        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        prepare_for_bulk(remote.get_mut().0)?;
         let local = local.register_here()?;
         match is_outgoing {
             true => splice(TrackedStream { stream: local, pace: tracked }, remote).await.map(drop),

@@ -7,13 +7,12 @@ use std::{fs, net::SocketAddr, path::Path, time::Duration};
 use acp_base::Uid;
 use acp_dev_lab::Member;
 use acp_io_daemon::Tasks;
-use acp_io_node_link::{Class, Conversation, ConversationHeader, Dialer, Link, LinkError};
+use acp_io_node_link::{Class, Conversation, ConversationHeader, Dialer, Link, LinkError, Socket};
 use acp_io_pki::{Certificate, NodeCredentials, NodeKey, Trust};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
-    net::TcpStream,
     time::timeout,
 };
 use tokio_rustls::{client::TlsStream, rustls::pki_types::CertificateDer};
@@ -92,7 +91,7 @@ impl Peer {
     }
 
     /// Opens a connection of this class to a node, from the current network namespace.
-    pub(crate) async fn dial(&self, to: &AgentAddress, class: Class) -> Result<TlsStream<TcpStream>, LinkError> {
+    pub(crate) async fn dial(&self, to: &AgentAddress, class: Class) -> Result<TlsStream<Socket>, LinkError> {
         Dialer::new(self.trust.clone(), self.held.clone()).dial(to.address, to.node, class).await
     }
 

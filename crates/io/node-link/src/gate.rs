@@ -21,6 +21,7 @@ use crate::{
     Class, LinkError,
     error::timed_out,
     limits::{HANDSHAKE_LIMIT, HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS_MAX, PARTING_BYTES_MAX, PARTING_LIMIT},
+    socket::{Socket, unbuffered},
 };
 
 /// An accepted connection.
@@ -32,7 +33,7 @@ pub struct AcceptedConnection {
     /// expired, and its key must still be compared with the key of the node.
     pub peer: Option<Certificate>,
     /// The TLS connection.
-    pub stream: TlsStream<TcpStream>,
+    pub stream: TlsStream<Socket>,
 }
 
 /// Accepts connections, with a limited number of concurrent handshakes.
@@ -83,7 +84,8 @@ impl Gate {
     }
 
     async fn handshake(&self, tcp: TcpStream) -> Result<AcceptedConnection, LinkError> {
-        let start = LazyConfigAcceptor::new(Acceptor::default(), tcp).await.map_err(LinkError::Handshake)?;
+        let start =
+            LazyConfigAcceptor::new(Acceptor::default(), unbuffered(tcp)).await.map_err(LinkError::Handshake)?;
         let class = start.client_hello().alpn().and_then(|mut offered| offered.find_map(Class::of));
         let class = class.ok_or(LinkError::Protocol)?;
         let config = match class {
@@ -110,7 +112,7 @@ impl Gate {
 
 /// Waits until a rejected peer has received the TLS alert. If the connection were closed while the peer is still
 /// sending, the alert would be lost.
-async fn linger(mut tcp: TcpStream) {
+async fn linger(mut tcp: Socket) {
     let parting = async {
         tcp.shutdown().await?;
         tokio::io::copy(&mut tcp.take(PARTING_BYTES_MAX), &mut tokio::io::sink()).await

@@ -25,6 +25,7 @@ mod gate;
 pub mod limits;
 mod link;
 mod serve;
+mod socket;
 mod splice;
 
 pub use bulk::{accept_bulk, open_bulk};
@@ -36,4 +37,5 @@ pub use error::{CertificateRejection, LinkError};
 pub use gate::{AcceptedConnection, Gate};
 pub use link::Link;
 pub use serve::{Handler, serve};
+pub use socket::{Socket, prepare_for_bulk};
 pub use splice::{SpliceTotals, splice};

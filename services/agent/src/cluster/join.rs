@@ -5,14 +5,13 @@ use std::{net::SocketAddr, sync::Arc};
 use acp_base::{Code, Failure};
 use acp_io_daemon::wall_now;
 use acp_io_failpoint::point;
-use acp_io_node_link::{Class, Link, dial_to_join};
+use acp_io_node_link::{Class, Link, Socket, dial_to_join};
 use acp_io_pki::Fingerprint;
 use acp_wire_api::{
     agent::{JoinCluster, JoinClusterRequest, JoinReply},
     hub::{AdmissionReply, Join, JoinRequest, Newcomer, PlanJoin},
     plan::Plan,
 };
-use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use super::{JoinTerms, check_hash, finish, init::with_port, joining_node, listen, must_be_alone, settle};
@@ -203,24 +202,22 @@ pub(super) fn at(member: SocketAddr) -> String {
 /// Returns the requested or configured address, otherwise the local address of the connection to the member.
 pub(super) fn own_address(
     node: &Node,
-    stream: &TlsStream<TcpStream>,
+    stream: &TlsStream<Socket>,
     asked: Option<&str>,
     port: u16,
 ) -> Result<SocketAddr, Failure> {
     let nowhere = |error| Failure::unavailable(format!("the connection has no address: {error}"));
     match asked.or(node.config.address.as_deref()) {
         Some(text) => with_port(text, port),
-        None => Ok(SocketAddr::new(stream.get_ref().0.local_addr().map_err(nowhere)?.ip().to_canonical(), port)),
+        None => {
+            Ok(SocketAddr::new(stream.get_ref().0.get_ref().local_addr().map_err(nowhere)?.ip().to_canonical(), port))
+        }
     }
 }
 
 /// Opens a new node's connection to the hub. Refuses a member of format 1, because today's rules would give its log another
 /// result than its cluster has acknowledged.
-pub(super) async fn converse(
-    node: &Node,
-    stream: TlsStream<TcpStream>,
-    member: SocketAddr,
-) -> Result<LocalCall, Failure> {
+pub(super) async fn converse(node: &Node, stream: TlsStream<Socket>, member: SocketAddr) -> Result<LocalCall, Failure> {
     let tasks = &node.context.tasks;
     let link = Link::over(stream, tasks).await.map_err(|error| error.failure(&at(member)))?;
     let opening = Context { id: dial::word(Class::Join).to_owned(), ..Context::default() }.opening("hub", None);

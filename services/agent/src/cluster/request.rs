@@ -8,13 +8,13 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
 use acp_io_daemon::{Call, Sink};
-use acp_io_node_link::{dial_to_ask, dial_to_join};
+use acp_io_node_link::{Socket, dial_to_ask, dial_to_join};
 use acp_io_pki::Fingerprint;
 use acp_wire_api::{
     agent::{RequestJoin, RequestJoinReply, RequestJoinRequest},
     hub::{self, JoinAnswer, JoinOutcome, Newcomer},
 };
-use tokio::{net::TcpStream, time::Instant};
+use tokio::time::Instant;
 use tokio_rustls::client::TlsStream;
 
 use super::{
@@ -71,7 +71,7 @@ struct PendingJoin {
     member: SocketAddr,
     authority: Fingerprint,
     /// The connection from which the authority is known. It is used for the first attempt.
-    first: Option<TlsStream<TcpStream>>,
+    first: Option<TlsStream<Socket>>,
     joining_node: Newcomer,
     address: SocketAddr,
     until: Instant,
