@@ -10,13 +10,16 @@ use acp_wire_api::{
     hub::{self as api, QuorumStatus, VoterStatus},
     plan::Plan,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::App;
 use crate::{error::rejected, local_voter::no_log, orders::not_leader, peer_request::PeerRequest, peers::AskError};
 
 /// Maximum time to wait for the new leader after a transfer. A leader sends several messages per second.
 const HEARD_MAX: Duration = Duration::from_secs(2);
+
+/// Maximum number of leaders that one request asks for a transfer.
+const TRANSFERS_MAX: u32 = 3;
 
 pub(super) async fn get(app: Arc<App>, _call: Call<api::GetQuorum>) -> Result<QuorumStatus, Failure> {
     Ok(app.quorum())
@@ -31,19 +34,19 @@ pub(super) async fn transfer(app: Arc<App>, call: Call<api::Transfer>) -> Result
         )));
     }
     let deadline = call.context.deadline;
-    let before = app.local_voter.leader(deadline).await?.elsewhere;
-    match before {
-        None => app.transfer_here(to).await?,
-        Some(leader) if Some(leader) == to => {}
-        Some(leader) => match app.local_voter.peers().ask(leader, &PeerRequest::Transfer { to }, deadline).await {
-            Ok(_done) => {}
-            Err(AskError::Answered(failure)) => return Err(failure),
-            Err(AskError::NotSent) => return Err(Failure::unavailable("cannot reach the leader's hub")),
-            Err(AskError::Lost(reason)) => {
-                let text = format!("the leader did not confirm the transfer: {reason}");
-                return Err(Failure::unavailable(text).changed(acp_base::Change::Unknown));
-            }
-        },
+    let mut before = app.local_voter.leader(deadline).await?.elsewhere;
+    let mut attempts = 1;
+    while let Err(failure) = app.transfer_from(before, to, deadline).await {
+        // On a busy machine, the timer of a third voter can end before the chosen one has started its election.
+        let Ok(winner) = app.local_voter.leader(deadline).await.map(|leader| leader.elsewhere) else {
+            return Err(failure);
+        };
+        let is_lost_race = failure.code == Code::Unavailable && winner != before;
+        let Some(chosen) = to.filter(|_| is_lost_race && attempts < TRANSFERS_MAX) else { return Err(failure) };
+        if !app.is_reached(chosen, deadline.min(Instant::now() + HEARD_MAX)).await {
+            return Err(failure);
+        }
+        (before, attempts) = (winner, attempts + 1);
     }
     tracing::info!(actor = call.caller.actor(), to = ?to, "leadership transferred");
     app.wait_for_leader(to, before.or_else(|| app.replica.here())).await;
@@ -63,6 +66,23 @@ pub(super) async fn set_voters(
 }
 
 impl App {
+    /// Makes the leader transfer the leadership. `leader` is `None` for this hub.
+    async fn transfer_from(&self, leader: Option<Uid>, to: Option<Uid>, deadline: Instant) -> Result<(), Failure> {
+        match leader {
+            None => self.transfer_here(to).await,
+            Some(leader) if Some(leader) == to => Ok(()),
+            Some(leader) => match self.local_voter.peers().ask(leader, &PeerRequest::Transfer { to }, deadline).await {
+                Ok(_done) => Ok(()),
+                Err(AskError::Answered(failure)) => Err(failure),
+                Err(AskError::NotSent) => Err(Failure::unavailable("cannot reach the leader's hub")),
+                Err(AskError::Lost(reason)) => {
+                    let text = format!("the leader did not confirm the transfer: {reason}");
+                    Err(Failure::unavailable(text).changed(acp_base::Change::Unknown))
+                }
+            },
+        }
+    }
+
     /// Transfers the leadership if this hub has it: to the given voter, or to the server that is least behind.
     pub(crate) async fn transfer_here(&self, to: Option<Uid>) -> Result<(), Failure> {
         let raft = self.local_voter.raft().ok_or_else(no_log)?;
@@ -90,16 +110,24 @@ impl App {
         })
     }
 
-    /// Fails unless every other voter answers this hub. A refusal is an answer too.
-    pub(super) async fn reach_voters(&self, deadline: tokio::time::Instant) -> Result<(), Failure> {
+    /// Fails unless every other voter answers this hub.
+    pub(super) async fn reach_voters(&self, deadline: Instant) -> Result<(), Failure> {
         let voters = self.local_voter.status().borrow().voters.clone();
-        for voter in voters.into_iter().filter(|voter| Some(*voter) != self.replica.here()) {
-            let answer = self.local_voter.peers().ask(voter, &PeerRequest::Time, deadline).await;
-            if matches!(answer, Err(AskError::NotSent | AskError::Lost(_))) {
+        for voter in voters {
+            if !self.is_reached(voter, deadline).await {
                 return Err(Failure::unavailable(format!("cannot reach the voter {voter}")));
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a voter is this hub, or answers it. A refusal is an answer too.
+    async fn is_reached(&self, voter: Uid, deadline: Instant) -> bool {
+        if Some(voter) == self.replica.here() {
+            return true;
+        }
+        let answer = self.local_voter.peers().ask(voter, &PeerRequest::Time, deadline).await;
+        !matches!(answer, Err(AskError::NotSent | AskError::Lost(_)))
     }
 
     /// Waits until this hub has received a message of the new leader. After the time limit, the last known leader is
