@@ -43,8 +43,14 @@ pub async fn connect(stream: UnixStream, timeout: Duration) -> Result<Session, C
 
 async fn handshake(mut stream: UnixStream) -> Result<Session, ConnectError> {
     let mut decoder = Decoder::default();
-    let Message::Greeting(greeting) = receive(&mut stream, &mut decoder).await? else {
-        return Err(ConnectError::NotQmp);
+    let greeting = loop {
+        let message = receive(&mut stream, &mut decoder).await?;
+        match message {
+            Message::Greeting(greeting) => break greeting,
+            // An event, or the reply to an earlier client, can overtake the greeting.
+            Message::Event(_) | Message::Return { id: Some(_), .. } | Message::Error { id: Some(_), .. } => {}
+            Message::Return { .. } | Message::Error { .. } | Message::Unknown => return Err(ConnectError::NotQmp),
+        }
     };
     let line = codec::encode("qmp_capabilities", &Value::Null, HANDSHAKE_ID);
     stream.write_all(&line).await.map_err(ConnectError::Io)?;
@@ -72,5 +78,32 @@ async fn receive(stream: &mut UnixStream, decoder: &mut Decoder) -> Result<Messa
             0 => return Err(ConnectError::Closed),
             count => decoder.push(&chunk[..count]),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HELLO: &str =
+        r#"{"QMP": {"version": {"qemu": {"micro": 2, "minor": 0, "major": 10}, "package": ""}, "capabilities": []}}"#;
+
+    async fn connect_after(first: &str) -> Result<Session, ConnectError> {
+        let (client, mut server) = UnixStream::pair().expect("a pair of sockets");
+        let lines = format!("{first}\r\n{HELLO}\r\n{{\"return\": {{}}, \"id\": {HANDSHAKE_ID}}}\r\n");
+        server.write_all(lines.as_bytes()).await.expect("the socket has room");
+        connect(client, Duration::from_secs(20)).await
+    }
+
+    #[tokio::test]
+    async fn only_messages_of_qmp_may_come_before_the_greeting() {
+        for first in [
+            r#"{"timestamp": {"seconds": 1, "microseconds": 2}, "event": "RESUME"}"#,
+            r#"{"return": {}, "id": 7}"#,
+            r#"{"error": {"class": "GenericError", "desc": "late"}, "id": 7}"#,
+        ] {
+            assert_eq!(connect_after(first).await.expect(first).greeting.version, "10.0.2");
+        }
+        assert!(matches!(connect_after(r#"{"hello": 1}"#).await, Err(ConnectError::NotQmp)));
     }
 }
