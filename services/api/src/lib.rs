@@ -110,12 +110,12 @@ pub async fn start(config: &Config, context: &Context) -> Result<SocketAddr, Fat
 async fn check_agent(context: Context) {
     let agent = context.client.service("agent").deadline(limits::AGENT_CHECK_TIMEOUT);
     let mut ticks = tokio::time::interval(limits::AGENT_CHECK_INTERVAL);
-    loop {
-        tokio::select! {
-            () = context.drain.cancelled() => return,
-            _tick = ticks.tick() => {}
-        }
-        match agent.call::<GetHealth>(Empty {}).await {
+    let mut check = async || {
+        ticks.tick().await;
+        agent.call::<GetHealth>(Empty {}).await
+    };
+    while let Some(answer) = context.drain.run_until_cancelled(check()).await {
+        match answer {
             Ok(_health) => context.health.ok(),
             Err(Failure { message, .. }) => context.health.degrade(format!("the agent does not answer: {message}")),
         }

@@ -44,13 +44,18 @@ pub(crate) async fn run(app: Arc<App>) {
     let mut newest = app.local_voter.peers().newest_epoch();
     loop {
         tokio::select! {
+            biased;
             () = app.drain.cancelled() => return,
             _tick = period.tick() => {}
             Ok(()) = newest.changed() => {}
         }
         // If this hub is prepared for the later epoch after this moment, it keeps the new log.
         let (begun, since) = (*newest.borrow_and_update(), Instant::now());
-        if app.founding.is_superseded(begun).await {
+        // An agent that does not answer must not delay the end of the daemon.
+        let Some(is_superseded) = app.drain.run_until_cancelled(app.founding.is_superseded(begun)).await else {
+            return;
+        };
+        if is_superseded {
             tracing::warn!("a new epoch has started on another node: deleting the log of the old one");
             give_up(&app, since).await;
             continue;

@@ -166,6 +166,7 @@ pub(crate) async fn expire(app: Arc<App>) {
     loop {
         let ticks = if app.replica.read(|state| state.leases().is_empty()) { &mut idle_period } else { &mut period };
         tokio::select! {
+            biased;
             () = app.drain.cancelled() => return,
             _tick = ticks.tick() => {}
         }

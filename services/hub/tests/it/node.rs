@@ -49,9 +49,14 @@ impl Node {
 
     /// Ends the hub as SIGTERM does, and waits for it.
     pub(crate) async fn stop(self) {
+        assert!(self.end().await.tasks.join(LIMIT).await, "tasks are left");
+    }
+
+    /// Ends the hub, but does not wait for its background tasks.
+    pub(crate) async fn end(self) -> Context {
         self.context.drain.cancel();
         self.ended.await.expect("it ends").expect("without an error");
-        assert!(self.context.tasks.join(LIMIT).await, "tasks are left");
+        self.context
     }
 
     /// Waits until the hub ends with an error.

@@ -1,6 +1,6 @@
 //! Tests of restarts: the stored data, and damaged data that is rejected.
 
-use std::{fs, os::unix::fs::PermissionsExt as _};
+use std::{fs, io::Read as _, os::unix::fs::PermissionsExt as _};
 
 use acp_base::{Change, Code};
 use acp_dev_wait::{seen, wait_for_async};
@@ -9,6 +9,7 @@ use acp_wire_api::{
     Empty,
     hub::{self as api, CreateTokenRequest, RenewCertificateRequest},
 };
+use tokio::{net::UnixListener, time::timeout};
 
 use crate::{
     node::{LIMIT, Node, directory},
@@ -39,6 +40,19 @@ async fn state_is_restored_after_a_restart() {
     let joined = node.join(&token, &Peer::new("n3", 3)).await.expect("the token still counts");
     assert_eq!((joined.directory.nodes.len(), joined.directory.revision), (3, told.revision + 1));
     node.stop().await;
+}
+
+#[tokio::test]
+async fn a_hub_that_ends_does_not_wait_for_a_silent_agent() {
+    let directory = directory();
+    let (node, _first) = Node::with_members(directory.path(), &[]).await;
+    node.stop().await;
+    let agent = UnixListener::bind(directory.path().join("agent.sock")).expect("a socket");
+    let node = Node::start(directory.path());
+    let (question, _address) = timeout(LIMIT, agent.accept()).await.expect("the hub asks").expect("a connection");
+    node.end().await;
+    let mut question = question.into_std().expect("a socket");
+    question.read_to_end(&mut Vec::new()).expect("the hub has hung up");
 }
 
 #[tokio::test]
