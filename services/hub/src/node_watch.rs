@@ -105,14 +105,15 @@ impl NodeSnapshot {
         now: Instant,
     ) -> NodePresence {
         let mut held = held.unwrap_or(SentStatus { online: node.online, doubted: None, liveness: None });
-        if is_leaders {
-            held.liveness.clone_from(&node.liveness);
-        }
         if node.online {
             (held.online, held.doubted) = (true, None);
         } else if held.online && is_leaders {
             let doubted = *held.doubted.get_or_insert(now);
             held.online = now.duration_since(doubted) < DOUBT;
+        }
+        // While the presence is in doubt, the verdict stays too. So both change in one event, or neither changes.
+        if is_leaders && held.online == node.online {
+            held.liveness.clone_from(&node.liveness);
         }
         let (online, for_ms) = (held.online, node.for_ms.filter(|_| node.online == held.online));
         let liveness = held.liveness.clone();
@@ -123,7 +124,7 @@ impl NodeSnapshot {
 
 #[cfg(test)]
 mod tests {
-    use acp_wire_api::hub::{Cluster, Member, NodeChange, NodeFilter};
+    use acp_wire_api::hub::{Cluster, Member, MemberLiveness, NodeChange, NodeFilter};
 
     use super::*;
 
@@ -190,6 +191,24 @@ mod tests {
             changes(&told.next(&seen(&[true], 0), &directory(), now)),
             [("n2", NodeChange::Removed), ("n3", NodeChange::Removed)]
         );
+    }
+
+    #[test]
+    fn a_verdict_is_not_told_before_the_node_is_offline() {
+        let judged = |online, state| {
+            let mut seen = seen(&[true, online], 0);
+            seen.nodes[1].liveness = Some(Liveness { state, for_ms: 0, evidence: String::new() });
+            seen
+        };
+        let (mut told, now) = (told(NodeFilter::default()), Instant::now());
+        told.next(&judged(true, MemberLiveness::Online), &directory(), now);
+        let gone = judged(false, MemberLiveness::Unmanaged);
+        assert_eq!(told.next(&gone, &directory(), now).events, []);
+        let reply = told.next(&gone, &directory(), now + DOUBT);
+        assert_eq!(changes(&reply), [("n2", NodeChange::Offline)]);
+        assert_eq!(reply.events[0].node.liveness, gone.nodes[1].liveness);
+        let reply = told.next(&judged(false, MemberLiveness::Down), &directory(), now + DOUBT);
+        assert_eq!(changes(&reply), [("n2", NodeChange::Changed)]);
     }
 
     #[test]

@@ -1,8 +1,11 @@
 //! Tests of the list of nodes: filters, and the stream of changes.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
-use acp_base::Code;
+use acp_base::{Code, Uid};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::{
     Scope,
@@ -51,6 +54,37 @@ async fn news(watch: &mut PrincipalClient) -> WatchNodesReply {
         let (reply, _continues) = watch.next::<WatchNodes>().await.expect("it goes on");
         if !reply.events.is_empty() {
             return reply;
+        }
+    }
+}
+
+/// A watch that omits new verdicts. The leader makes them at its own times, also about members that never connect.
+struct MemberWatch {
+    watch: PrincipalClient,
+    members: BTreeMap<Uid, api::Member>,
+}
+
+impl MemberWatch {
+    async fn open(node: &Node, filter: NodeFilter) -> Self {
+        Self { watch: watch(node, filter).await, members: BTreeMap::new() }
+    }
+
+    /// Returns the next reply, and whether more follow.
+    async fn next(&mut self) -> (WatchNodesReply, bool) {
+        let (mut reply, continues) = self.watch.next::<WatchNodes>().await.expect("it goes on");
+        let is_known = |member: &api::Member| self.members.get(&member.uid) == Some(member);
+        reply.events.retain(|event| event.change != NodeChange::Changed || !is_known(&event.node.node));
+        self.members.extend(reply.events.iter().map(|event| (event.node.node.uid, event.node.node.clone())));
+        (reply, continues)
+    }
+
+    /// Returns the next reply with events.
+    async fn news(&mut self) -> WatchNodesReply {
+        loop {
+            let (reply, _continues) = self.next().await;
+            if !reply.events.is_empty() {
+                return reply;
+            }
         }
     }
 }
@@ -111,35 +145,35 @@ async fn a_node_watch_sends_all_nodes_then_changes_and_heartbeats() {
     let (second, third) = (Peer::new("n2", 2), Peer::new("n3", 3));
     let (node, _first) = Node::with_members(directory.path(), &[&second]).await;
     node.call::<api::SetRole>(role("edge", &[])).await.expect("a role");
-    let mut all = watch(&node, NodeFilter::default()).await;
-    let (reply, continues) = all.next::<WatchNodes>().await.expect("it comes first");
+    let mut all = MemberWatch::open(&node, NodeFilter::default()).await;
+    let (reply, continues) = all.next().await;
     assert_eq!((reply.current, continues, reply.revision), (true, true, 4));
     assert_eq!(told(&reply), [("n1", NodeChange::Added), ("n2", NodeChange::Added)]);
-    let mut edge = watch(&node, with_role("edge")).await;
-    let (reply, _continues) = edge.next::<WatchNodes>().await.expect("it comes first, and there are none");
+    let mut edge = MemberWatch::open(&node, with_role("edge")).await;
+    let (reply, _continues) = edge.next().await;
     assert_eq!((reply.current, reply.events.len()), (true, 0));
 
     node.call::<api::SetRole>(role("edge", &["n2"])).await.expect("a role");
-    let reply = news(&mut all).await;
+    let reply = all.news().await;
     assert_eq!((reply.current, reply.revision, told(&reply)), (false, 5, vec![("n2", NodeChange::Changed)]));
-    assert_eq!(told(&news(&mut edge).await), [("n2", NodeChange::Added)]);
+    assert_eq!(told(&edge.news().await), [("n2", NodeChange::Added)]);
 
     let online = node.acting(second.principal(PrincipalKind::Node)).await.watch(None).await;
-    assert_eq!(told(&news(&mut all).await), [("n2", NodeChange::Online)]);
-    assert!(news(&mut edge).await.events[0].node.online);
+    assert_eq!(told(&all.news().await), [("n2", NodeChange::Online)]);
+    assert!(edge.news().await.events[0].node.online);
     drop(online);
-    assert_eq!(told(&news(&mut all).await), [("n2", NodeChange::Offline)]);
-    assert_eq!(told(&news(&mut edge).await), [("n2", NodeChange::Offline)]);
+    assert_eq!(told(&all.news().await), [("n2", NodeChange::Offline)]);
+    assert_eq!(told(&edge.news().await), [("n2", NodeChange::Offline)]);
 
     let (_reply, token) = node.token(1).await;
     node.join(&token, &third).await.expect("it joins");
-    assert_eq!(told(&news(&mut all).await), [("n3", NodeChange::Added)]);
+    assert_eq!(told(&all.news().await), [("n3", NodeChange::Added)]);
     node.call::<api::RemoveNode>(api::RemoveNodeRequest { name: valid("n2"), force: false }).await.expect("removed");
-    assert_eq!(told(&news(&mut all).await), [("n2", NodeChange::Removed)]);
-    assert_eq!(told(&news(&mut edge).await), [("n2", NodeChange::Removed)]);
+    assert_eq!(told(&all.news().await), [("n2", NodeChange::Removed)]);
+    assert_eq!(told(&edge.news().await), [("n2", NodeChange::Removed)]);
 
     let heard = Instant::now();
-    let (reply, _continues) = all.next::<WatchNodes>().await.expect("a sign of life");
+    let (reply, _continues) = all.next().await;
     assert_eq!((reply.current, reply.events.len()), (false, 0));
     assert!(heard.elapsed() < SILENCE_MAX, "{:?} of silence", heard.elapsed());
     node.stop().await;
