@@ -1,6 +1,6 @@
 //! Watches: they send the state, then all changes without a gap.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{BootInstant, Failure, Name, Uid};
 use acp_core_cdb::{Cursor, CursorError, Event, RenderedView, View, WatchFilter};
@@ -13,6 +13,13 @@ use crate::{
     metrics,
     service::{WatchBatch, WatchStart},
 };
+
+/// Pause of a monitor's watch after a small batch, during which the changes of an object are merged. A monitor follows all objects of all
+/// nodes, but judges them only once per second.
+const MONITOR_PAUSE: Duration = Duration::from_millis(50);
+
+/// Number of events from which a watch may be behind, and does not pause.
+const MANY_EVENTS: usize = 8;
 
 /// A [`WatchReply`] whose objects are already JSON.
 #[derive(Debug, Serialize)]
@@ -50,6 +57,7 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
     let on_node = request.on_node.then(|| app.peers.borrow().node);
     let WatchRequest { kinds, object, without_stats, local: here, uids, .. } = request;
     let viewer = Viewer::new(&call.caller);
+    let is_monitor = call.caller.daemon() == Some("monitor");
     let filter = Arc::new(WatchFilter {
         kinds,
         object,
@@ -68,6 +76,7 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
                 watcher.send_state(true).await?
             }
             WatchBatch::Events { events, position, cursor } => {
+                let pauses = is_monitor && events.len() < MANY_EVENTS;
                 let now = boot_now();
                 let events = watcher.show(events).await?;
                 let is_hidden = events.is_empty() && watcher.viewer.is_confined();
@@ -77,6 +86,9 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
                 });
                 if !is_hidden {
                     watcher.send(events.collect(), cursor).await?;
+                }
+                if pauses {
+                    tokio::time::sleep(MONITOR_PAUSE).await;
                 }
                 position
             }
