@@ -123,13 +123,18 @@ async fn every_protected_operation_rejects_requests_without_a_key() {
         operations.iter().filter(|one| one.3.get("security").is_none()).map(|one| &one.2[..]).collect();
     assert_eq!(open, BTreeSet::from(["/v1/health", "/v1/openapi.json"]));
     let closed: Vec<_> = operations.iter().filter(|one| !open.contains(&one.2[..])).collect();
-    for few in closed.chunks(12) {
-        let answers = join_all(few.iter().map(|(method, target, ..)| world.request(method, target).send())).await;
-        for ((method, _, path, _), answer) in few.iter().zip(answers) {
-            assert_eq!(answer.status, 401, "{method} {path}: {answer:?}");
+    // A server delays each rejection, and only a few at once, so several servers share the operations.
+    let parts = closed.chunks(closed.len().div_ceil(8)).map(async |part| {
+        let world = World::start().await;
+        for few in part.chunks(12) {
+            let answers = join_all(few.iter().map(|(method, target, ..)| world.request(method, target).send())).await;
+            for ((method, _, path, _), answer) in few.iter().zip(answers) {
+                assert_eq!(answer.status, 401, "{method} {path}: {answer:?}");
+            }
         }
-    }
-    assert_eq!(world.agent.opens(), 0, "nothing was asked of anybody");
+        assert_eq!(world.agent.opens(), 0, "nothing was asked of anybody");
+    });
+    join_all(parts).await;
 }
 
 /// Returns an example of this schema with all its sizes, each with a unit.
@@ -153,7 +158,7 @@ async fn every_write_accepts_wait_an_empty_body_and_sizes_with_units() {
         |(method, _, path, _): &(String, String, String, Value)| method != "GET" && !path.ends_with("/parts");
     let writes: Vec<_> = operations(&document).into_iter().filter(is_write).collect();
     let mut sized = 0;
-    for few in writes.chunks(12) {
+    for few in writes.chunks(48) {
         let requests = few.iter().map(|(method, target, path, operation)| {
             let parameters = operation["parameters"].as_array().into_iter().flatten();
             assert_eq!(parameters.filter(|one| one["name"] == "wait").count(), 1, "{method} {path}");
