@@ -114,9 +114,13 @@ impl Service {
                     }
                     reconciler.trigger();
                 }
-                is_due = reconciler.due() => match is_due {
-                    true => reconciler.done(self.clear_up().await),
-                    false => return,
+                is_due = reconciler.due() => {
+                    if !is_due {
+                        return;
+                    }
+                    let drain = self.context.drain.clone();
+                    let Some(result) = drain.run_until_cancelled(self.clear_up()).await else { return };
+                    reconciler.done(result);
                 }
             }
         }

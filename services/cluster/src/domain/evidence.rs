@@ -23,7 +23,8 @@ pub(super) async fn run(
     loop {
         let report = held.borrow_and_update().clone();
         if let Some(report) = report.filter(|report| !report.states.is_empty()) {
-            let told = timeout(REPORT_MAX, hubs.ask::<ReportRing>((*report).clone())).await;
+            let telling = timeout(REPORT_MAX, hubs.ask::<ReportRing>((*report).clone()));
+            let Some(told) = drain.run_until_cancelled(telling).await else { return };
             if let Ok(Err(failure)) = told {
                 tracing::debug!(reason = %failure, "cannot send the failure detection report to the hub");
             }

@@ -109,7 +109,8 @@ impl KeyFetcher {
                 let peers = self.peers.borrow_and_update();
                 !peers.is_alone() && peers.me.is_some()
             };
-            let pause = if is_member { self.look().await } else { Duration::MAX };
+            let looking = async { if is_member { self.look().await } else { Duration::MAX } };
+            let Some(pause) = drain.run_until_cancelled(looking).await else { return };
             let waiting = async {
                 sleep(PAUSE).await;
                 tokio::select! {
