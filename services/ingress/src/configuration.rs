@@ -1,6 +1,5 @@
 //! Creates the configuration of nginx from the declared ingresses.
 
-use acp_wire_model::network::NetworkSpec;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
@@ -13,10 +12,14 @@ use acp_wire_model::{
     Kind, Object,
     host_name::HostName,
     ingress::IngressSpec,
+    network::NetworkSpec,
     system::{NicSpec, SystemSpec},
 };
 
 use crate::peers::{self, Peers};
+
+/// Kinds of objects that affect the configuration. The address of a system in a network without IPv4 depends on that network.
+pub(crate) const KINDS: [Kind; 5] = [Kind::Ingress, Kind::System, Kind::Network, Kind::Issuer, Kind::Certificate];
 
 /// A declared object that affects the configuration.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,7 +42,10 @@ impl DeclaredObject {
         if object.kind == Kind::Ingress {
             return object.spec_as().ok().map(Self::Ingress);
         }
-        let spec: SystemSpec = object.spec_as().ok().filter(|_| object.kind == Kind::System)?;
+        if object.kind != Kind::System {
+            return None;
+        }
+        let spec: SystemSpec = object.spec_as().ok()?;
         let mut nics: Vec<&NicSpec> = spec.nics.0.values().collect();
         nics.sort_by_key(|nic| nic.slot);
         let routed = |nic: &NicSpec| nic.routed_address(networks.get(nic.network.as_ref()?)?);

@@ -25,7 +25,9 @@ use tokio::time::Instant;
 use crate::{
     certificates,
     config::Config,
-    configuration::{DeclaredObject, IngressRoutes, NodeSettings, configuration, has_stale_upstream, local_ingresses},
+    configuration::{
+        DeclaredObject, IngressRoutes, KINDS, NodeSettings, configuration, has_stale_upstream, local_ingresses,
+    },
     nginx::{Nginx, is_installed},
     peers::{PeerDiscovery, Peers},
     renewal::{self, Renewal},
@@ -129,8 +131,7 @@ impl Service {
 
     /// Runs until the daemon is drained. nginx continues.
     pub(crate) async fn run(mut self, mut reconciler: Reconciler) {
-        let mut mirror =
-            Mirror::new(self.client.clone(), vec![Kind::Ingress, Kind::System, Kind::Issuer, Kind::Certificate]);
+        let mut mirror = Mirror::new(self.client.clone(), KINDS.to_vec());
         // Reports of other nodes about ingresses arrive after their declaration.
         let mut others = Mirror::new(self.client.clone(), vec![Kind::Ingress]).of_all_nodes().brief();
         loop {

@@ -136,13 +136,19 @@ impl Mirror {
 
     /// Returns one object of a declared kind.
     pub fn declared<K: Resource>(&self, uid: Uid) -> Option<DeclaredObject<K>> {
+        debug_assert!(self.keeps_specs_of(K::KIND), "this copy has no specs of the kind {}", K::KIND);
         self.get(uid).filter(|object| object.kind == K::KIND).and_then(|object| DeclaredObject::read(object).ok())
     }
 
     /// Returns all objects of a declared kind, sorted by ID.
     pub fn all<K: Resource>(&self) -> Vec<DeclaredObject<K>> {
+        debug_assert!(self.keeps_specs_of(K::KIND), "this copy has no specs of the kind {}", K::KIND);
         let objects = self.objects.values().filter(|object| object.kind == K::KIND);
         objects.filter_map(|object| DeclaredObject::read(object).ok()).collect()
+    }
+
+    fn keeps_specs_of(&self, kind: Kind) -> bool {
+        !self.is_brief && self.request.kinds.contains(&kind)
     }
 
     /// Waits for the next change. The change is already applied to the copy. Cancel-safe.

@@ -46,6 +46,26 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 #[test]
+fn all_kinds_that_are_read_are_watched() {
+    // The copy panics if it is asked for another kind.
+    let mirror = Mirror::new(acp_io_rpc::Client::new("/nowhere"), KINDS.to_vec());
+    assert_eq!(DeclaredObject::all(&mirror), BTreeMap::new());
+}
+
+#[test]
+fn a_system_in_a_network_without_ipv4_is_reached_over_ipv6() {
+    let network = serde_json::from_value(json!({ "address6": "fd00:77::1/64" })).expect("a network");
+    let networks = BTreeMap::from([("six".parse().expect("a name"), network)]);
+    let spec = json!({ "node": "n1", "nics": { "lan": { "slot": 1, "network": "six", "address6": "fd00:77::80" } } });
+    let (name, uid) = ("web".to_owned(), Uid::from_u128(1));
+    let object = Object { kind: Kind::System, name, uid, version: 1, spec, runtime: <_>::default(), slots: vec![] };
+    let Some(DeclaredObject::System(_name, _node, address)) = DeclaredObject::read(&object, &networks) else {
+        panic!("it is a system");
+    };
+    assert_eq!(address, Some("fd00:77::80".parse().expect("an address")));
+}
+
+#[test]
 fn requests_go_straight_to_the_systems_of_this_node() {
     let objects = [
         system("web", "n1", "10.77.0.2"),
