@@ -105,7 +105,7 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(5);
 pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Time before the caller's deadline at which waiting ends, so that the reason still arrives.
-pub(crate) const ANSWER_MARGIN: Duration = Duration::from_millis(50);
+pub(crate) const ANSWER_MARGIN: Duration = Duration::from_millis(200);
 
 /// Time after which an outgoing link without streams is closed. The next call opens it again.
 pub(crate) const LINK_IDLE_MAX: Duration = Duration::from_secs(600);

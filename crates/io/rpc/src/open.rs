@@ -12,6 +12,7 @@ use acp_wire_api::{
     routing::placement,
     webapi::RemoteOpen,
 };
+use tokio::time::timeout_at;
 
 use crate::{
     Conversation, ServiceClient,
@@ -42,8 +43,9 @@ impl ServiceClient {
             return Err(Failure::invalid(text));
         }
         let mut pause = Backoff::new(OPEN_PAUSE_MIN, OPEN_PAUSE_MAX);
+        let mut attempt = self.try_open(begun).await;
         loop {
-            let failure = match self.try_open(begun).await {
+            let failure = match attempt {
                 Ok(conversation) => return Ok(conversation),
                 Err(failure) => failure,
             };
@@ -51,6 +53,12 @@ impl ServiceClient {
             if !may_pass || !pause.until(begun.deadline - ATTEMPT_MIN).await {
                 return Err(failure);
             }
+            // If the time runs out in this attempt, the reason of the previous one says more.
+            attempt = match timeout_at(begun.deadline, self.try_open(begun)).await {
+                Ok(Err(late)) if late.code == Code::DeadlineExceeded => return Err(failure),
+                Ok(attempt) => attempt,
+                Err(_elapsed) => return Err(failure),
+            };
         }
     }
 

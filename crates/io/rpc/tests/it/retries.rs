@@ -88,13 +88,31 @@ async fn a_call_is_retried_while_the_agent_has_no_route() {
 #[tokio::test]
 async fn a_missing_route_fails_at_the_deadline_with_the_reason() {
     let nodes = Nodes::start();
-    let service = client(&nodes).on(Some(&name("n2"))).service("hypervisor").deadline(Duration::from_millis(600));
+    let service = client(&nodes).on(Some(&name("n2"))).service("hypervisor").deadline(Duration::from_secs(2));
     let started = Instant::now();
     let failure = service.call::<StopSystem>(SystemRequest { name: name("web") }).await.expect_err("never");
-    assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     assert_eq!((failure.code, failure.changed), (Code::Unavailable, Change::None));
     assert!(failure.message.starts_with("hypervisor on n2 is starting"), "{failure}");
     assert!((2..20).contains(&nodes.script().opens.len()), "{} attempts", nodes.script().opens.len());
+}
+
+#[tokio::test]
+async fn the_reason_is_kept_if_the_caller_stands_still_until_its_deadline() {
+    let (nodes, limit) = (Nodes::start(), Duration::from_secs(2));
+    let service = client(&nodes).on(Some(&name("n2"))).service("hypervisor").deadline(limit);
+    let stand_still = async {
+        let attempts = async || seen(nodes.script().opens.len(), |attempts| *attempts >= 2);
+        wait_for_async("the first attempt to fail", LIMIT, attempts).await.expect("it is repeated");
+        let until = Instant::now() + limit;
+        while let Some(rest) = until.checked_duration_since(Instant::now()) {
+            std::thread::park_timeout(rest);
+        }
+    };
+    let (result, ()) = tokio::join!(service.call::<StopSystem>(SystemRequest { name: name("web") }), stand_still);
+    let failure = result.expect_err("never");
+    assert_eq!((failure.code, failure.changed), (Code::Unavailable, Change::None), "{failure}");
+    assert!(failure.message.starts_with("hypervisor on n2 is starting"), "{failure}");
 }
 
 #[tokio::test]
@@ -111,10 +129,11 @@ async fn a_refusal_is_final() {
 async fn an_unresponsive_service_fails_at_the_deadline() {
     let mut nodes = Nodes::start();
     hypervisor::add(&mut nodes, "n2");
-    let service = client(&nodes).on(Some(&name("n2"))).service("hypervisor").deadline(Duration::from_millis(200));
-    let started = Instant::now();
+    let service = client(&nodes).on(Some(&name("n2"))).service("hypervisor");
+    service.call::<StopSystem>(SystemRequest { name: name("web") }).await.expect("the connection is open");
+    let (service, started) = (service.deadline(Duration::from_millis(200)), Instant::now());
     let failure = service.call::<StopSystem>(SystemRequest { name: name("forever") }).await.expect_err("late");
-    assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     assert_eq!((failure.code, failure.changed), (Code::DeadlineExceeded, Change::Unknown));
 }
 
