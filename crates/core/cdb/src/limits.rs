@@ -70,9 +70,6 @@ pub const BATCH_OBJECTS_MAX: usize = 128;
 /// Approximate size of the objects after which a batch is complete: half a socket buffer of current kernels.
 pub const BATCH_BYTES: usize = 100 << 10;
 
-/// Conditions in one request.
-pub const SELECTORS_MAX: usize = 16;
-
 /// Smallest memory of a system. No kernel boots with less.
 pub const MEMORY_MIN: ByteSize = ByteSize::mib(32);
 

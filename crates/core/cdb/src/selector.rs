@@ -1,8 +1,9 @@
 //! Selectors: conditions on objects, for example in list requests.
 
+use acp_wire_api::cluster::SELECTORS_MAX;
 use serde_json::Value;
 
-use crate::{limits::SELECTORS_MAX, refusal::Refusal, view::View};
+use crate::{refusal::Refusal, view::View};
 
 /// Comparison operator of a [`Selector`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,9 +12,9 @@ pub enum Comparison {
     Equal,
     /// Different from all values, or missing.
     NotEqual,
-    /// A number greater than or equal to the value.
+    /// A number greater than or equal to the value, or a name that is not sorted before it.
     AtLeast,
-    /// A number less than or equal to the value.
+    /// A number less than or equal to the value, or a name that is not sorted after it.
     AtMost,
 }
 
@@ -76,7 +77,7 @@ impl Selector {
         if values.is_empty() {
             return Err(Refusal::invalid(format!("the selector {path:?} has no value to compare with")));
         }
-        let is_of_numbers = matches!(comparison, Comparison::AtLeast | Comparison::AtMost);
+        let is_of_numbers = target != Target::Name && matches!(comparison, Comparison::AtLeast | Comparison::AtMost);
         match values.iter().find(|value| is_of_numbers && value.parse::<f64>().is_err()) {
             Some(value) => Err(Refusal::invalid(format!("the selector {path:?} needs a number, not {value:?}"))),
             None => Ok(Self { target, comparison, values }),
@@ -102,7 +103,7 @@ impl Selector {
     /// Whether the object meets the condition.
     pub fn matches(&self, view: &View) -> bool {
         let any = match &self.target {
-            Target::Name => self.is_text(&view.name),
+            Target::Name => self.is_name(&view.name),
             Target::Uid => self.is_text(&view.uid.to_string()) || self.is_text(&view.uid.simple()),
             Target::Node => {
                 let mut nodes = view.slots.iter().filter_map(|slot| slot.reporter.split_once('@'));
@@ -153,6 +154,14 @@ impl Selector {
         // The values of tags are texts.
         let number = value.as_f64().or_else(|| value.as_str()?.parse().ok());
         number.is_some_and(|number| wanted.into_iter().any(|wanted| holds(number, wanted)))
+    }
+
+    fn is_name(&self, name: &str) -> bool {
+        match self.comparison {
+            Comparison::AtLeast => self.values.iter().any(|first| name >= first.as_str()),
+            Comparison::AtMost => self.values.iter().any(|last| name <= last.as_str()),
+            Comparison::Equal | Comparison::NotEqual => self.is_text(name),
+        }
     }
 
     fn is_text(&self, text: &str) -> bool {
@@ -249,6 +258,18 @@ mod tests {
                 "{absent}"
             );
         }
+    }
+
+    #[test]
+    fn names_are_compared_in_the_order_of_lists() {
+        let uid = Uid::from_u128(5);
+        let view = View { kind: Kind::Job, name: "web-10".into(), uid, record: None, slots: Vec::new() };
+        let holds = |comparison| {
+            ["web", "web-10", "web-2"]
+                .map(|name| Selector::new("name", comparison, vec![name.into()]).expect(name).matches(&view))
+        };
+        assert_eq!(holds(Comparison::AtLeast), [true, true, false]);
+        assert_eq!(holds(Comparison::AtMost), [false, true, true]);
     }
 
     #[test]

@@ -317,6 +317,9 @@ impl GetReply {
     }
 }
 
+/// Maximum number of selectors in a request.
+pub const SELECTORS_MAX: usize = 16;
+
 /// A filter: compares the value at `path` with others.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
@@ -340,9 +343,9 @@ pub enum SelectorOp {
     Eq,
     /// Different, or absent.
     Ne,
-    /// A number greater than or equal to the value.
+    /// A number greater than or equal to the value, or a name that is not sorted before it.
     Ge,
-    /// A number less than or equal to the value.
+    /// A number less than or equal to the value, or a name that is not sorted after it.
     Le,
 }
 

@@ -4,7 +4,7 @@ use std::{borrow::Cow, marker::PhantomData};
 
 use acp_base::{Failure, Uid};
 use acp_client::{Fields, view};
-use acp_wire_api::cluster::{Get, GetRequest, List as ListObjects, ListRequest};
+use acp_wire_api::cluster::{Get, GetRequest, List as ListObjects, ListRequest, SELECTORS_MAX, Selector, SelectorOp};
 use acp_wire_model::{
     Kind, Object,
     device::DeviceStatus,
@@ -185,8 +185,13 @@ pub(crate) async fn read(call: &Call, kind: Kind, name: &str, min_index: Option<
 /// parameter.
 pub(crate) async fn part(call: &Call, kind: Option<Kind>, here: Option<bool>) -> Result<List<Object>, Failure> {
     let mut part = PageBuilder::new(call, |object: &Object| (object.name.as_str(), object.uid))?;
-    let request =
-        ListRequest { kind, selectors: call.conditions(kind)?, min_index: None, local: call.query("local")?.or(here) };
+    let mut selectors = call.conditions(kind)?;
+    // This only saves the transfer of the earlier pages. Another node may run a version that cannot compare names, and the
+    // caller's own conditions may be as many as are allowed.
+    if let Some((name, _uid)) = part.after.as_ref().filter(|_| call.node.is_none() && selectors.len() < SELECTORS_MAX) {
+        selectors.push(Selector { path: "name".to_owned(), op: SelectorOp::Ge, values: vec![name.clone()] });
+    }
+    let request = ListRequest { kind, selectors, min_index: None, local: call.query("local")?.or(here) };
     let mut replies = call.service("cluster").stream::<ListObjects>(request).await?.bounded();
     while let Some(reply) = replies.next().await {
         if part.take(reply?.objects) {
