@@ -80,6 +80,9 @@ pub(crate) const INBOX_MAX: usize = 1024;
 /// Sleep time of the owner task when no deadline is pending.
 const IDLE: Duration = Duration::from_secs(3600);
 
+/// Time in which minor changes of objects share one look at all systems.
+const MINOR_CHANGE_DELAY: Duration = Duration::from_millis(100);
+
 /// Call of a handler, or result of a task that the owner task has started.
 #[derive(Debug)]
 pub(crate) enum Message {
@@ -286,7 +289,14 @@ impl Owner {
                     Some(request) if !drain.is_cancelled() => self.take_request(request),
                     Some(_) | None => return,
                 },
-                change = self.objects.next() => self.take_object(change),
+                change = self.objects.next() => {
+                    let is_minor = self.is_minor(&change);
+                    self.take_object(change);
+                    if is_minor {
+                        deadline = deadline.min(tokio::time::Instant::now() + MINOR_CHANGE_DELAY);
+                        continue;
+                    }
+                }
                 () = self.leases.renewal.ended() => {}
                 () = tokio::time::sleep_until(deadline) => {}
             }

@@ -187,9 +187,9 @@ impl Service {
             return Ok(());
         }
         self.node = mirror.here().cloned().unwrap_or_else(|| self.node.clone());
-        let all = &DeclaredObject::all(mirror);
+        let has_ingress = mirror.objects().any(|object| object.kind == Kind::Ingress);
+        let all = &if has_ingress { DeclaredObject::all(mirror) } else { BTreeMap::new() };
         // This node's certificate is published before the first ingress needs it.
-        let has_ingress = all.values().any(|(_, declared)| matches!(declared, DeclaredObject::Ingress(_)));
         let looked = if has_ingress || !self.scout.confirm() { self.scout.refresh(&self.node).await } else { Ok(()) };
         let peers = self.scout.peers.clone();
         let mut ways = local_ingresses(&self.node, all, &peers);
@@ -203,7 +203,8 @@ impl Service {
             failed => failed,
         };
         if let Err(reason) = &mut result
-            && fs::read_to_string(self.conf()).is_ok_and(|text| has_stale_upstream(&text, &self.node, all))
+            && fs::read_to_string(self.conf())
+                .is_ok_and(|text| has_stale_upstream(&text, &self.node, &DeclaredObject::all(mirror)))
         {
             // Requests must not reach a system for which they were not intended, so nginx is stopped instead.
             reason.push_str(
@@ -238,6 +239,9 @@ impl Service {
     /// Adds the health of local containers to the routes, and replaces `acme` by the directory of the certificate
     /// once the host has one.
     fn complete(&self, ways: &mut LocalIngresses, mirror: &Mirror) -> Result<(), String> {
+        if ways.is_empty() {
+            return Ok(());
+        }
         let systems = mirror.objects().filter(|object| object.kind == Kind::System);
         let unhealthy = systems.filter(|system| {
             system.runtime.trial.is_some()

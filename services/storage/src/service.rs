@@ -297,7 +297,10 @@ impl Service {
     }
 
     fn delete(&mut self, uid: Uid) {
-        Arc::make_mut(&mut self.state.systems).remove(&uid);
+        // The systems of all other nodes arrive here too, and each change copies the map.
+        if self.state.systems.contains_key(&uid) {
+            Arc::make_mut(&mut self.state.systems).remove(&uid);
+        }
         self.state.reserved.remove(&uid);
         self.state.restoring.retain(|_volume, system| *system != uid);
         if self.state.schedules.remove(&uid) {

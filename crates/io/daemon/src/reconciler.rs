@@ -39,7 +39,7 @@ const REST_FACTOR: u32 = 20;
 const REST_MAX: Duration = Duration::from_secs(5);
 
 /// Processor time of a run that causes no rest.
-const QUICK_RUN: Duration = Duration::from_millis(10);
+const QUICK_RUN: Duration = Duration::from_millis(1);
 
 /// Rest that a reconciler may skip. So only a series of expensive runs delays it, and not a single busy moment such as a failover.
 const REST_SKIPPED: Duration = Duration::from_secs(20);
@@ -305,7 +305,7 @@ mod tests {
         let mut names = context().reconciler("names", Pace::every(s(60)));
         for (earlier, rests) in [(Duration::ZERO, false), (REST_SKIPPED + s(1), true)] {
             assert!(names.due().await);
-            while thread_time() < names.began_busy + QUICK_RUN * 7 {}
+            while thread_time() < names.began_busy + Duration::from_millis(70) {}
             names.rested = Instant::now() + earlier;
             names.done(Ok::<(), &str>(()));
             names.trigger();

@@ -37,6 +37,18 @@ impl Owner {
         }
     }
 
+    /// Returns whether the change is about a system of another node, or only repeats what this service has reported.
+    pub(super) fn is_minor(&self, change: &Change) -> bool {
+        match change {
+            Change::Ended(object) => object.kind == Kind::System && !self.entries.contains_key(&object.uid),
+            Change::Put(object) => {
+                let entry = self.entries.get(&object.uid);
+                entry.is_some_and(|entry| entry.version == object.version && entry.runtime == object.runtime)
+            }
+            Change::Missing(_) | Change::Whole => false,
+        }
+    }
+
     pub(super) fn put(&mut self, object: &Object) {
         if !self.entries.contains_key(&object.uid) && self.arrivals.has(object.uid) {
             // The system is being migrated to this node. Its declaration is applied when all data has arrived.
