@@ -165,16 +165,25 @@ fn whole_life(world: &World) -> Result<()> {
     let fill = "busybox dd if=/dev/zero of=/fill bs=1M count=40; busybox rm /fill; echo kept > /srv/data/file";
     let said = world.node.acpctl(&["system", "exec", "crate", "--", "sh", "-c", fill])?;
     ensure!(said.status == 0 && said.stderr.contains("No space left"), "{said:?}");
-    let program = members(world)?.into_iter().find(|pid| process::name(*pid) == "httpd");
-    Identity::of(program.context("its program runs")?).context("its program runs")?.signal(Signal::KILL)?;
     let reason = || -> Result<String, String> {
         let status = world.show("crate").map_err(|error| format!("{error:#}"))?.status;
         Ok(status["reason"].as_str().unwrap_or_default().to_owned())
     };
-    let is_said = |said: String| if said.contains("status 137; restarting in") { Ok(()) } else { Err(said) };
-    wait_for("the exit of its program to be reported", LIMIT, || reason().and_then(is_said))?;
+    // The reason stands only during the pause before the restart, which a busy machine can miss. Each pause is twice as long.
+    let (mut kills, mut is_reported) = (0, false);
+    while !is_reported {
+        ensure!(kills < 4, "the exit of its program is never reported");
+        let program = members(world)?.into_iter().find(|pid| process::name(*pid) == "httpd");
+        Identity::of(program.context("its program runs")?).context("its program runs")?.signal(Signal::KILL)?;
+        kills += 1;
+        is_reported = wait_for("the exit of its program to be reported", LIMIT, || match reason()? {
+            said if said.contains("status 137; restarting in") => Ok(true),
+            _ if starts() == Ok(1 + kills) => Ok(false),
+            said => Err(said),
+        })?;
+    }
     wait_for("its program to be started again", LIMIT, || match starts() {
-        Ok(2) => Ok(()),
+        Ok(count) if count == 1 + kills => Ok(()),
         other => Err(format!("{other:?}")),
     })?;
     wait_for("its status to be without a reason", LIMIT, || {
@@ -192,7 +201,7 @@ fn whole_life(world: &World) -> Result<()> {
     world.stop_system("crate")?;
     world.start_system("crate")?;
     wait_for("its written data to be available", LIMIT, || {
-        starts().and_then(|count| if count == 3 { Ok(()) } else { Err(count.to_string()) })
+        starts().and_then(|count| if count == 2 + kills { Ok(()) } else { Err(count.to_string()) })
     })?;
     let said = run(&["system", "exec", "crate", "--", "busybox", "cat", "/srv/data/file"])?;
     ensure!(said.trim() == "kept", "its disk contains {said:?}");

@@ -59,10 +59,14 @@ fn measured(world: &World) -> Result<()> {
     })?;
     let secret = world.node.run(&["key", "create", "scraper", "--scope", "read"])?;
     let header = format!("Authorization: Bearer {}\r\n", secret.trim());
-    let text = world.node.layout().namespace().run(|| http::fetch(API, "/metrics", &header))?;
+    // A scrape omits the rows of the cluster if a service needs more than 2 s.
+    let text = wait_for("a scrape with the score", LIMIT, || {
+        let text = world.node.layout().namespace().run(|| http::fetch(API, "/metrics", &header));
+        let text = text.map_err(|error| format!("{error:#}"))?;
+        if text.contains("\nacp_score{") { Ok(text) } else { Err(text) }
+    })?;
     world.node.run(&["--yes", "key", "revoke", "scraper"])?;
     let is_of_node = |line: &str| line.starts_with("acp_node_cpu_seconds_total{") && line.contains(",node=\"n1\"} ");
     ensure!(text.lines().any(is_of_node), "{text}");
-    ensure!(text.contains("\nacp_score{"), "{text}");
     Ok(())
 }

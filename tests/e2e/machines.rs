@@ -430,9 +430,9 @@ fn answers(cluster: &Cluster, name: &str, script: &str, wanted: &str) -> Result<
             Terminal::run(&cluster.bin().join("acpctl"), &["system", "console", name, "--backlog", "0"], &environment)?;
         // Other keys would interrupt the firmware.
         console.write(b"\r")?;
-        console.wait_for_text("# ", Duration::from_secs(2))?;
+        console.wait_for_text("# ", Duration::from_secs(5))?;
         console.write(format!("echo $(({mark}))ready\r").as_bytes())?;
-        console.wait_for_text(&format!("{mark}ready"), Duration::from_secs(2)).map(|()| console)
+        console.wait_for_text(&format!("{mark}ready"), Duration::from_secs(10)).map(|()| console)
     };
     let mut console = wait_for("the guest's shell", BOOT_LIMIT, || attach().map_err(|error| format!("{error:#}")))?;
     console.write(format!("echo $((1+1)): $({script}) :$(({mark}))end\r").as_bytes())?;

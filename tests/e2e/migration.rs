@@ -69,8 +69,11 @@ fn goes_on(cluster: &Cluster) -> Result<()> {
     // A console that was open before the migration is connected again.
     inside.wait_for_text(&format!("tick-{after}"), LIMIT)?;
     drop(inside);
-    let shown = cluster.json(NodeId::N3, &["system", "show", name])?;
-    ensure!(shown["spec"]["node"] == "n2" && shown["status"]["state"] == "running", "it is {shown}");
+    wait_for("n3 to show it as running on n2", LIMIT, || {
+        let shown = cluster.json(NodeId::N3, &["system", "show", name]).map_err(|error| format!("{error:#}"))?;
+        let is_there = shown["spec"]["node"] == "n2" && shown["status"]["state"] == "running";
+        if is_there { Ok(()) } else { Err(shown.to_string()) }
+    })?;
     ensure!(volume(cluster, NodeId::N1, data)?.is_none(), "its disk is still on n1");
 
     cluster.run(NodeId::N2, &["--yes", "system", "stop", "--force", name])?;

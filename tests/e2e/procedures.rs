@@ -169,8 +169,13 @@ fn rights(world: &World) -> Result<()> {
     let file = fs::read_to_string(world.node.layout().state().join(format!("orchestrator/jobs/{id}.json")))?;
     ensure!(!file.contains(secret.trim()), "the job has stored its key");
 
+    wait_for("the first step", LIMIT, || {
+        let reply = world.call("orchestrator", "acp.jobs.Get", json!({ "id": id }));
+        let reply = reply.map_err(|error| format!("{error:#}"))?;
+        if reply["job"]["steps"][0]["state"] == "done" { Ok(()) } else { Err(reply.to_string()) }
+    })?;
     run("key revoke ops")?;
-    let paused = wait_for_job(world, id, "paused", Duration::from_secs(5))?;
+    let paused = wait_for_job(world, id, "paused", Duration::from_secs(20))?;
     ensure!(paused["actor"] == "key ops" && paused["steps"][0]["state"] == "done", "{paused}");
     ensure!(
         error_of(world, ORCHESTRATOR, &job, change.0, &change.1)? == "PermissionDenied",

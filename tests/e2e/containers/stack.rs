@@ -93,6 +93,9 @@ impl<'a> Shop<'a> {
 
 fn whole_life(world: &World) -> Result<()> {
     let (shop, before) = (Shop::prepare(world, "stack")?, world.specs()?);
+    // No service is broken here, so nothing waits for the end of this period.
+    let patient = include_str!("compose.yaml").replace("start_period: 4s", "start_period: 60s");
+    fs::write(shop.dir.join("compose.yaml"), patient)?;
     let plan = shop.run(
         "stack up -f DIR --copy --plan",
         0,

@@ -103,7 +103,7 @@ fn kill_guard(world: &World, subject: &Subject<'_>) -> Result<Duration> {
     let framework = subject.process("framework")?;
     let guard = guard(world)?;
     let at = outage::signal_all(&[guard], Signal::KILL)?;
-    framework.wait_gone(outage::TOLD_LIMIT).context("the framework keeps running without its guard")?;
+    framework.wait_gone(LIMIT).context("the framework keeps running without its guard")?;
     world.node.boot()?;
     wait_adopted(world, &before)?;
     Ok(at.elapsed())

@@ -66,10 +66,14 @@ impl Guest {
     /// Sends three ARP requests for the gateway's address. Exactly one node must answer each time, although all nodes
     /// have this address.
     fn ensure_one_gateway(&self) -> Result<()> {
-        let said = self.namespace.run(|| {
+        let arping = || {
             let words = ["arping", "-b", "-c", "3", "-w", "5", "-I", "eth0", &GATEWAY.to_string()];
             let output = Command::new("busybox").args(words).output().context("cannot run busybox")?;
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        };
+        let said = wait_for("arping to send all requests in its time", LIMIT, || {
+            let said: String = self.namespace.run(arping).map_err(|error| format!("{error:#}"))?;
+            if said.contains("Sent 3 probe") { Ok(said) } else { Err(said) }
         })?;
         ensure!(said.matches("reply from").count() == 3, "the guest of {} received {said}", self.at.name());
         Ok(())

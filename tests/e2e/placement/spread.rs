@@ -3,11 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use acp_dev_testkit::objects;
+use acp_dev_testkit::{objects, wait_for};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{
-    fixtures::cluster::{Cluster, NodeId},
+    fixtures::{
+        cluster::{Cluster, NodeId},
+        world::LIMIT,
+    },
     migration::while_it_moves,
 };
 
@@ -41,10 +44,14 @@ fn spread_and_leave(cluster: &Cluster) -> Result<()> {
 
     cluster.run(NodeId::N3, &["node", "drain", "n2"])?;
     for name in NAMES {
-        ensure!(home(cluster, name)? != "n2", "{name} is on n2 still");
+        let shown = cluster.json(NodeId::N2, &["system", "show", name])?;
+        ensure!(shown["spec"]["node"] != "n2", "{name} is on n2 still");
     }
-    let moved = NAMES.iter().map(|name| cluster.run(NodeId::N3, &["why", name])).collect::<Result<Vec<_>>>()?.concat();
-    ensure!(moved.contains("from n2 to") && moved.contains("n2 is drained"), "why: {moved}");
+    wait_for("n3 to know the reason of the migration", LIMIT, || {
+        let moved: Result<String> = NAMES.iter().map(|name| cluster.run(NodeId::N3, &["why", name])).collect();
+        let moved = moved.map_err(|error| format!("{error:#}"))?;
+        if moved.contains("from n2 to") && moved.contains("n2 is drained") { Ok(()) } else { Err(moved) }
+    })?;
 
     cluster.run(NodeId::N1, &["pool", "create", POOL, "--nodes", "n2"])?;
     let create = ["system", "create", "picky", "--disk", "root,size=8MiB,pool=only-n2"];

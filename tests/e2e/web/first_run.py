@@ -27,7 +27,7 @@ HOLD_ANSWER = """() => {
   };
 }"""
 NOTE = "<script>document.title='mine'</script><img src=x onerror=alert(1)>"
-BOOT_MS = 90_000
+BOOT_MS = 180_000
 
 
 def spec():

@@ -12,7 +12,7 @@ from playwright.sync_api import expect, sync_playwright
 # Debian's: Playwright's own is not installed.
 CHROMIUM = "/usr/bin/chromium"
 # Tests run beside builds.
-expect.set_options(timeout=30_000)
+expect.set_options(timeout=60_000)
 # Messages in the browser's console if a server is not available or refuses a request. The page must show its own error message.
 REFUSED = ("Failed to load resource", "WebSocket connection to")
 
@@ -54,6 +54,7 @@ class Tab:
 
     def __init__(self, browser, key=None, run=None, url="https://localhost:9943/", ignore_https_errors=True, **looks):
         self.context = browser.new_context(ignore_https_errors=ignore_https_errors, **looks)
+        self.context.set_default_timeout(60_000)
         self.page = self.context.new_page()
         self.key, self.run, self.url, self.errors = key, run, url, []
         self.page.on("console", lambda said: said.type == "error" and not said.text.startswith(REFUSED) and self.errors.append(said.text))

@@ -8,8 +8,10 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-/// Time limit for a reply. An emulated guest needs milliseconds on an idle machine; this is for busy ones.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for a connection. An emulated guest needs milliseconds on an idle machine; this is for busy ones.
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// Time limit for a reply. It is longer than the default of ACP's API.
+const REPLY_LIMIT: Duration = Duration::from_secs(40);
 /// Maximum size of a page. ACP's pages are smaller.
 const PAGE_BYTES_MAX: u64 = 64 << 10;
 
@@ -34,8 +36,8 @@ pub fn ask(address: SocketAddr, method: &str, path: &str, header: &str, body: &s
 /// Does the same with a body that is no text.
 pub fn ask_bytes(address: SocketAddr, method: &str, path: &str, header: &str, body: &[u8]) -> Result<(u16, String)> {
     let mut stream =
-        TcpStream::connect_timeout(&address, TIMEOUT).with_context(|| format!("cannot connect to {address}"))?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
+        TcpStream::connect_timeout(&address, CONNECT_LIMIT).with_context(|| format!("cannot connect to {address}"))?;
+    stream.set_read_timeout(Some(REPLY_LIMIT))?;
     let length = body.len();
     write!(stream, "{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n{header}\r\n")?;
     stream.write_all(body)?;

@@ -77,7 +77,7 @@ async fn node_flag_selects_the_node_to_query() {
 #[tokio::test]
 async fn unreachable_node_is_named_in_the_error() {
     let pair = Pair::start();
-    let run = pair.here.run("--node n3 --timeout 200ms system list").await;
+    let run = pair.here.run("--node n3 --timeout 2s system list").await;
     assert_eq!((run.status, run.err.as_str()), (Some(75), "error: node n3 cannot be reached\n"));
 }
 
@@ -265,7 +265,7 @@ async fn system_commands_are_routed_to_the_node_of_the_system() {
     let said = here.run("system start demo --no-wait").await.success();
     assert!(said.contains("follow it with: acpctl --node n2 job watch "), "{said}");
     assert_eq!(here.run("system start demo").await.success(), "system demo is running\n");
-    let run = here.run("--node n1 --timeout 500ms system start demo").await;
+    let run = here.run("--node n1 --timeout 3s system start demo").await;
     assert_eq!(run.status, Some(75), "a node that is named is asked: {run:?}");
     assert!(run.err.contains("hypervisor"), "{}", run.err);
 

@@ -102,7 +102,7 @@ async fn a_system_of_this_node_starts_while_the_cluster_service_hangs() {
     let mut node = Node::new();
     let socket = UnixListener::bind(node.folder().join("cluster.sock")).expect("bound");
     add_hypervisor(&mut node);
-    let said = node.run("system start demo --no-wait --timeout 1s").await.success();
+    let said = node.run("system start demo --no-wait --timeout 5s").await.success();
     drop(socket);
     assert!(said.contains("follow it with: acpctl job watch "), "{said}");
 }

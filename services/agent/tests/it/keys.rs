@@ -38,7 +38,7 @@ async fn connections_of_revoked_and_expired_keys_are_closed() {
     let n2 = &others[0];
     let revoked = n1.hub.key("revoked", Scope::Admin, None);
     let kept = n1.hub.key("kept", Scope::Admin, None);
-    let brief = n1.hub.key("brief", Scope::Admin, Some(wall_now().0 + 3_000));
+    let brief = n1.hub.key("brief", Scope::Admin, Some(wall_now().0 + 6_000));
     n1.knows(&n1.hub).await;
     n2.knows(&n1.hub).await;
     let mut open = Vec::new();

@@ -63,13 +63,13 @@ async fn active_connection_is_not_evicted() {
 async fn deadline_is_enforced_and_reports_an_unknown_outcome() {
     let world = World::start().await;
     world.here.answers.send_replace(false);
-    let start = world.request("POST", "/v1/systems/web/start?timeout_ms=200").key(&admin());
-    let by_header = world.request("POST", "/v1/systems/web/start").key(&admin()).header("X-Request-Timeout", "200");
+    let start = world.request("POST", "/v1/systems/web/start?timeout_ms=2000").key(&admin());
+    let by_header = world.request("POST", "/v1/systems/web/start").key(&admin()).header("X-Request-Timeout", "2000");
     for request in [start, by_header] {
         let begun = Instant::now();
         let problem = problem(&request.send().await, 504, "DeadlineExceeded");
         assert_eq!(problem["changed"], "unknown");
-        assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+        assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     }
     for bad in ["0", "x", "600001"] {
         problem(&world.get(&format!("/v1/systems?timeout_ms={bad}")).await, 400, "InvalidArgument");

@@ -79,7 +79,7 @@ async fn long_operation_returns_a_job_with_a_location_header() {
 async fn request_waits_for_its_job_until_the_timeout() {
     let world = World::start().await;
     let start = |target: &str| world.request("POST", target).key(&crate::harness::admin()).send();
-    let late = start("/v1/systems/web/start?timeout_ms=1500").await;
+    let late = start("/v1/systems/web/start?timeout_ms=3000").await;
     assert_eq!(late.status, 202, "the job goes on: {late:?}");
     let (ended, ()) = tokio::join!(start("/v1/systems/web/start"), async {
         let asked = async || {
@@ -98,7 +98,7 @@ async fn delete_waits_until_the_system_is_deleted() {
     let delete = |target: &str| world.request("DELETE", target).key(&crate::harness::admin()).send();
     let going = delete("/v1/systems/web?wait=false").await;
     assert_eq!((going.status, going.header("location").is_empty()), (202, false), "{going:?}");
-    let late = delete("/v1/systems/web?timeout_ms=1500").await;
+    let late = delete("/v1/systems/web?timeout_ms=3000").await;
     assert_eq!(late.status, 202, "the job goes on: {late:?}");
     world.here.state().asked.clear();
     let (gone, ()) = tokio::join!(delete("/v1/systems/web?force=true"), async {

@@ -119,7 +119,7 @@ user = "root"
 owners = ["hypervisor"]
 sockets = [{ name = "varlink", path = "{run}/play/{instance}.sock" }]
 directories = [{ path = "{run}/play", mode = "0755" }]
-watchdog_s = 1
+watchdog_s = 4
 "#;
 
 /// A node on which only the framework runs.

@@ -32,11 +32,11 @@ async fn everything_starts_in_order_and_a_shutdown_leaves_nothing() {
     let host = node.call::<GetHost>(Empty {}).await.expect("it answers");
     assert_eq!(host.node, "n1");
     assert!(["v1", "v2", "hybrid"].contains(&host.cgroups.as_str()), "{host:?}");
-    let guest = node.script("script", "g", "trap 'echo bye; exit 0' TERM; echo up; while :; do sleep 0.05; done").await;
-    node.wait_log("script@g", "up\n").await;
+    let guest = node.script("again", "g", "trap 'echo bye; exit 0' TERM; echo up; while :; do sleep 0.05; done").await;
+    node.wait_log("again@g", "up\n").await;
     assert_eq!(guest.status.state, UnitState::Ready);
     assert_eq!(node.shut_down(), Some(0));
-    assert_eq!(node.log("script@g"), "up\nbye\n");
+    assert_eq!(node.log("again@g"), "up\nbye\n");
     assert_eq!(node.log("cluster"), "cluster begins\ncluster ends\n");
     assert_eq!(node.processes(), [] as [u32; 0]);
     let records = fs::read_dir(node.path("state/framework/units")).expect("readable").count();

@@ -100,15 +100,18 @@ async fn live(process: &mut Process<'_>) {
 #[tokio::test]
 #[ignore = "needs root; run `cargo xtask test`"]
 async fn hub_recovers_from_a_crash_at_any_step_without_data_loss() {
-    let steps = {
+    // In a slow run, the leader also logs verdicts on the members.
+    let trace = async || {
         let directory = directory();
         let mut process = Process::start(directory.path());
         fs::write(directory.path().join("failpoints/trace"), "").expect("written");
         live(&mut process).await;
-        fs::read_to_string(directory.path().join("failpoints/trace")).expect("a trace")
+        let trace = fs::read_to_string(directory.path().join("failpoints/trace")).expect("a trace");
+        acp_dev_wait::seen(trace, |trace| trace.lines().count() == 15)
     };
+    let what = "two steps for the record, two each for six batches, and one for the authority";
+    let steps = acp_dev_wait::wait_for_async(what, LIMIT, trace).await.expect("these are its steps");
     let steps: Vec<&str> = steps.lines().collect();
-    assert_eq!(steps.len(), 15, "two for the record, two each for six batches, one for the authority: {steps:?}");
     for (index, step) in steps.iter().enumerate() {
         let pass = steps[..=index].iter().filter(|earlier| *earlier == step).count();
         let directory = directory();

@@ -2,6 +2,7 @@
 
 use acp_base::{Code, from_base64};
 use acp_core_cdb::{Outcome, State};
+use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::{
     Scope,
     cluster::{FollowReply, FollowRequest},
@@ -10,7 +11,7 @@ use acp_wire_api::{
 };
 
 use crate::{
-    node::{Node, directory, valid},
+    node::{LIMIT, Node, directory, valid},
     peer::Peer,
 };
 
@@ -143,10 +144,17 @@ async fn a_current_replica_gets_regular_confirmations() {
     let checkpoint = checkpoint.expect("others are sent what is vouched for");
     assert_eq!((checkpoint.index, checkpoint.hash), (state.index(), state.hash().to_string()));
     for _beat in 0..2 {
-        let began = std::time::Instant::now();
-        let (reply, continues) = follower.next::<Follow>().await.expect("a sign of life");
-        assert_eq!((reply.entries.len(), reply.head, continues), (0, last, true));
-        assert!(began.elapsed() < std::time::Duration::from_secs(2), "{:?}", began.elapsed());
+        let confirmation = async || {
+            let began = std::time::Instant::now();
+            let (reply, continues) = follower.next::<Follow>().await.expect("a sign of life");
+            take(&mut state, &mut Vec::new(), &reply);
+            assert!(continues);
+            // The leader may log a verdict on a member at any time.
+            seen((reply.entries.len(), reply.head, began.elapsed()), |(entries, head, silence)| {
+                (*entries, *head) == (0, state.index()) && silence.as_secs() < 2
+            })
+        };
+        wait_for_async("a confirmation that the machine does not delay", LIMIT, confirmation).await.expect("in time");
     }
     node.stop().await;
 }

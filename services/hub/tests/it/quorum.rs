@@ -83,7 +83,8 @@ async fn acknowledged_entries_survive_a_lost_leader() {
         seen(keys(&world, leader).await, |keys| keys.len() == 4)
     });
     caught_up.await.expect("it follows");
-    let (first, second) = (stand(&world, leader).await, stand(&world, 1).await);
+    let at_one_index = async || seen((stand(&world, leader).await, stand(&world, 1).await), |(a, b)| a.0 == b.0);
+    let (first, second) = wait_for_async("both to apply the same entries", LIMIT, at_one_index).await.expect("they do");
     assert_eq!(first, second, "the same entries make the same state");
 }
 

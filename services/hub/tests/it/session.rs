@@ -62,10 +62,11 @@ async fn a_lease_ends_when_its_node_returns_it_or_is_silent() {
     assert_eq!(reply.leases, [], "nothing is left");
     let refused = renew(&mut other, wanted.clone()).await;
     assert_eq!(refused.term, None, "it is declared on n1");
+    let silent = Instant::now();
     let taken = only(node.call::<api::RenewSession>(wanted.clone()).await.expect("it leads"));
     assert!(taken.term > Some(term), "each grant has a term of its own");
 
-    let (silent, before) = (Instant::now(), node.applied().await);
+    let before = node.applied().await;
     let revoked = wait_for_async("the lease of a silent node to be taken back", LIMIT, async || {
         seen(node.applied().await, |applied| *applied > before)
     });

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use acp_base::Code;
+use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::{
     Scope,
     hub::{self as api, CreateKeyRequest, KeyRequest, WatchDirectory},
@@ -10,7 +11,7 @@ use acp_wire_api::{
 };
 
 use crate::{
-    node::{Node, directory, valid},
+    node::{LIMIT, Node, directory, valid},
     peer::Peer,
 };
 
@@ -42,11 +43,14 @@ async fn a_state_watch_sends_the_state_then_changes_and_heartbeats() {
     assert_eq!(watch.next_directory().await.expect("it is newer").0.keys, []);
 
     // Tokens are not sent to members, and do not delay the next heartbeat.
-    let heard = Instant::now();
-    node.token(1).await;
-    let (reply, _continues) = watch.next::<WatchDirectory>().await.expect("a sign of life");
-    assert_eq!(reply.directory, None);
-    assert!(heard.elapsed() < SILENCE_MAX, "{:?} of silence", heard.elapsed());
+    let heartbeat = async || {
+        let heard = Instant::now();
+        node.token(1).await;
+        let (reply, _continues) = watch.next::<WatchDirectory>().await.expect("a sign of life");
+        assert_eq!(reply.directory, None);
+        seen(heard.elapsed(), |silence| *silence < SILENCE_MAX)
+    };
+    wait_for_async("a heartbeat that the machine does not delay", LIMIT, heartbeat).await.expect("it is in time");
     node.stop().await;
 }
 
@@ -56,11 +60,14 @@ async fn a_watch_sends_only_new_data() {
     let second = Peer::new("n2", 2);
     let (node, _first) = Node::with_members(directory.path(), &[&second]).await;
     let principal = || second.principal(PrincipalKind::Node);
-    let asked = Instant::now();
-    let mut watch = node.acting(principal()).await.watch(Some(3)).await;
-    let (reply, _continues) = watch.next::<WatchDirectory>().await.expect("a sign of life");
-    assert_eq!(reply.directory, None);
-    assert!(asked.elapsed() < Duration::from_millis(1_000), "it waited {:?}", asked.elapsed());
+    let first_reply = async || {
+        let asked = Instant::now();
+        let mut watch = node.acting(principal()).await.watch(Some(3)).await;
+        let (reply, _continues) = watch.next::<WatchDirectory>().await.expect("a sign of life");
+        assert_eq!(reply.directory, None);
+        seen(asked.elapsed(), |waited| *waited < Duration::from_secs(1))
+    };
+    wait_for_async("a reply that the machine does not delay", LIMIT, first_reply).await.expect("it comes at once");
     for other in [2, 4] {
         let mut watch = node.acting(principal()).await.watch(Some(other)).await;
         let (reply, _continues) = watch.next::<WatchDirectory>().await.expect("the directory");

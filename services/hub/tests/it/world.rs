@@ -67,7 +67,8 @@ pub(crate) struct World {
 impl World {
     /// Starts three hubs, each with the log of its own node.
     pub(crate) async fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        // In memory, because a leader whose disk is slow for a second gives way to another hub.
+        let folder = tempfile::tempdir_in("/dev/shm").or_else(|_none| tempfile::tempdir()).expect("a folder");
         let ways = Arc::default();
         let mut world = Self { folder, members: Vec::new(), agents: Vec::new(), ways };
         for number in 0..NODES {

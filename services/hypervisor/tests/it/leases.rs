@@ -97,7 +97,7 @@ async fn a_stop_ends_the_wait_for_a_lease() {
 #[tokio::test]
 async fn a_guest_that_lost_its_lease_restarts_under_a_new_term() {
     let node = Node::with_shared_pool().await;
-    node.world.change(|state| state.ttl = Some(Duration::from_secs(3)));
+    node.world.change(|state| state.ttl = Some(Duration::from_secs(5)));
     let uid = floating(&node).await;
     node.act::<StartSystem>().await.expect("it starts");
     node.world.fail("RenewSession", Failure::unavailable("no leader"));

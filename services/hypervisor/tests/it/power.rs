@@ -1,6 +1,7 @@
 //! Tests of starting and stopping systems, with the node and by users, and of the audit log entries about that.
 
 use acp_base::Uid;
+use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::{
     Empty,
     hypervisor::{
@@ -15,7 +16,10 @@ use acp_wire_model::{
 };
 use serde_json::json;
 
-use crate::node::{Node, name, other_spec};
+use crate::{
+    LIMIT,
+    node::{Node, name, other_spec},
+};
 
 /// Starts a system with this name and start order.
 async fn running(node: &Node, called: &str, order: u32) -> Uid {
@@ -124,13 +128,16 @@ async fn a_planned_shutdown_gives_up_instead_of_cutting_the_power() {
     assert!(failure.message.contains("within 1 s"), "a drain uses the stop time too: {failure}");
     assert!(failure.message.ends_with("acpctl system stop database --force"), "{failure}");
 
+    let presses = |node: &Node| node.world.count(&format!("Powerdown {}", database.simple()));
+    let before = presses(&node);
     assert_eq!(shut_down_guests(&node, false).await.running.len(), 2);
     node.wait_for_state(web, SystemState::Stopping).await;
     node.world.end_qemu(&web.simple(), Some(0), None, true);
     node.wait_for_state(web, SystemState::Stopped).await;
-    node.wait_for_state(database, SystemState::Stopping).await;
+    node.wait("the turn of the database", |node| presses(node) > before).await;
+    let obstacles = async || seen(shut_down_guests(&node, false).await.obstacles.join("; "), |text| !text.is_empty());
+    let obstacles = wait_for_async("its stop time to end", LIMIT, obstacles).await.expect("it is an obstacle");
     node.wait_for_state(database, SystemState::Running).await;
-    let obstacles = shut_down_guests(&node, false).await.obstacles.join("; ");
     assert!(obstacles.starts_with("system database did not power off within 1 s"), "{obstacles}");
     node.wait_for_state(web, SystemState::Running).await;
     assert!(!node.world.was_called("Quit"));

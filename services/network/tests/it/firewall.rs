@@ -1,8 +1,12 @@
 //! Tests of firewalls with real connections between links of containers.
 
 use std::{
+    fs::File,
+    net::{SocketAddr, TcpStream},
     os::unix::fs::PermissionsExt as _,
     process::{Child, Command, Stdio},
+    thread,
+    time::Duration,
 };
 
 use acp_base::Uid;
@@ -13,7 +17,9 @@ use acp_wire_model::{
     firewall::{FirewallStatus, Reach},
     object::Facet,
 };
+use nix::sched::{CloneFlags, setns};
 use serde_json::{Value, json};
+use tokio::sync::oneshot;
 
 use crate::harness::{LIMIT, Node, on_node, run};
 
@@ -90,10 +96,15 @@ impl Guest {
     /// Returns whether the guest can connect to the server at an address. The tested daemon continues on the same
     /// thread.
     async fn reaches(&self, address: &str) -> bool {
-        let mut client = tokio::process::Command::new("nsenter");
-        client.arg(format!("--net=/proc/{}/ns/net", self.process.id()));
-        client.args(["timeout", "1", "busybox", "nc", address, PORT]).stdin(Stdio::null()).stderr(Stdio::null());
-        client.status().await.expect("it can be run").success()
+        let namespace = File::open(format!("/proc/{}/ns/net", self.process.id())).expect("it runs");
+        let server = SocketAddr::new(address.parse().expect("an address"), PORT.parse().expect("a port"));
+        let (done, result) = oneshot::channel();
+        // The kernel makes the connection alone, so a busy machine does not look like a firewall.
+        thread::spawn(move || {
+            setns(namespace, CloneFlags::CLONE_NEWNET).expect("root may");
+            done.send(TcpStream::connect_timeout(&server, Duration::from_secs(1)).is_ok())
+        });
+        result.await.expect("it does not panic")
     }
 }
 

@@ -91,8 +91,8 @@ if os.fork() == 0:
         s.send(b'WATCHDOG=1')
         select.select([], [], [], 0.1)
 signal.pause()";
-    let _guard = KillOnDrop(command.args(["--", "python3", "-c", script]).spawn().expect("the guard runs"));
     let started = std::time::Instant::now();
+    let _guard = KillOnDrop(command.args(["--", "python3", "-c", script]).spawn().expect("the guard runs"));
     let pids = lives(directory.path(), 2);
     assert_ne!(pids[0], pids[1]);
     let silence = std::time::Duration::from_secs(10);

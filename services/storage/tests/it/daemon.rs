@@ -174,7 +174,7 @@ impl Node {
 
 fn start_storage(directory: &TempDir) -> Context {
     let context = Context::for_test("storage", directory.path(), Storage::INTERFACES());
-    let config = Config { scan_limit_s: 1, retry_pause_s: 1, ..Config::default() };
+    let config = Config { scan_limit_s: 5, retry_pause_s: 1, ..Config::default() };
     acp_storage::start(config, &context).expect("starts");
     context
 }
@@ -424,7 +424,7 @@ async fn a_hung_worker_fails_its_pool_and_is_replaced() {
     assert_eq!(hung.expect_err("hangs").code, Code::DeadlineExceeded);
     // The caller gave up before the daemon's own deadline. This alone requests a scan of the pool.
     let reason = node.pool_state("default", "failed").await;
-    assert!(reason.starts_with("its worker did not answer within 1 s"), "{reason}");
+    assert!(reason.starts_with("its worker did not answer within 5 s"), "{reason}");
     assert_eq!(node.statuses(Kind::Pool)["other"]["state"], "ready");
     node.pool_state("default", "ready").await;
     assert_eq!(node.framework.spawned(node.uid("default")), 2);

@@ -120,8 +120,7 @@ async fn downloads_from_the_node_itself_need_permission() {
 #[tokio::test]
 #[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn server_errors_are_reported_without_traces() {
-    let rig =
-        Rig::with(WorkerConfig { image_bytes_max: 1 << 20, stall_limit_s: 2, ..WorkerConfig::default() }, ByteSize(0));
+    let rig = Rig::with(WorkerConfig { image_bytes_max: 1 << 20, ..WorkerConfig::default() }, ByteSize(0));
     rig.scan().await.expect("prepared");
     let port = server(|path| match path {
         "/missing" => b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".to_vec(),

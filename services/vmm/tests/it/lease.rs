@@ -35,7 +35,7 @@ const LONG: u64 = 60_000;
 async fn stopped(monitor: &mut Monitor) {
     monitor.answer("stop", "{}").await;
     monitor.say("{\"event\": \"STOP\"}").await;
-    monitor.stands(false, "paused").await;
+    monitor.stands_after_stops().await;
 }
 
 #[tokio::test]

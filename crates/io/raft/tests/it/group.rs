@@ -23,6 +23,11 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 pub(crate) const LEASE: Duration = Duration::from_millis(400);
 
+/// Options for tests in which no election may happen by itself, even if the process stands still for a moment.
+pub(crate) fn steady(options: Options) -> Options {
+    Options { lease: LEASE * 5, propose_limit: Duration::from_secs(10), ..options }
+}
+
 /// Commands that a machine has applied, in order.
 pub(crate) type AppliedCommands = Arc<Mutex<Vec<Vec<u8>>>>;
 

@@ -1,12 +1,8 @@
 //! Tests messages that are forged, repeated or reordered.
 
-use acp_io_raft::{Options, Status};
+use acp_io_raft::Status;
 
-use crate::group::{Group, SentMessage, lock, uid};
-
-fn plain(options: Options) -> Options {
-    options
-}
+use crate::group::{Group, SentMessage, lock, steady, uid};
 
 /// Returns the state that a message could have changed.
 fn standing(group: &Group, node: u64) -> (u64, Option<acp_base::Uid>, u64, u64) {
@@ -26,7 +22,7 @@ async fn tapped(group: &Group, name: &str) -> Vec<SentMessage> {
 
 #[tokio::test]
 async fn spoofed_and_corrupted_frames_have_no_effect() {
-    let group = Group::of(60, 3, plain).await;
+    let group = Group::of(60, 3, steady).await;
     let heard = tapped(&group, "before").await;
     let leader = group.leader(&[1, 2, 3]).await;
     assert_eq!(leader, 2, "it was asked to lead");
@@ -55,7 +51,7 @@ async fn spoofed_and_corrupted_frames_have_no_effect() {
 /// A recorded request of a former leader to start an election is sent again.
 #[tokio::test]
 async fn a_leadership_transfer_is_accepted_only_from_the_leader() {
-    let group = Group::of(64, 3, plain).await;
+    let group = Group::of(64, 3, steady).await;
     let heard = tapped(&group, "before").await;
     let order = heard.iter().rfind(|sent| String::from_utf8_lossy(&sent.frame).ends_with("Stand"));
     let order = order.expect("it was told to stand");
@@ -78,7 +74,7 @@ async fn a_leadership_transfer_is_accepted_only_from_the_leader() {
 
 #[tokio::test]
 async fn frames_of_another_group_are_refused() {
-    let (group, other) = (Group::of(61, 3, plain).await, Group::of(62, 3, plain).await);
+    let (group, other) = (Group::of(61, 3, steady).await, Group::of(62, 3, steady).await);
     let heard = tapped(&other, "theirs").await;
     let leader = group.leader(&[1, 2, 3]).await;
     let before = standing(&group, leader);
@@ -97,7 +93,7 @@ async fn frames_of_another_group_are_refused() {
 /// and has a new leader.
 #[tokio::test]
 async fn replayed_and_reordered_frames_have_no_effect() {
-    let group = Group::of(63, 3, plain).await;
+    let group = Group::of(63, 3, steady).await;
     let heard = tapped(&group, "first").await;
     let leader = group.leader(&[1, 2, 3]).await;
     let term = group.status(leader).term;

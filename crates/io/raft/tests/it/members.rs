@@ -7,7 +7,7 @@ use acp_io_raft::{BootstrapError, ChangeError, Former, OpenError, Options, Propo
 use rusqlite::Connection;
 use tokio::time::Instant;
 
-use crate::group::{Group, LEASE, LIMIT, Recorder, lock, uid};
+use crate::group::{Group, LEASE, LIMIT, Recorder, lock, steady, uid};
 
 fn plain(options: Options) -> Options {
     options
@@ -94,7 +94,7 @@ async fn a_new_group_can_be_founded_from_a_snapshot_after_forgetting_the_old_one
 
 #[tokio::test]
 async fn voters_grow_to_five_and_one_is_replaced() {
-    let mut group = Group::of(22, 1, plain).await;
+    let mut group = Group::of(22, 1, steady).await;
     for number in 0..20 {
         group.write(&number.to_string()).await;
     }
@@ -124,7 +124,7 @@ async fn voters_grow_to_five_and_one_is_replaced() {
 
 #[tokio::test]
 async fn a_voter_that_lost_its_log_must_be_removed_and_added_again() {
-    let mut group = Group::of(23, 3, plain).await;
+    let mut group = Group::of(23, 3, steady).await;
     group.write("before").await;
     group.stop(3).await;
     std::fs::remove_dir_all(group.place(3)).expect("wiped");
@@ -143,7 +143,7 @@ async fn a_voter_that_lost_its_log_must_be_removed_and_added_again() {
 
 #[tokio::test]
 async fn leadership_transfers_to_the_requested_voter() {
-    let group = Group::of(24, 3, plain).await;
+    let group = Group::of(24, 3, steady).await;
     let writer = group.writer(1);
     let mut leader = group.leader(&[1, 2, 3]).await;
     assert!(matches!(group.node(leader).transfer(uid(9)).await, Err(TransferError::NotVoter(_))));
@@ -154,7 +154,7 @@ async fn leadership_transfers_to_the_requested_voter() {
         }
         group.node(leader).transfer(uid(to)).await.expect("handed over");
         eprintln!("handed over in {:?}", began.elapsed());
-        assert!(began.elapsed() < LEASE * 6, "{:?}", began.elapsed());
+        assert!(began.elapsed() < group.options(1).lease * 6, "{:?}", began.elapsed());
         leader = group.leader(&[1, 2, 3]).await;
         assert_eq!(leader, to);
     }
@@ -201,7 +201,7 @@ async fn a_corrupt_log_is_rejected_with_a_descriptive_error() {
 
 #[tokio::test]
 async fn a_learner_receives_the_quorum_status() {
-    let mut group = Group::of(26, 3, plain).await;
+    let mut group = Group::of(26, 3, steady).await;
     group.start(4).await;
     group.node(1).add_learner(uid(4)).await.expect("a learner");
     let heard = async || {
@@ -221,7 +221,7 @@ async fn a_learner_receives_the_quorum_status() {
 /// the only voter because of these old entries.
 #[tokio::test]
 async fn a_founder_that_lost_its_log_does_not_campaign_while_catching_up() {
-    let mut group = Group::of(65, 3, plain).await;
+    let mut group = Group::of(65, 3, steady).await;
     for number in 0..40 {
         group.write(&format!("{number}")).await;
     }

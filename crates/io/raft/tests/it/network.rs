@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::{
     disk::Dice,
-    group::{Group, LEASE, LIMIT, lock, uid},
+    group::{Group, LEASE, LIMIT, lock, steady, uid},
 };
 
 fn plain(options: Options) -> Options {
@@ -50,7 +50,7 @@ async fn a_partitioned_leader_is_replaced_and_acknowledges_nothing() {
 
 #[tokio::test]
 async fn the_commit_index_is_piggybacked_and_sent_immediately_to_waiters() {
-    let (group, writes) = (Group::of(9, 3, plain).await, 300);
+    let (group, writes) = (Group::of(9, 3, steady).await, 300);
     group.tap();
     let began = Instant::now();
     for number in 0..writes {

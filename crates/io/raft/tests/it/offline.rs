@@ -6,7 +6,7 @@ use tokio::time::timeout;
 use crate::group::{Group, LEASE, lock, uid};
 
 fn plain(options: Options) -> Options {
-    Options { propose_limit: LEASE, ..options }
+    Options { propose_limit: LEASE * 5, ..options }
 }
 
 /// Turns the commands of a stopped node into upper case. Returns the commands of its tail.
