@@ -37,12 +37,21 @@ fn start_site(world: &World) -> Result<()> {
 
 fn forwards(world: &World) -> Result<()> {
     start_site(world)?;
-    world.node.run(&["ingress", "create", "site", "--host", HOST, "--systems", "site"])?;
+    world.node.run(&["network", "create", "six", "--address6", "fd00:66::1/64"])?;
+    let page = ["--command", "httpd -f -h /srv", "--file", "page,path=/srv/index.html,content=over-ipv6"];
+    world
+        .node
+        .run(&[&["system", "create", "new", "--image", "box-1", "--nic", "six", "--start"][..], &page].concat())?;
     let dir = world.scratch("ingress")?;
-    let script = format!("curl -sSf --resolve {HOST}:80:127.0.0.1 http://{HOST}/ | grep hello");
-    wait_for("the page of the site", LIMIT, || {
-        world.node.layout().namespace().run(|| tool(&dir, "sh", &["-c", &script])).map_err(|error| format!("{error:#}"))
-    })
+    for (system, host, text) in [("site", HOST, "hello"), ("new", "new.example.org", "over-ipv6")] {
+        world.node.run(&["ingress", "create", system, "--host", host, "--systems", system])?;
+        let script = format!("curl -sSf --resolve {host}:80:127.0.0.1 http://{host}/ | grep {text}");
+        wait_for(&format!("the page of {system}"), LIMIT, || {
+            let asked = world.node.layout().namespace().run(|| tool(&dir, "sh", &["-c", &script]));
+            asked.map_err(|error| format!("{error:#}"))
+        })?;
+    }
+    Ok(())
 }
 
 fn are_ordered_and_renewed(world: &World) -> Result<()> {
