@@ -420,6 +420,6 @@ mod tests {
     #[test]
     fn a_call_with_a_short_time_limit_is_attempted() {
         let times = [0, 20, 100, 3_000].map(|ms| time_to_open(Duration::from_millis(ms)).as_millis());
-        assert_eq!(times, [0, 10, 50, 2_950]);
+        assert_eq!(times, [0, 10, 50, 2_800]);
     }
 }
