@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{BootInstant, Failure, Name, Uid};
 use acp_core_cdb::{Cursor, CursorError, Event, RenderedView, View, WatchFilter};
-use acp_io_daemon::{Call, Sink, boot_now};
+use acp_io_daemon::{Call, Sink, boot_now, every};
 use acp_wire_api::cluster::{Watch, WatchChange, WatchReply, WatchRequest};
 use serde::Serialize;
 
@@ -14,9 +14,9 @@ use crate::{
     service::{WatchBatch, WatchStart},
 };
 
-/// Pause of a monitor's watch after a small batch, during which the changes of an object are merged. A monitor follows all objects of all
+/// Interval of the small batches of a monitor's watch, in which the changes of an object are merged. A monitor follows all objects of all
 /// nodes, but judges them only once per second.
-const MONITOR_PAUSE: Duration = Duration::from_millis(50);
+const MONITOR_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Number of events from which a watch may be behind, and does not pause.
 const MANY_EVENTS: usize = 8;
@@ -57,7 +57,7 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
     let on_node = request.on_node.then(|| app.peers.borrow().node);
     let WatchRequest { kinds, object, without_stats, local: here, uids, .. } = request;
     let viewer = Viewer::new(&call.caller);
-    let is_monitor = call.caller.daemon() == Some("monitor");
+    let mut pace = (call.caller.daemon() == Some("monitor")).then(|| every(MONITOR_INTERVAL));
     let filter = Arc::new(WatchFilter {
         kinds,
         object,
@@ -76,7 +76,7 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
                 watcher.send_state(true).await?
             }
             WatchBatch::Events { events, position, cursor } => {
-                let pauses = is_monitor && events.len() < MANY_EVENTS;
+                let is_small = events.len() < MANY_EVENTS;
                 let now = boot_now();
                 let events = watcher.show(events).await?;
                 let is_hidden = events.is_empty() && watcher.viewer.is_confined();
@@ -87,8 +87,8 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
                 if !is_hidden {
                     watcher.send(events.collect(), cursor).await?;
                 }
-                if pauses {
-                    tokio::time::sleep(MONITOR_PAUSE).await;
+                if is_small && let Some(pace) = &mut pace {
+                    pace.tick().await;
                 }
                 position
             }
