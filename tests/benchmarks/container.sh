@@ -7,6 +7,8 @@
 
 start_site
 start_node
+# Without `lab exec`, whose own start would count for ACP only.
+acpctl() { ACP_RUN_DIR=$work/lab/n1/run "$bin/acpctl" "$@" </dev/null; }
 podman() { at client podman --root "$work/podman" --runroot "$work/podman-run" --runtime runc --cgroup-manager cgroupfs "$@"; }
 stop_nodes() { podman rm --all --force --time 0; umount --recursive podman/overlay; lab down --purge; }
 limits=(--ulimit nofile=1024 --ulimit nproc=1024)
