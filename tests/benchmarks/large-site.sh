@@ -35,7 +35,7 @@ for size in 100 1000 10000; do
         [ $task = create ] || for _ in 1 2 3; do timed "$task.$size" $task >answer; done
         ((count > 0)) || continue
         cp "$task.$size" ours && cp "$task.$count" peer
-        figure "${task/_/ } with $size systems, beside $count" ms '<=' 12
+        growth_figure "${task/_/ } with $size systems, beside $count" ms 12
     done
     count=$size
 done

@@ -20,13 +20,16 @@ figure() {
     echo "$1: $(xargs <ours) against $(xargs <peer) $2"
     jq --null-input --compact-output --arg name "$1" --arg unit "$2" --argjson limit "${4:-null}" --argjson ours "$(median ours)" \
         --argjson peer "$(median peer)" --argjson noise "$(noise)" \
-        "(\$ours / \$peer) as \$ratio | {\$name, \$ours, \$peer, ratio: ((\$ratio * 100 | round) / 100), \$limit, \$unit, \$noise, holds: (${checked:-\$ratio} ${3:->} \$limit)}" |
+        "(\$ours / \$peer) as \$ratio | {\$name, \$ours, \$peer, ratio: ((\$ratio * 100 | round) / 100), \$limit, \$unit, \$noise, is_growth: ${is_growth:-false}, holds: (${checked:-\$ratio} ${3:->} \$limit)}" |
         tee --append figures
     rm ours peer
 }
 
 # own_figure NAME UNIT LIMIT: the same with a maximum for our own value.
 own_figure() { checked='$ours' figure "$1" "$2" '<=' "$3"; }
+
+# growth_figure NAME UNIT LIMIT: the same if `peer` has the samples of ACP with a smaller input. The limit is that of linear growth.
+growth_figure() { is_growth=true figure "$1" "$2" '<=' "$3"; }
 
 # Prints the report. `cargo xtask bench` compares it with the floors.
 end_report() { jq --slurp --compact-output --arg bench "$journey" '{$bench, figures: .}' figures >&$report; }

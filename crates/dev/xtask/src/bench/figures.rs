@@ -38,6 +38,9 @@ pub(super) struct Figure {
     pub(super) meets_goal: bool,
     /// Factor by which two runs may differ, if the benchmark knows it. It is not stored.
     pub(super) noise: Option<f64>,
+    /// Whether the peer is ACP itself with a smaller input. It is not stored.
+    #[serde(default)]
+    pub(super) is_growth: bool,
 }
 
 impl Figure {
@@ -114,6 +117,7 @@ fn parse_line(line: &str) -> Result<Row> {
         unit: unit.to_owned(),
         meets_goal: holds == "yes",
         noise: None,
+        is_growth: false,
     };
     Ok(Row {
         bench: bench.to_owned(),

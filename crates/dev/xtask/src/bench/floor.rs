@@ -1,7 +1,7 @@
 //! Floors of benchmarks: a figure may not become worse than its last recorded value by more than its noise.
 //!
 //! A figure with a peer is judged by its ratio, which depends little on the machine. One without a peer depends on it, so it
-//! fails only if it also misses its goal.
+//! fails only if it also misses its goal, and its floor follows the peers of its benchmark to a slower machine.
 
 use super::figures::{Figure, Report, Row};
 
@@ -11,22 +11,34 @@ const NOISE_MIN: f64 = 1.3;
 /// Returns a sentence for each figure of the report that is worse than its floor.
 pub(super) fn findings(report: &Report, stored: &[Row]) -> Vec<String> {
     let mut earlier: Vec<&Row> = stored.iter().filter(|row| row.bench == report.bench).collect();
-    let mut findings = Vec::new();
+    let mut pairs = Vec::new();
     for figure in &report.figures {
         // Figures with the same name follow each other in the same order in each run.
         let Some(index) = earlier.iter().position(|row| row.figure.name == figure.name) else { continue };
-        findings.extend(finding(figure, earlier.remove(index)));
+        pairs.push((figure, earlier.remove(index)));
     }
-    findings
+    let slowdown = slowdown(&pairs);
+    pairs.into_iter().filter_map(|(figure, last)| finding(figure, last, slowdown)).collect()
 }
 
-fn finding(figure: &Figure, last: &Row) -> Option<String> {
-    let (what, now, before) = match (figure.peer, last.figure.peer) {
-        (Some(peer), Some(last_peer)) => ("its ratio", figure.ours / peer, last.figure.ours / last_peer),
-        (None, None) if !figure.meets_goal => ("it", figure.ours, last.figure.ours),
+/// Returns the factor by which all peers are slower than in the recorded run, or 1.
+fn slowdown(pairs: &[(&Figure, &Row)]) -> f64 {
+    let of_peer = |(figure, last): &(&Figure, &Row)| {
+        let change = figure.peer? / last.figure.peer?;
+        Some(if figure.is_rate() { change.recip() } else { change })
+    };
+    pairs.iter().filter_map(of_peer).reduce(f64::min).map_or(1.0, |least| least.max(1.0))
+}
+
+fn finding(figure: &Figure, last: &Row, slowdown: f64) -> Option<String> {
+    let (what, now, before, slowdown) = match (figure.peer, last.figure.peer) {
+        // Such a ratio also rises if the costs that do not depend on the size fall.
+        _ if figure.is_growth && figure.meets_goal => return None,
+        (Some(peer), Some(last_peer)) => ("its ratio", figure.ours / peer, last.figure.ours / last_peer, 1.0),
+        (None, None) if !figure.meets_goal => ("it", figure.ours, last.figure.ours, slowdown),
         _ => return None,
     };
-    let noise = figure.noise.map_or(NOISE_MIN, |noise| noise.max(NOISE_MIN));
+    let noise = figure.noise.map_or(NOISE_MIN, |noise| noise.max(NOISE_MIN)) * slowdown;
     let floor = if figure.is_rate() { before / noise } else { before * noise };
     let is_worse = if figure.is_rate() { now < floor } else { now > floor };
     is_worse.then(|| {
@@ -76,6 +88,26 @@ mod tests {
     fn a_figure_without_a_peer_fails_only_if_it_also_misses_its_goal() {
         for (before, now, failures) in [(10.0, 49.0, 0), (10.0, 51.0, 1), (60.0, 70.0, 0), (60.0, 80.0, 1)] {
             assert_eq!(judged(&[alone(before, 50.0)], &[alone(now, 50.0)]).len(), failures, "{before} {now}");
+        }
+    }
+
+    #[test]
+    fn the_floor_of_a_figure_without_a_peer_follows_the_peers_to_a_slower_machine() {
+        let run = |[first, second]: [f64; 2], ours| {
+            [beside(first, first, "ms"), beside(second, second, "1/s"), alone(ours, 1.0)]
+        };
+        for (peers, ours, failures) in
+            [([20.0, 5.0], 25.0, 0), ([20.0, 5.0], 27.0, 1), ([20.0, 10.0], 14.0, 1), ([5.0, 20.0], 12.0, 0)]
+        {
+            assert_eq!(judged(&run([10.0, 10.0], 10.0), &run(peers, ours)).len(), failures, "{peers:?} {ours}");
+        }
+    }
+
+    #[test]
+    fn growth_fails_only_if_it_also_misses_its_goal() {
+        let growth = |ours| [Figure { is_growth: true, meets_goal: ours <= 12.0, ..beside(ours, 1.0, "ms") }];
+        for (before, now, failures) in [(2.0, 9.0, 0), (2.0, 13.0, 1), (15.0, 19.0, 0), (15.0, 20.0, 1)] {
+            assert_eq!(judged(&growth(before), &growth(now)).len(), failures, "{before} {now}");
         }
     }
 
