@@ -12,7 +12,7 @@ get() { curl --fail --silent --show-error --header @header --unix-socket lab/n1/
 list() { acpctl list; }
 health() { acpctl health || :; }
 scrape() { get metrics; }
-drain_plan() { acpctl node drain n2 --plan; }
+drain_plan() { acpctl node drain n2 --plan --timeout 5m; }
 # All systems through REST.
 pages() { get 'v1/systems?limit=1000' >page && while next=$(jq --exit-status --raw-output .next page); do get "v1/systems?limit=1000&after=$next" >page; done; }
 
