@@ -100,9 +100,16 @@ pub(crate) fn record(command: &mut Command, commit: &str, date: &str) -> Result<
 /// Describes the processors of this machine.
 fn processors() -> Result<String> {
     let info = fs::read_to_string("/proc/cpuinfo").context("cannot read /proc/cpuinfo")?;
-    let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-    let model = model.map_or(std::env::consts::ARCH, |(_blank, model)| model.trim());
-    Ok(format!("{} cores of {model}", std::thread::available_parallelism()?))
+    let field = |wanted: &str| {
+        let mut fields = info.lines().filter_map(|line| line.split_once(':'));
+        fields.find(|(name, _value)| name.trim() == wanted).map(|(_name, value)| value.trim())
+    };
+    let name = field("model name").unwrap_or(std::env::consts::ARCH);
+    // Hosts of virtual machines give several generations the same name.
+    let generation = field("cpu family").zip(field("model"));
+    let generation =
+        generation.map_or_else(String::new, |(family, model)| format!(" (family {family}, model {model})"));
+    Ok(format!("{} cores of {name}{generation}", std::thread::available_parallelism()?))
 }
 
 /// The result of one run of a benchmark.
@@ -130,7 +137,7 @@ impl Measurement {
             self.was_idle,
             "{UNMET_NEED}an idle machine; other programs were running, so these figures do not count"
         );
-        let findings = floor::findings(&self.report, &figures::load()?);
+        let findings = floor::findings(&self.report, &figures::load()?, &processors()?);
         ensure!(findings.is_empty(), "figures are worse than their floors:\n{}", findings.join("\n"));
         Ok(())
     }

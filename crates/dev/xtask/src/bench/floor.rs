@@ -1,6 +1,6 @@
 //! Floors of benchmarks: a figure may not become worse than its last recorded value by more than its noise.
 //!
-//! A figure with a peer is judged by its ratio, which depends little on the machine. One without a peer depends on it, so it
+//! A figure with a peer is judged by its ratio, which depends less on the machine. One without a peer depends on it, so it
 //! fails only if it also misses its goal, and its floor follows the peers of its benchmark to a slower machine.
 
 use super::figures::{Figure, Report, Row};
@@ -8,8 +8,11 @@ use super::figures::{Figure, Report, Row};
 /// Least factor by which two runs may differ.
 const NOISE_MIN: f64 = 1.3;
 
+/// Least factor by which runs on different processors may differ. Two programs do not gain the same from a newer one.
+const NOISE_OF_PROCESSORS: f64 = 2.0;
+
 /// Returns a sentence for each figure of the report that is worse than its floor.
-pub(super) fn findings(report: &Report, stored: &[Row]) -> Vec<String> {
+pub(super) fn findings(report: &Report, stored: &[Row], processors: &str) -> Vec<String> {
     let mut earlier: Vec<&Row> = stored.iter().filter(|row| row.bench == report.bench).collect();
     let mut pairs = Vec::new();
     for figure in &report.figures {
@@ -18,7 +21,7 @@ pub(super) fn findings(report: &Report, stored: &[Row]) -> Vec<String> {
         pairs.push((figure, earlier.remove(index)));
     }
     let slowdown = slowdown(&pairs);
-    pairs.into_iter().filter_map(|(figure, last)| finding(figure, last, slowdown)).collect()
+    pairs.into_iter().filter_map(|(figure, last)| finding(figure, last, slowdown, processors)).collect()
 }
 
 /// Returns the factor by which all peers are slower than in the recorded run, or 1.
@@ -30,7 +33,7 @@ fn slowdown(pairs: &[(&Figure, &Row)]) -> f64 {
     pairs.iter().filter_map(of_peer).reduce(f64::min).map_or(1.0, |least| least.max(1.0))
 }
 
-fn finding(figure: &Figure, last: &Row, slowdown: f64) -> Option<String> {
+fn finding(figure: &Figure, last: &Row, slowdown: f64, processors: &str) -> Option<String> {
     let (what, now, before, slowdown) = match (figure.peer, last.figure.peer) {
         // Such a ratio also rises if the costs that do not depend on the size fall.
         _ if figure.is_growth && figure.meets_goal => return None,
@@ -38,7 +41,8 @@ fn finding(figure: &Figure, last: &Row, slowdown: f64) -> Option<String> {
         (None, None) if !figure.meets_goal => ("it", figure.ours, last.figure.ours, slowdown),
         _ => return None,
     };
-    let noise = figure.noise.map_or(NOISE_MIN, |noise| noise.max(NOISE_MIN)) * slowdown;
+    let least = if last.processors == processors { NOISE_MIN } else { NOISE_OF_PROCESSORS };
+    let noise = figure.noise.map_or(least, |noise| noise.max(least)) * slowdown;
     let floor = if figure.is_rate() { before / noise } else { before * noise };
     let is_worse = if figure.is_rate() { now < floor } else { now > floor };
     is_worse.then(|| {
@@ -60,7 +64,16 @@ mod tests {
 
     fn judged(before: &[Figure], now: &[Figure]) -> Vec<String> {
         let report = |figures: &[Figure]| Report { bench: "b".into(), figures: figures.to_vec() };
-        findings(&report(now), &report(before).rows("c1", "day1", ""))
+        findings(&report(now), &report(before).rows("c1", "day1", "old"), "old")
+    }
+
+    #[test]
+    fn a_ratio_may_differ_more_on_another_processor() {
+        let report = |ours| Report { bench: "b".into(), figures: vec![beside(ours, 10.0, "ms")] };
+        let stored = report(10.0).rows("c1", "day1", "old");
+        for (ours, processors, failures) in [(19.0, "old", 1), (19.0, "new", 0), (21.0, "new", 1)] {
+            assert_eq!(findings(&report(ours), &stored, processors).len(), failures, "{ours} {processors}");
+        }
     }
 
     #[test]
