@@ -31,6 +31,9 @@ const OPERATORS: [(&str, SelectorOp); 4] =
 /// Path of the tags in an object.
 const TAGS: &str = "spec.notes.tags";
 
+/// Path of the description in an object.
+const DESCRIPTION: &str = "spec.notes.description";
+
 /// Shortest name of a field for which a similar name counts as a typing error.
 const SIMILAR_MIN: usize = 4;
 
@@ -66,6 +69,7 @@ fn condition(kind: Kind, word: &str) -> Result<Selector, Failure> {
     let value = |value: &str| match value.parse::<ByteSize>() {
         Ok(size) if is_size => Ok(size.0.to_string()),
         Err(error) if is_size => Err(Failure::invalid(format!("{field}: {error}"))),
+        _ if has_text(kind, &path) => Ok(value.to_owned()),
         _ => Ok(match value {
             "yes" => "true".to_owned(),
             "no" => "false".to_owned(),
@@ -77,20 +81,31 @@ fn condition(kind: Kind, word: &str) -> Result<Selector, Failure> {
 
 /// Returns the possible values of the field at this path; empty unless it is an enumeration.
 fn choices(kind: Kind, path: &str) -> Vec<String> {
-    let mut keys = path.split('.');
-    let head = keys.next().and_then(|head| parts(kind).into_iter().find(|part| part.0 == head));
-    head.map(|(_head, ty)| choices_below(ty, keys)).unwrap_or_default()
+    match type_at(kind, path) {
+        Some(Type::Enum(variants)) => variants.iter().map(|variant| variant.name().to_string()).collect(),
+        _ => Vec::new(),
+    }
 }
 
-fn choices_below(ty: &Type<'_>, mut keys: std::str::Split<'_, char>) -> Vec<String> {
+/// Returns whether the field at this path has text, in which `yes` and `no` are words like others.
+fn has_text(kind: Kind, path: &str) -> bool {
+    matches!(path, "name" | "node" | DESCRIPTION) || matches!(type_at(kind, path), Some(Type::String | Type::Enum(_)))
+}
+
+/// Returns the type of the field at this path, or of its parts, if it is known.
+fn type_at(kind: Kind, path: &str) -> Option<&'static Type<'static>> {
+    let mut keys = path.split('.');
+    let head = keys.next()?;
+    let (_head, ty) = parts(kind).into_iter().find(|part| part.0 == head)?;
+    type_below(ty, keys)
+}
+
+fn type_below(ty: &'static Type<'static>, mut keys: std::str::Split<'_, char>) -> Option<&'static Type<'static>> {
     match (bare(ty), keys.next()) {
-        (Type::Enum(variants), None) => variants.iter().map(|variant| variant.name().to_string()).collect(),
-        (Type::Map(part) | Type::Array(part), _) => choices_below(part.inner(), keys),
-        (Type::Object(fields), Some(key)) => {
-            let field = fields.iter().find(|field| *field.name() == *key);
-            field.map(|field| choices_below(field.ty(), keys)).unwrap_or_default()
-        }
-        _ => Vec::new(),
+        (Type::Map(part) | Type::Array(part), _) => type_below(part.inner(), keys),
+        (Type::Object(fields), Some(key)) => type_below(fields.iter().find(|field| *field.name() == *key)?.ty(), keys),
+        (ty, None) => Some(ty),
+        (_, Some(_)) => None,
     }
 }
 
@@ -106,7 +121,7 @@ pub(crate) fn path(kind: Kind, field: &str) -> Result<String, Failure> {
         _ if !kind.is_declared() => {}
         Some(tag) => return Ok(format!("{TAGS}.{tag}")),
         None if field == "tag" => return Ok(TAGS.to_owned()),
-        None if field == "description" => return Ok("spec.notes.description".to_owned()),
+        None if field == "description" => return Ok(DESCRIPTION.to_owned()),
         None => {}
     }
     let mut known = Vec::new();
@@ -201,6 +216,14 @@ mod tests {
         assert_eq!(read(Kind::Service, "state=failed"), "status.state Eq failed");
         assert_eq!(read(Kind::System, "reason=a=b"), "status.reason Eq a=b");
         assert_eq!(read(Kind::Source, "hashrate<=5 type=x"), "stats.hashrate Le 5; status.type Eq x");
+    }
+
+    #[test]
+    fn yes_and_no_stay_words_in_fields_with_text() {
+        assert_eq!(read(Kind::System, "name=no name>=yes node!=no"), "name Eq no; name Ge yes; spec.node Ne no");
+        assert_eq!(read(Kind::System, "network=no"), "spec.nics.*.network Eq no");
+        assert_eq!(read(Kind::Pool, "description=yes"), "spec.notes.description Eq yes");
+        assert_eq!(read(Kind::Source, "online=no"), "stats.online Eq false");
     }
 
     #[test]
