@@ -143,14 +143,15 @@ async fn a_current_replica_gets_regular_confirmations() {
     }
     let checkpoint = checkpoint.expect("others are sent what is vouched for");
     assert_eq!((checkpoint.index, checkpoint.hash), (state.index(), state.hash().to_string()));
+    let mut heard = std::time::Instant::now();
     for _beat in 0..2 {
         let confirmation = async || {
-            let began = std::time::Instant::now();
             let (reply, continues) = follower.next::<Follow>().await.expect("a sign of life");
             take(&mut state, &mut Vec::new(), &reply);
             assert!(continues);
+            let silence = std::mem::replace(&mut heard, std::time::Instant::now()).elapsed();
             // The leader may log a verdict on a member at any time.
-            seen((reply.entries.len(), reply.head, began.elapsed()), |(entries, head, silence)| {
+            seen((reply.entries.len(), reply.head, silence), |(entries, head, silence)| {
                 (*entries, *head) == (0, state.index()) && silence.as_secs() < 2
             })
         };

@@ -61,7 +61,7 @@ async fn news(watch: &mut PrincipalClient) -> WatchNodesReply {
 /// A watch that omits new verdicts. The leader makes them at its own times, also about members that never connect.
 struct MemberWatch {
     watch: PrincipalClient,
-    members: BTreeMap<Uid, api::Member>,
+    members: BTreeMap<Uid, api::NodePresence>,
 }
 
 impl MemberWatch {
@@ -72,9 +72,13 @@ impl MemberWatch {
     /// Returns the next reply, and whether more follow.
     async fn next(&mut self) -> (WatchNodesReply, bool) {
         let (mut reply, continues) = self.watch.next::<WatchNodes>().await.expect("it goes on");
-        let is_known = |member: &api::Member| self.members.get(&member.uid) == Some(member);
-        reply.events.retain(|event| event.change != NodeChange::Changed || !is_known(&event.node.node));
-        self.members.extend(reply.events.iter().map(|event| (event.node.node.uid, event.node.node.clone())));
+        let verdict = |node: &api::NodePresence| node.liveness.as_ref().map(|liveness| liveness.state);
+        reply.events.retain(|api::NodeEvent { change, node }| {
+            let before = self.members.insert(node.node.uid, node.clone());
+            let is_judged_anew =
+                before.is_some_and(|before| before.node == node.node && verdict(&before) != verdict(node));
+            !(*change == NodeChange::Changed && is_judged_anew)
+        });
         (reply, continues)
     }
 

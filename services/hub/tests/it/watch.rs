@@ -43,12 +43,12 @@ async fn a_state_watch_sends_the_state_then_changes_and_heartbeats() {
     assert_eq!(watch.next_directory().await.expect("it is newer").0.keys, []);
 
     // Tokens are not sent to members, and do not delay the next heartbeat.
+    let mut heard = Instant::now();
     let heartbeat = async || {
-        let heard = Instant::now();
         node.token(1).await;
         let (reply, _continues) = watch.next::<WatchDirectory>().await.expect("a sign of life");
         assert_eq!(reply.directory, None);
-        seen(heard.elapsed(), |silence| *silence < SILENCE_MAX)
+        seen(std::mem::replace(&mut heard, Instant::now()).elapsed(), |silence| *silence < SILENCE_MAX)
     };
     wait_for_async("a heartbeat that the machine does not delay", LIMIT, heartbeat).await.expect("it is in time");
     node.stop().await;

@@ -213,6 +213,11 @@ impl Node {
         routes.stream::<cluster::List, _>(|this, call, sink| {
             let mut objects = this.state().objects.clone();
             objects.retain(|object| call.request.kind.is_none_or(|kind| kind == object.kind));
+            for selector in call.request.selectors.iter().filter(|selector| selector.path == "name") {
+                let is_from = |name: &String| selector.values.iter().any(|first| name >= first);
+                assert_eq!(selector.op, cluster::SelectorOp::Ge, "only the position of a page is a name");
+                objects.retain(|object| is_from(&object.name));
+            }
             objects.sort_by(|one, other| one.name.cmp(&other.name));
             async move {
                 let second = objects.split_off(objects.len().min(2));
