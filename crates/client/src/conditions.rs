@@ -66,10 +66,11 @@ fn condition(kind: Kind, word: &str) -> Result<Selector, Failure> {
         return Err(Failure::invalid(format!("{field}: {value:?} is not one of {}", choices.join(", "))));
     }
     let is_size = path.ends_with("_bytes");
+    let is_text = has_text(kind, &path);
     let value = |value: &str| match value.parse::<ByteSize>() {
         Ok(size) if is_size => Ok(size.0.to_string()),
         Err(error) if is_size => Err(Failure::invalid(format!("{field}: {error}"))),
-        _ if has_text(kind, &path) => Ok(value.to_owned()),
+        _ if is_text => Ok(value.to_owned()),
         _ => Ok(match value {
             "yes" => "true".to_owned(),
             "no" => "false".to_owned(),
